@@ -16,7 +16,8 @@ use cpu_time::{ProcessTime, ThreadTime};
 use quorate_benches::{Better, Row, median};
 use quorate_ring::compat::{NginxRing, Server};
 use quorate_ring::{
-    Anchor, Bounded, Jump, KeyHash, Location, Maglev, NodeId, Placement, Rendezvous, Replicas, Ring, Slots,
+    Anchor, Bounded, Jump, KeyHash, Location, Maglev, NodeId, Placement, Rendezvous, Replicas, Ring,
+    RingConfig, Slots,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -61,8 +62,8 @@ fn ids(nodes: u32) -> impl Iterator<Item = NodeId> {
     (1..=u64::from(nodes)).map(NodeId::new)
 }
 
-fn keys() -> Vec<Key> {
-    (0..KEYS)
+fn keys(count: usize) -> Vec<Key> {
+    (0..count)
         .map(|number| {
             let mut key = *b"user:0000000000000000";
             key[5..].copy_from_slice(format!("{:016}", number * 7919).as_bytes());
@@ -137,7 +138,7 @@ fn wanted(name: &str) -> bool {
 type Failure = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Failure> {
-    let keys = keys();
+    let keys = keys(KEYS);
     for nodes in [10, 100, 1_000, 10_000] {
         ring(nodes, &keys)?;
         rendezvous(nodes, &keys)?;
@@ -145,6 +146,8 @@ fn main() -> Result<(), Failure> {
         others(nodes, &keys)?;
         replicas(nodes, &keys)?;
     }
+    movements(10)?;
+    movements(100)?;
     builds()?;
     runs()
 }
@@ -308,6 +311,44 @@ fn replicas(nodes: u32, keys: &[Key]) -> Result<(), Failure> {
     Ok(())
 }
 
+/// By how much the keys that move, of a million, differ from the ideal share. Leaving undoes joining, so it moves the same.
+fn movements(nodes: u32) -> Result<(), Failure> {
+    if !wanted("ring/movement") {
+        return Ok(());
+    }
+    let join = |ring: &Ring, id| ring.with(id);
+    movement("ring/points=160", &Ring::new(ids(nodes))?, join)?;
+    movement("ring/even", &Ring::with_config(RingConfig::EVEN, ids(nodes))?, join)?;
+    movement("rendezvous", &Rendezvous::new(ids(nodes))?, |before, id| before.with(id))?;
+    movement("anchor", &Anchor::new(nodes * 2, ids(nodes))?, |before, id| {
+        let mut after = before.clone();
+        after.add(id).map(|_| after)
+    })
+}
+
+/// The mean and the worst of [`JOINS`] nodes, each of which joins `before` alone.
+fn movement<P: Placement>(
+    what: &str,
+    before: &P,
+    join: impl Fn(&P, NodeId) -> Result<P, quorate_ring::Error>,
+) -> Result<(), Failure> {
+    let (keys, nodes) = (keys(1_000_000), before.len());
+    let ideal = keys.len() as f64 / (nodes + 1) as f64;
+    let mut percents = Vec::new();
+    for id in (nodes as u64 + 1..).take(JOINS).map(NodeId::new) {
+        let after = join(before, id)?;
+        let moved = keys.iter().filter(|key| before.owner(*key) != after.owner(*key));
+        let moved = moved.inspect(|key| assert_eq!(after.owner(*key), Some(id), "keys move to who joins"));
+        percents.push((moved.count() as f64 / ideal - 1.0) * 100.0);
+    }
+    let mean = (percents.iter().sum::<f64>() / JOINS as f64).abs();
+    let worst = percents.into_iter().map(f64::abs).fold(0.0, f64::max);
+    for (which, percent) in [("mean", mean), ("worst", worst)] {
+        print(format!("ring/movement/{what}/{which}/nodes={nodes}"), percent, 5.0, "bar", "percent_off", 1.0);
+    }
+    Ok(())
+}
+
 fn builds() -> Result<(), Failure> {
     if !wanted("ring/build") {
         return Ok(());
@@ -368,3 +409,4 @@ fn runs() -> Result<(), Failure> {
 
 /// More than the first levels of cache hold, and more branches than a predictor can learn by heart.
 const KEYS: usize = 1 << 16;
+const JOINS: usize = 32;

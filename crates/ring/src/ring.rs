@@ -62,11 +62,31 @@ pub struct Ring {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RingConfig {
     /// Points for each unit of weight, 1 to 65,536; 160 by default. More points level the nodes' shares
-    /// (their deviation is about one over the root of a node's points: 8 % with 160, 3 % with 1,024) for more
-    /// memory and a slower build. With finely graded weights, such as 87 and 100, take few.
+    /// (their deviation is about one over the root of a node's points: 8 % with 160, 3 % with 1,024, 1.25 % with
+    /// [`EVEN`](Self::EVEN)) for more memory and a slower build. With finely graded weights, such as 87 and 100,
+    /// take few.
     pub points_per_weight: u32,
     /// How keys and points are hashed.
     pub placement: PlacementId,
+}
+
+impl RingConfig {
+    /// 6,400 points for each unit of weight, with which a node's share, and so what moves when it joins or leaves, is within 5 % of
+    /// the ideal. That is four deviations: one node in 15,000 lies beyond.
+    ///
+    /// A unit of weight takes 100 kB, and the weights may sum to 5,242. From a sum of 656 on, the ring has more points than
+    /// [`Ring::DECODED_POINTS_MAX`].
+    ///
+    /// ```
+    /// use quorate_ring::{Ring, RingConfig, diff};
+    /// # fn main() -> Result<(), quorate_ring::Error> {
+    /// let ring = Ring::with_config(RingConfig::EVEN, 1..=9)?;
+    /// let moved = diff(&ring, &ring.with(10)?).share();
+    /// assert!((0.095..0.105).contains(&moved));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub const EVEN: Self = Self { points_per_weight: 6_400, placement: PlacementId::V1 };
 }
 
 impl Default for RingConfig {

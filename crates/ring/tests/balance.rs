@@ -154,13 +154,21 @@ fn movement_is_within_five_percent_of_the_ideal() {
     back.add(50u64).unwrap();
     near("anchor leaves", moved(&|key| back.owner(key), &|key| less.owner(key), 50, 1.0 / 101.0));
     assert_eq!(all.owner(b"key").is_some(), back.owner(b"key").is_some());
-    // One node's share of a ring deviates by one over the root of its points, so that it takes many points to be
-    // within five percent each time.
-    let config = RingConfig { points_per_weight: 4_096, ..RingConfig::default() };
-    let ring = Ring::with_config(config, 1..=20).unwrap();
+    let ring = Ring::with_config(RingConfig::EVEN, 1..=20).unwrap();
     let (joined, left) = (ring.with(21).unwrap(), ring.without(NodeId::new(7)).unwrap());
     near("ring joins", moved(&|key| ring.owner(key), &|key| joined.owner(key), 21, 1.0 / 21.0));
     near("ring leaves", moved(&|key| ring.owner(key), &|key| left.owner(key), 7, 1.0 / 20.0));
+}
+
+/// What moves when a node joins or leaves is its share, so this holds every such change of these rings to the bound.
+#[test]
+fn every_node_of_an_even_ring_has_its_share_within_five_percent() {
+    for nodes in SIZES {
+        for (node, share) in Ring::with_config(RingConfig::EVEN, 1..=nodes).unwrap().shares() {
+            let ratio = share as f64 / 2f64.powi(64) * nodes as f64;
+            assert!((ratio - 1.0).abs() < 0.05, "{node} of {nodes} has {ratio} of the ideal");
+        }
+    }
 }
 
 #[test]
