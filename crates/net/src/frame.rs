@@ -15,6 +15,7 @@ mod frozen;
 #[cfg(test)]
 mod tests;
 
+use bytes::Bytes;
 use thiserror::Error;
 
 pub(crate) use self::assembler::{Assembler, request_lane};
@@ -23,6 +24,31 @@ pub(crate) use self::line::Line;
 pub(crate) use self::outbox::{Abandoned, Outbox, Room};
 pub(crate) use self::reader::{Frame, FrameReader, detached};
 pub(crate) use self::writer::FrameWriter;
+
+/// What finds damage to the bodies of frames. Headers always have their checksum.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Integrity {
+    /// A crc32c in the header.
+    #[default]
+    Checksum,
+    /// The stream, which authenticates every byte. The header has zero in that place.
+    Sealed,
+}
+
+impl Integrity {
+    /// What two ends go by that have said these.
+    pub(crate) fn agreed(self, other: Self) -> Self {
+        if self == other { self } else { Self::Checksum }
+    }
+
+    /// What the header of a body of these chunks holds.
+    fn body_crc<'a>(self, chunks: impl IntoIterator<Item = &'a Bytes>) -> u32 {
+        match self {
+            Self::Checksum => chunks.into_iter().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk)),
+            Self::Sealed => 0,
+        }
+    }
+}
 
 /// What a peer sent that no honest peer sends over an honest wire. The connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

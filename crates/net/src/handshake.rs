@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::Stream;
 use crate::boots::Met;
-use crate::frame::{FrameReader, FrameWriter, Header, Kind, Outbox, Violation};
+use crate::frame::{FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Violation};
 
 /// Which lanes a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -111,7 +111,7 @@ impl Objection {
 /// | 12 | class of the connection: 0 main, 1 bulk |
 /// | 13 | what the accepting end has against the other: 0 nothing, 1 its proof of identity doesn't fit, 2 a later boot of the node has been met, 3 there is no place left; other numbers are objections too |
 /// | 14 | 1 if the dialling end still uses the connection before, and will end it in order, else 0 |
-/// | 15 | zero, ignored |
+/// | 15 | 1 if the own stream is sealed: it authenticates every byte; anything else says that it isn't |
 /// | 16..24 | cluster |
 /// | 24..32 | own node |
 /// | 32..40 | own boot |
@@ -131,6 +131,7 @@ pub(crate) struct Hello {
     pub(crate) body_max: u32,
     pub(crate) objection: Objection,
     pub(crate) continues: bool,
+    pub(crate) integrity: Integrity,
     pub(crate) started: u64,
 }
 
@@ -140,8 +141,18 @@ impl Hello {
     pub(crate) fn new(identity: NodeIdentity, expected: NodeId, class: Class, body_max: usize) -> Self {
         let body_max = u32::try_from(body_max).unwrap_or(u32::MAX);
         let versions = (VERSION, VERSION);
-        let objection = Objection::None;
-        Self { versions, class, identity, expected, body_max, objection, continues: false, started: 0 }
+        let (objection, integrity) = (Objection::None, Integrity::Checksum);
+        Self {
+            versions,
+            class,
+            identity,
+            expected,
+            body_max,
+            objection,
+            continues: false,
+            integrity,
+            started: 0,
+        }
     }
 
     pub(crate) fn encode(&self) -> [u8; Self::LEN] {
@@ -152,6 +163,7 @@ impl Hello {
         bytes[12] = self.class as u8;
         bytes[13] = self.objection.to_wire();
         bytes[14] = u8::from(self.continues);
+        bytes[15] = u8::from(self.integrity == Integrity::Sealed);
         bytes[16..24].copy_from_slice(&self.identity.cluster.get().to_le_bytes());
         bytes[24..32].copy_from_slice(&self.identity.node.get().to_le_bytes());
         bytes[32..40].copy_from_slice(&self.identity.boot.get().to_le_bytes());
@@ -180,8 +192,9 @@ impl Hello {
         let body_max = u64_at(bytes, 48) as u32;
         let expected = NodeId::new(u64_at(bytes, 40));
         let (objection, continues) = (Objection::from_wire(bytes[13]), bytes[14] == 1);
+        let integrity = if bytes[15] == 1 { Integrity::Sealed } else { Integrity::Checksum };
         let started = u64_at(bytes, 56);
-        Ok(Self { versions, class, identity, expected, body_max, objection, continues, started })
+        Ok(Self { versions, class, identity, expected, body_max, objection, continues, integrity, started })
     }
 
     /// Whom the other end meets in this, on a connection of that number.
@@ -242,7 +255,7 @@ pub(crate) async fn dial<T>(
         return Err(Refusal::Untrusted(Mistrust::WrongName).into());
     }
     let judged = judge(&theirs)?;
-    stream.establish();
+    establish(stream, reader, &theirs);
     Ok((theirs, judged))
 }
 
@@ -265,11 +278,19 @@ pub(crate) async fn accept(
     send(stream, &ours).await?;
     verdict?;
     ours.objection.verdict(Mistrust::WrongName)?;
-    stream.establish();
+    establish(stream, reader, &theirs);
     Ok(theirs)
 }
 
+/// From here on, frames are as the two hellos have it.
+fn establish(stream: &mut Stream, reader: &mut FrameReader, theirs: &Hello) {
+    stream.integrity = stream.integrity.agreed(theirs.integrity);
+    reader.set_integrity(stream.integrity);
+    stream.establish();
+}
+
 async fn send(stream: &mut Stream, hello: &Hello) -> io::Result<()> {
+    let hello = Hello { integrity: stream.integrity, ..*hello };
     let mut writer = FrameWriter::default();
     writer.push(Header::new(Kind::Hello), &Body::from(hello.encode().to_vec()));
     std::future::poll_fn(|cx| writer.poll_write(cx, &mut stream.writer)).await?;
@@ -304,3 +325,6 @@ const MAGIC: &[u8; 8] = b"quorate\0";
 const VERSION: u16 = 1;
 /// The longest hello of any later version.
 const HELLO_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests;

@@ -127,11 +127,12 @@ impl Inbound {
     ) -> Self {
         reader.set_body_max(Header::BODY_MAX);
         let (events, told) = mpsc::unbounded_channel();
+        let outbox = theirs.class.outbox().with_integrity(stream.integrity);
         Self {
             stream,
             reader,
             assembler: Assembler::new(config.body_max),
-            outbox: theirs.class.outbox(),
+            outbox,
             peer: theirs.identity,
             class: theirs.class,
             share: services.limits.share(theirs.identity.node),

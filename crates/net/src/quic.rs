@@ -237,7 +237,7 @@ impl Connector for QuicConnector {
         let (writer, reader) = connection.open_bi().await?;
         let writer = Writer::new(writer, connection, self.road.window.into());
         // The certificate was verified to be this node's.
-        Ok(Stream::from_halves(reader, writer).proven(move |identity| identity.node == node))
+        Ok(Stream::from_halves(reader, writer).sealed().proven(move |identity| identity.node == node))
     }
 
     async fn changed(&self, node: NodeId, _address: &str) {
@@ -311,7 +311,7 @@ async fn welcome(incoming: Incoming, server: Arc<ServerConfig>, tls: Tls, window
         connection.peer_identity().and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
     let certificate = chain.and_then(|chain| chain.into_iter().next());
     let (writer, reader) = connection.accept_bi().await?;
-    let stream = Stream::from_halves(reader, Writer::new(writer, connection, window.into()));
+    let stream = Stream::from_halves(reader, Writer::new(writer, connection, window.into())).sealed();
     Ok(match certificate {
         Some(certificate) => stream.proven(move |identity| tls.names_node(&certificate, identity.node)),
         None => stream,

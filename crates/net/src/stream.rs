@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
 use self::watched::{Signs, Watched};
+use crate::frame::Integrity;
 
 /// Opens byte streams to peers. Implement it, with [`Acceptor`], to bring another kind of stream: a Unix
 /// socket, TLS, vsock, a simulated link. [`Endpoint`](crate::Endpoint) supplies everything above.
@@ -106,6 +107,8 @@ impl fmt::Debug for Accepted {
 pub struct Stream {
     pub(crate) reader: Box<dyn AsyncRead + Send + Unpin>,
     pub(crate) writer: Box<dyn AsyncWrite + Send + Unpin>,
+    /// What this end offers, and after the handshake what both have agreed on.
+    pub(crate) integrity: Integrity,
     vouches: Option<Arc<Vouching>>,
     established: Option<Box<dyn FnOnce() + Send>>,
     /// Of life, beneath the layers around it.
@@ -130,6 +133,7 @@ impl Stream {
         Self {
             reader: Box::new(reader),
             writer: Box::new(writer),
+            integrity: Integrity::Checksum,
             vouches: None,
             established: None,
             signs: None,
@@ -148,6 +152,15 @@ impl Stream {
         self.vouches = Some(Arc::new(move |identity: &NodeIdentity| {
             before.as_ref().is_none_or(|before| before(identity)) && vouches(identity)
         }));
+        self
+    }
+
+    /// The same stream, which authenticates every byte and fails rather than give out a changed one, as TLS and QUIC do.
+    ///
+    /// If both ends say so, the bodies of frames go without their weaker checksum, which costs two thirds of what AES-GCM does. A
+    /// stream that is [wrapped](Self::wrapped) is not sealed any more, since nothing checks the layer's own work.
+    pub fn sealed(mut self) -> Self {
+        self.integrity = Integrity::Sealed;
         self
     }
 

@@ -104,6 +104,17 @@ fn ten_thousand_hellos_are_frozen() {
 }
 
 #[test]
+fn the_offer_of_a_sealed_stream_is_frozen() {
+    let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
+    let plain = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);
+    let (sealed, mut bytes) = (Hello { integrity: super::Integrity::Sealed, ..plain }, plain.encode());
+    bytes[15] = 1;
+    assert_eq!((sealed.encode(), Hello::decode(&bytes)), (bytes, Ok(sealed)));
+    bytes[15] = 2;
+    assert_eq!(Hello::decode(&bytes), Ok(plain));
+}
+
+#[test]
 fn objections_are_frozen() {
     let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
     let mut hello = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);

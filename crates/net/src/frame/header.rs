@@ -92,7 +92,7 @@ impl Kind {
 /// | bytes | what |
 /// |---|---|
 /// | 0..4 | length of the body in bytes |
-/// | 4..8 | crc32c of the body |
+/// | 4..8 | crc32c of the body; zero on a [sealed](super::Integrity::Sealed) connection |
 /// | 8 | kind |
 /// | 9 | lane; bit 7 says that the message goes on in another fragment |
 /// | 10..12 | protocol |

@@ -12,7 +12,7 @@ use super::assembler::split_chunks;
 use super::line::Line;
 use super::pace::{CRUMB, Pace};
 use super::writer::SHORT;
-use super::{FrameWriter, Header, Kind, detached};
+use super::{FrameWriter, Header, Integrity, Kind, detached};
 
 /// What is to be written to a connection, by lane.
 ///
@@ -83,6 +83,12 @@ impl Outbox {
     pub(crate) fn paced(mut self) -> Self {
         self.pace = Some(Pace::new(Instant::now()));
         self.is_paced = true;
+        self
+    }
+
+    /// The same, for a connection whose ends have agreed on this.
+    pub(crate) fn with_integrity(mut self, integrity: Integrity) -> Self {
+        self.writer.integrity = integrity;
         self
     }
 

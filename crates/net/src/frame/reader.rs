@@ -1,6 +1,6 @@
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Header, Violation};
+use super::{Header, Integrity, Violation};
 
 /// A frame that has arrived whole, its checksums verified.
 pub(crate) struct Frame {
@@ -22,16 +22,22 @@ pub(crate) struct FrameReader {
     /// The header of the frame whose body is still arriving.
     header: Option<Header>,
     body_max: usize,
+    integrity: Integrity,
 }
 
 impl FrameReader {
     pub(crate) fn new(body_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), header: None, body_max }
+        Self { buffer: BytesMut::new(), header: None, body_max, integrity: Integrity::Checksum }
     }
 
     /// Changes the longest body that is accepted from the next header on.
     pub(crate) fn set_body_max(&mut self, body_max: usize) {
         self.body_max = body_max;
+    }
+
+    /// Changes how bodies are checked from the next frame on.
+    pub(crate) fn set_integrity(&mut self, integrity: Integrity) {
+        self.integrity = integrity;
     }
 
     /// Where to read to: room for at least a few kilobytes.
@@ -72,7 +78,7 @@ impl FrameReader {
             // A small body behind a large one would keep the large one's memory alive for as long as it lives.
             self.renew();
         }
-        if crc32c::crc32c(&body) != header.body_crc {
+        if self.integrity.body_crc([&body]) != header.body_crc {
             return Err(Violation::BodyChecksum);
         }
         Ok(Some(Frame { header, body }))

@@ -301,7 +301,7 @@ proptest! {
         let class = Class::Main;
         let versions = (min, max);
         let hello =
-            Hello { versions, class, identity, expected, body_max, objection, continues, started };
+            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Default::default(), started };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         // A later version may append fields; a shorter hello is none.

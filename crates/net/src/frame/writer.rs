@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use quorate_transport::Body;
 use tokio::io::AsyncWrite;
 
-use super::Header;
+use super::{Header, Integrity};
 
 /// Gathers frames and writes them with as few system calls as possible.
 ///
@@ -15,6 +15,7 @@ use super::Header;
 /// chunks are written from where they are.
 #[derive(Default)]
 pub(crate) struct FrameWriter {
+    pub(super) integrity: Integrity,
     ready: VecDeque<Bytes>,
     /// The copied bytes behind those in `ready`.
     tail: BytesMut,
@@ -41,7 +42,7 @@ impl FrameWriter {
     pub(crate) fn push(&mut self, mut header: Header, body: &Body) {
         debug_assert!(body.len() <= u32::MAX as usize, "bodies are checked against body_max before");
         header.len = body.len() as u32;
-        header.body_crc = body.chunks().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk));
+        header.body_crc = self.integrity.body_crc(body.chunks());
         self.copy(&header.encode());
         for chunk in body.chunks() {
             if chunk.len() <= SHORT {

@@ -93,11 +93,12 @@ impl<'a> Connection<'a> {
     ) -> Self {
         reader.set_body_max(Header::BODY_MAX);
         let now = Instant::now();
+        let outbox = class.outbox().with_integrity(stream.integrity);
         Self {
             stream,
             reader,
             assembler: Assembler::new(config.body_max),
-            outbox: class.outbox(),
+            outbox,
             link,
             class,
             config,

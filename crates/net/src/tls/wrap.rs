@@ -45,7 +45,7 @@ impl<C: Connector> Connector for TlsConnector<C> {
             Ok(secured)
         });
         // The certificate was verified to be this node's.
-        Ok(secured.await?.proven(move |identity| identity.node == node))
+        Ok(secured.await?.sealed().proven(move |identity| identity.node == node))
     }
 
     async fn changed(&self, node: NodeId, address: &str) {
@@ -106,7 +106,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
             }
         }
     });
-    let secured = secured.await?;
+    let secured = secured.await?.sealed();
     Ok(match certificate {
         Some(certificate) => secured.proven(move |identity| tls.names_node(&certificate, identity.node)),
         None => secured,

@@ -1,0 +1,52 @@
+use super::*;
+
+/// What the dialling and the accepting end go by after a handshake over these streams, and what they read with.
+async fn shaken(
+    dialler: fn(Stream) -> Stream,
+    acceptor: fn(Stream) -> Stream,
+) -> [(Integrity, FrameReader); 2] {
+    let hello = |from, to| {
+        let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(from), BootId::new(from));
+        Hello::new(identity, NodeId::new(to), Class::Main, 1 << 20)
+    };
+    let (near, far) = tokio::io::duplex(1024);
+    let (mut near, mut far) = (dialler(Stream::new(near)), acceptor(Stream::new(far)));
+    let (mut near_reader, mut far_reader, ours) = (FrameReader::new(0), FrameReader::new(0), hello(1, 2));
+    tokio::try_join!(
+        dial(&mut near, &mut near_reader, &ours, |_| Ok(())),
+        accept(&mut far, &mut far_reader, |_| hello(2, 1), |_| Objection::None),
+    )
+    .expect("the two fit");
+    [(near.integrity, near_reader), (far.integrity, far_reader)]
+}
+
+fn read_without_checksum(mut reader: FrameReader) -> Result<bool, Violation> {
+    reader.room().extend_from_slice(&Header { len: 4, ..Header::new(Kind::OneWay) }.encode());
+    reader.room().extend_from_slice(b"body");
+    reader.next().map(|frame| frame.is_some())
+}
+
+#[tokio::test]
+async fn bodies_need_no_checksum_where_both_ends_are_sealed() {
+    for (integrity, reader) in shaken(Stream::sealed, Stream::sealed).await {
+        assert_eq!((integrity, read_without_checksum(reader)), (Integrity::Sealed, Ok(true)));
+    }
+}
+
+/// As behind a proxy that ends TLS.
+#[tokio::test]
+async fn bodies_keep_their_checksum_where_one_end_is_not_sealed() {
+    let plain = std::convert::identity;
+    let ends = [shaken(plain, Stream::sealed).await, shaken(Stream::sealed, plain).await];
+    for (integrity, reader) in ends.into_iter().flatten() {
+        assert_eq!(integrity, Integrity::Checksum);
+        assert_eq!(read_without_checksum(reader), Err(Violation::BodyChecksum));
+    }
+}
+
+#[tokio::test]
+async fn a_layer_around_a_sealed_stream_is_not_sealed() {
+    let sealed = Stream::new(tokio::io::duplex(1).0).sealed();
+    let wrapped = sealed.wrapped(|inner| async { Ok(inner) }).await.expect("the layer does nothing");
+    assert_eq!(wrapped.integrity, Integrity::Checksum);
+}
