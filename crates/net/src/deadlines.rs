@@ -1,11 +1,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 /// All deadlines of a connection, behind one timer.
 ///
-/// Calls mostly end long before their deadlines, in any order. Their entries stay behind and are swept out
+/// Calls mostly end long before their deadlines, so of those beyond the horizon only the earliest is noted. When that
+/// comes, the horizon moves on by [`AHEAD`] and the calls still in progress are looked through.
+///
+/// Those up to the horizon are kept in order. Entries of calls that have ended stay behind and are swept out
 /// once they outnumber the live ones, and no sooner than as many were added as the last sweep left: so adding
 /// costs a constant amortised time whatever a peer does, and memory is bounded by about twice the calls in
 /// progress.
@@ -14,12 +18,18 @@ pub(crate) struct Deadlines {
     entries: BinaryHeap<Reverse<(Instant, u32)>>,
     /// How many entries the last sweep left.
     left: usize,
+    horizon: Option<Instant>,
+    /// No deadline beyond the horizon is before this.
+    beyond: Option<Instant>,
 }
 
 impl Deadlines {
     /// Adds the deadline of call `id`. `is_live` tells which of those added before still count: an id alone
     /// doesn't, since it may be that of a later call.
     pub(crate) fn add(&mut self, at: Instant, id: u32, live: usize, is_live: impl Fn(Instant, u32) -> bool) {
+        if self.horizon.is_none_or(|horizon| at > horizon) {
+            return self.note_beyond(at);
+        }
         if self.entries.len() > 2 * live.max(self.left) + SWEEP_FROM {
             self.entries.retain(|Reverse((at, id))| is_live(*at, *id));
             self.left = self.entries.len();
@@ -29,7 +39,27 @@ impl Deadlines {
 
     /// When to look again. May be that of a call that has ended, never later than the first live one.
     pub(crate) fn earliest(&self) -> Option<Instant> {
-        self.entries.peek().map(|Reverse((at, _))| *at)
+        self.entries.peek().map(|Reverse((at, _))| *at).or(self.beyond)
+    }
+
+    /// Moves the horizon on, if it is time. To be done before passed deadlines are taken; `live` are all that still count.
+    pub(crate) fn look_ahead(&mut self, now: Instant, live: impl Iterator<Item = (Instant, u32)>) {
+        if self.beyond.take_if(|beyond| *beyond <= now).is_none() {
+            return;
+        }
+        let horizon = *self.horizon.insert(now + AHEAD);
+        self.entries.clear();
+        for (at, id) in live {
+            if at > horizon { self.note_beyond(at) } else { self.entries.push(Reverse((at, id))) }
+        }
+        self.left = self.entries.len();
+    }
+
+    fn note_beyond(&mut self, at: Instant) {
+        // Written only when it changes, so that callers on all cores share its cache line.
+        if self.beyond.is_none_or(|beyond| at < beyond) {
+            self.beyond = Some(at);
+        }
     }
 
     /// Takes out one deadline that has passed by `now`.
@@ -46,19 +76,54 @@ impl Deadlines {
     }
 }
 
+/// The calls in progress are looked through once in this time at most.
+const AHEAD: Duration = Duration::from_millis(100);
 /// Below this many entries, sweeping isn't worth it.
 const SWEEP_FROM: usize = 64;
 
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::time::Duration;
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
 
     use super::*;
+
+    proptest! {
+        #[test]
+        fn every_deadline_is_taken_at_its_time(steps in prop::collection::vec((0..30u64, 1..400u64, 0..8u32), 0..400)) {
+            let (mut deadlines, mut live, mut now) = (Deadlines::default(), BTreeMap::new(), Instant::now());
+            for (id, (pause_ms, within_ms, ended)) in (8..).zip(steps) {
+                let at = now + Duration::from_millis(within_ms);
+                live.insert(id, at);
+                deadlines.add(at, id, live.len(), |at, id| live.get(&id) == Some(&at));
+                live.remove(&(id - ended));
+                now += Duration::from_millis(pause_ms);
+                deadlines.look_ahead(now, live.iter().map(|(id, at)| (*at, *id)));
+                while let Some((at, id)) = deadlines.take_passed(now) {
+                    prop_assert!(at <= now);
+                    live.remove(&id);
+                }
+                let earliest = deadlines.earliest();
+                prop_assert!(earliest.is_none_or(|earliest| earliest > now), "the timer would spin");
+                prop_assert!(live.values().all(|at| earliest.is_some_and(|earliest| earliest <= *at)));
+            }
+        }
+    }
+
+    #[test]
+    fn near_deadlines_of_ended_calls_do_not_pile_up() {
+        let now = Instant::now();
+        let mut deadlines = Deadlines { horizon: Some(now + AHEAD), ..Deadlines::default() };
+        (0..10_000).for_each(|id| deadlines.add(now, id, 1, |_, _| false));
+        assert!((1..=2 * SWEEP_FROM).contains(&deadlines.len()), "{} entries", deadlines.len());
+    }
 
     #[test]
     fn sweeping_costs_a_constant_amortised_time() {
         let (mut deadlines, swept, now) = (Deadlines::default(), Cell::new(0), Instant::now());
+        deadlines.horizon = Some(now + Duration::from_secs(10));
         for step in 0..10_000 {
             // All of them seem to be live, though few are said to be.
             deadlines.add(now + Duration::from_millis(step), 5, 1, |_, _| {

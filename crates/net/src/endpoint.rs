@@ -4,9 +4,10 @@ mod bulk;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{Backoff, ClusterId, Jitter, NodeId, Rng};
@@ -63,7 +64,9 @@ pub(crate) struct Shared {
     pub(crate) boots: Boots,
     /// When this boot started, in nanoseconds since 1970.
     started: u64,
-    peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    /// Replaced as a whole, under `changing`: a lock for reading would be a cache line that all senders write to.
+    peers: ArcSwap<Peers>,
+    changing: Mutex<()>,
     rng: Mutex<Rng>,
 }
 
@@ -74,12 +77,11 @@ impl Shared {
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
-        self.peers.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+        self.peers.load().get(&node).cloned()
     }
 
     pub(crate) fn link(&self, node: NodeId, class: Class) -> Option<Arc<Link>> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
-        peers.get(&node).map(|peer| peer.link(class).clone())
+        self.peers.load().get(&node).map(|peer| peer.link(class).clone())
     }
 
     /// A generator for the jitter of one task.
@@ -87,10 +89,25 @@ impl Shared {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
     }
 
+    fn lock_peers(&self) -> MutexGuard<'_, ()> {
+        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change_peers<T>(&self, _locked: &MutexGuard<'_, ()>, change: impl FnOnce(&mut Peers) -> T) -> T {
+        let mut peers = Peers::clone(&self.peers.load());
+        let changed = change(&mut peers);
+        self.peers.store(Arc::new(peers));
+        changed
+    }
+
+    /// All of them, also one that is being set just now.
     fn peers(&self) -> Vec<Arc<Peer>> {
-        self.peers.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
+        let _locked = self.lock_peers();
+        self.peers.load().values().cloned().collect()
     }
 }
+
+type Peers = BTreeMap<NodeId, Arc<Peer>>;
 
 pub(crate) struct Peer {
     address: Mutex<String>,
@@ -139,15 +156,15 @@ impl Endpoint {
     /// attempt on, which then comes without a pause; a connection that stands is kept. The same address again
     /// changes nothing.
     ///
-    /// Does nothing for the node itself, and after a shutdown.
+    /// Does nothing for the node itself, and after a shutdown. A new peer costs a copy of the table of peers.
     pub fn set_peer(&self, node: NodeId, address: impl Into<String>) {
         let address = address.into();
-        let mut peers = self.shared.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let locked = self.shared.lock_peers();
         // Asked under the lock: a shutdown that begins now will find the peer in the table.
         if node == self.shared.local.node || *self.closing.borrow() {
             return;
         }
-        if let Some(peer) = peers.get(&node) {
+        if let Some(peer) = self.shared.peer(node) {
             if peer.readdress(address) {
                 peer.links().for_each(|link| link.readdressed());
             }
@@ -156,7 +173,7 @@ impl Endpoint {
         let link = || Arc::new(Link::new(&self.shared.config));
         let reach = Reach::new(node, self.shared.events.clone());
         let peer = Arc::new(Peer { address: Mutex::new(address), reach, main: link(), bulk: link() });
-        peers.insert(node, peer.clone());
+        self.shared.change_peers(&locked, |peers| peers.insert(node, peer.clone()));
         for class in [Class::Main, Class::Bulk] {
             let route = Route { node, class, peer: peer.clone(), shared: self.shared.clone() };
             let rng = self.shared.fork_rng();
@@ -175,11 +192,11 @@ impl Endpoint {
     /// the old one: calls under way on that end as indeterminate, and one-way messages on it may be lost. To
     /// change an address only, set it without removing the peer.
     pub fn remove_peer(&self, node: NodeId) {
-        let mut peers = self.shared.peers.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(peer) = peers.remove(&node) {
+        let locked = self.shared.lock_peers();
+        if let Some(peer) = self.shared.change_peers(&locked, |peers| peers.remove(&node)) {
             // Told under the lock: the same node may be set again at once, and be up.
             peer.reach.remove();
-            drop(peers);
+            drop(locked);
             peer.links().for_each(|link| link.close());
         }
     }
@@ -268,7 +285,7 @@ impl Transport for Endpoint {
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        match self.shared.peer(to) {
+        match self.shared.peers.load().get(&to) {
             Some(peer) => peer.link(Class::of(message.lane)).send(message),
             None if *self.closing.borrow() => Err(SendError::Closed(message)),
             None => Err(SendError::UnknownPeer(message)),

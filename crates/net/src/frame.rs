@@ -1,4 +1,7 @@
 //! Frames: a header of 32 bytes with a checksum of its own, and a body.
+//!
+//! What each frame passes through is inlined by force: a header that is written field by field and then moved as a whole
+//! stalls the processor at each move.
 
 mod assembler;
 mod header;

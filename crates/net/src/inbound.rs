@@ -360,6 +360,8 @@ impl Inbound {
 
     /// Drops handlers whose callers have given up by now. They need no answer.
     fn expire(&mut self, now: Instant) {
+        let live = self.calls.iter().filter_map(|(request, call)| Some((call.expires?, *request)));
+        self.deadlines.look_ahead(now, live);
         while let Some((at, request)) = self.deadlines.take_passed(now) {
             if self.calls.get(&request).is_some_and(|call| call.expires == Some(at)) {
                 self.calls.remove(&request);
@@ -367,25 +369,30 @@ impl Inbound {
         }
     }
 
+    #[inline]
     fn answer(&mut self, request: u32, lane: u8, result: Result<Body, Status>) {
-        let result = result.and_then(|body| {
-            if body.len() <= self.answer_max {
-                return Ok(body);
+        match &result {
+            Ok(body) if body.len() <= self.answer_max => self.reply(Kind::Reply, request, lane, body),
+            Ok(body) => {
+                let text =
+                    format!("an answer of {} bytes is over the limit of {}", body.len(), self.answer_max);
+                self.refuse(request, lane, &Status::new(StatusCode::Failed, text));
             }
-            let text = format!("an answer of {} bytes is over the limit of {}", body.len(), self.answer_max);
-            Err(Status::new(StatusCode::Failed, text))
-        });
-        let (kind, body) = match result {
-            Ok(body) => (Kind::Reply, body),
-            Err(status) => {
-                telemetry::refused_call(status.code());
-                (Kind::Failure, status_body(&status))
-            }
-        };
+            Err(status) => self.refuse(request, lane, status),
+        }
+    }
+
+    #[cold]
+    fn refuse(&mut self, request: u32, lane: u8, status: &Status) {
+        telemetry::refused_call(status.code());
+        self.reply(Kind::Failure, request, lane, &status_body(status));
+    }
+
+    fn reply(&mut self, kind: Kind, request: u32, lane: u8, body: &Body) {
         let mut header = Header::of_request(kind, request);
         header.lane = lane;
         self.traffic.sent(lane, Header::LEN + body.len());
-        self.outbox.push(header, &body);
+        self.outbox.push(header, body);
     }
 
     fn note(&self, ending: &Ending) {

@@ -152,6 +152,7 @@ impl Link {
     }
 
     /// Queues a request.
+    #[inline(always)]
     pub(crate) fn call(self: std::sync::Arc<Self>, message: Message) -> Result<Ticket, CallError> {
         if message.deadline.is_some_and(|deadline| deadline.is_zero()) {
             return Err(CallError::DeadlineExceeded { sent: false });
@@ -289,12 +290,14 @@ impl Link {
         drop(ended);
     }
 
+    #[inline]
     fn lock(&self) -> Locked<'_> {
         Locked::new(self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl State {
+    #[inline]
     fn admit(&mut self, message: &Message, max: usize, left: &mut Vec<Queued>) -> Result<(), Refused> {
         match self.phase {
             Phase::Open if self.leaving => return Err(Refused::Disconnected),
@@ -384,6 +387,7 @@ impl Refused {
 }
 
 /// When a message stops being worth anything; `None` for never.
+#[inline]
 fn expiry(message: &Message) -> Option<Instant> {
     message.deadline.and_then(|deadline| Instant::now().checked_add(deadline))
 }

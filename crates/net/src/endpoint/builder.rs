@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use quorate_core::{BootId, ClusterId, NodeId, Rng};
 use quorate_transport::{NodeIdentity, PeerEventSender, Registry};
 use tokio::runtime::Handle;
@@ -96,7 +97,8 @@ impl Builder {
             connector: Arc::new(connector),
             boots: Boots::new(boots_max),
             started: now(),
-            peers: RwLock::default(),
+            peers: ArcSwap::default(),
+            changing: Mutex::default(),
             rng: Mutex::new(Rng::from_seed(seed)),
         });
         let (closing, closed) = watch::channel(false);

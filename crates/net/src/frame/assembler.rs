@@ -21,6 +21,13 @@ impl Assembler {
         Self { parts: [None, None, None], body_max }
     }
 
+    /// Whether [`take`](Self::take) would give this frame out as it is, as it does nearly all. Asking spares moving it.
+    #[inline]
+    pub(crate) fn passes(&self, header: &Header) -> bool {
+        // With the mark that more follows, the number is that of no lane.
+        header.kind != Kind::Fragment && matches!(self.parts.get(usize::from(header.lane)), Some(None))
+    }
+
     /// Takes a frame in, and gives out the message that is whole with it, if any.
     pub(crate) fn take(&mut self, frame: Frame) -> Result<Option<Frame>, Violation> {
         let Frame { mut header, body } = frame;

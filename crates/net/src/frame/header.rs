@@ -63,6 +63,7 @@ impl Kind {
         Self::Reset,
     ];
 
+    #[inline]
     fn from_wire(number: u8) -> Result<Self, Violation> {
         Ok(match number {
             1 => Self::Hello,
@@ -133,14 +134,14 @@ impl Header {
         header
     }
 
+    #[inline]
     pub(crate) fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        bytes[0..4].copy_from_slice(&self.len.to_le_bytes());
-        bytes[4..8].copy_from_slice(&self.body_crc.to_le_bytes());
-        bytes[8] = self.kind as u8;
-        bytes[9] = self.lane;
-        bytes[10..12].copy_from_slice(&self.protocol.to_le_bytes());
-        bytes[12..16].copy_from_slice(&self.request.to_le_bytes());
+        // In whole words, as the checksum reads them: a load that spans several fresh stores has to wait for them.
+        let word = |low: u32, high: u32| (u64::from(low) | u64::from(high) << 32).to_le_bytes();
+        let route = self.kind as u32 | u32::from(self.lane) << 8 | u32::from(self.protocol) << 16;
+        bytes[0..8].copy_from_slice(&word(self.len, self.body_crc));
+        bytes[8..16].copy_from_slice(&word(route, self.request));
         bytes[16..24].copy_from_slice(&self.channel.to_le_bytes());
         bytes[24..28].copy_from_slice(&self.deadline_ms.to_le_bytes());
         let crc = crc32c::crc32c(&bytes[..28]);
@@ -148,6 +149,7 @@ impl Header {
         bytes
     }
 
+    #[inline(always)]
     pub(crate) fn decode(bytes: &[u8; Self::LEN]) -> Result<Self, Violation> {
         if crc32c::crc32c(&bytes[..28]) != u32_at(bytes, 28) {
             return Err(Violation::HeaderChecksum);
@@ -165,6 +167,7 @@ impl Header {
     }
 }
 
+#[inline]
 fn u32_at(bytes: &[u8; Header::LEN], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }

@@ -140,19 +140,24 @@ impl Outbox {
     }
 
     /// Adds a message on the lane of its header.
+    #[inline]
     pub(crate) fn push(&mut self, header: Header, body: &Body) {
         let lane = usize::from(header.lane).min(2);
         let size = Header::LEN + body.len();
         let overtakes = self.lanes[..=lane].iter().all(Line::is_empty);
         if overtakes && body.len() <= Header::BODY_MAX && size <= self.free() {
             self.hand_over(header, body);
-            return;
+        } else {
+            self.line_up(lane, header, body);
         }
+    }
+
+    fn line_up(&mut self, lane: usize, header: Header, body: &Body) {
         let chunks = body.chunks().map(|chunk| detached(chunk, SHORT)).collect();
         let request = matches!(header.kind, Kind::Request | Kind::Reply | Kind::Failure);
         let request = request.then_some(header.request);
         self.lanes[lane].push(request, Sending { header, chunks, left: body.len() });
-        self.waiting[lane] += size;
+        self.waiting[lane] += Header::LEN + body.len();
     }
 
     /// Adds a frame that goes before all messages and is never cut: a ping, a cancellation, a credit.
@@ -266,11 +271,13 @@ impl Outbox {
     }
 
     /// How many bytes may be handed to the writer.
+    #[inline]
     fn free(&self) -> usize {
         let free = self.budget.saturating_sub(self.writer.pending());
         self.pace.as_ref().filter(|_| self.is_paced).map_or(free, |pace| free.min(pace.room()))
     }
 
+    #[inline(always)]
     fn hand_over(&mut self, header: Header, body: &Body) {
         self.writer.push(on_wire(header), body);
         if self.pace.as_mut().is_some_and(|pace| pace.sent(Header::LEN + body.len())) {
@@ -280,6 +287,7 @@ impl Outbox {
 }
 
 /// A piece of a stream has its place in a lane here, and none in its header: its connection has but one.
+#[inline]
 fn on_wire(mut header: Header) -> Header {
     if matches!(header.kind, Kind::Open | Kind::Data | Kind::Finish | Kind::Reset) {
         header.lane = 0;

@@ -47,13 +47,16 @@ impl FrameReader {
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let missing = self.header.map_or(0, |header| header.len as usize).saturating_sub(self.buffer.len());
         let free = self.buffer.capacity() - self.buffer.len();
-        if free < ROOM_MIN.max(missing.min(READ)) {
+        // A batch that the buffer's end cuts in two is answered by two writes. Between frames, making room copies nothing.
+        let least = if self.buffer.is_empty() { READ / 2 } else { ROOM_MIN };
+        if free < least.max(missing.min(READ)) {
             self.buffer.reserve(missing.clamp(READ, self.buffer.len().max(READ)));
         }
         &mut self.buffer
     }
 
     /// The next frame; `None` until more has been read.
+    #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, Violation> {
         let header = match self.header {
             Some(header) => header,
@@ -64,11 +67,11 @@ impl FrameReader {
                     return Err(Violation::TooLong { len: header.len, max: self.body_max });
                 }
                 self.buffer.advance(Header::LEN);
-                self.header = Some(header);
                 header
             }
         };
         if self.buffer.len() < header.len as usize {
+            self.header = Some(header);
             return Ok(None);
         }
         self.header = None;

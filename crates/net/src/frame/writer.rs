@@ -29,6 +29,7 @@ pub(crate) struct FrameWriter {
 
 impl FrameWriter {
     /// How many bytes wait to be written, or flushed.
+    #[inline]
     pub(crate) fn pending(&self) -> usize {
         self.pending + self.unflushed
     }
@@ -39,6 +40,7 @@ impl FrameWriter {
     }
 
     /// Adds a frame. The header's length and checksum are filled in. The body's length must be below 2³².
+    #[inline(always)]
     pub(crate) fn push(&mut self, mut header: Header, body: &Body) {
         debug_assert!(body.len() <= u32::MAX as usize, "bodies are checked against body_max before");
         header.len = body.len() as u32;
@@ -55,6 +57,7 @@ impl FrameWriter {
         self.pending += Header::LEN + body.len();
     }
 
+    #[inline]
     fn copy(&mut self, bytes: &[u8]) {
         if self.tail.capacity() - self.tail.len() < bytes.len() {
             // A new buffer, or the old one if all of it has been written: growing would copy it.

@@ -27,9 +27,12 @@ impl Inbound {
             if self.is_deaf {
                 return Ok(());
             }
-            let Some(frame) = self.reader.next()? else { return Ok(()) };
-            self.has_heard |= matches!(frame.header.kind, Kind::OneWay | Kind::Request | Kind::Open);
-            let Some(Frame { header, body }) = self.assembler.take(frame)? else { continue };
+            let Some(Frame { mut header, mut body }) = self.reader.next()? else { return Ok(()) };
+            self.has_heard |= matches!(header.kind, Kind::OneWay | Kind::Request | Kind::Open);
+            if !self.assembler.passes(&header) {
+                let Some(whole) = self.assembler.take(Frame { header, body })? else { continue };
+                Frame { header, body } = whole;
+            }
             match header.kind {
                 Kind::OneWay | Kind::Request => {
                     let mut incoming = Incoming::new(ProtocolId::new(header.protocol), body);
@@ -114,6 +117,7 @@ impl Inbound {
         }
     }
 
+    #[inline(always)]
     fn begin(&mut self, cx: &mut Context<'_>, header: &Header, call: Incoming, now: Instant) {
         let (request, lane) = (header.request, header.lane);
         let (urgency, len) = (call.lane, call.body.len());
@@ -147,6 +151,7 @@ impl Inbound {
     }
 
     /// Whether a call may begin.
+    #[inline]
     fn admit(&self, call: &Incoming) -> Result<Place, Status> {
         if self.is_leaving {
             return Err(Status::new(StatusCode::Rejected, "the node is leaving"));
@@ -157,6 +162,7 @@ impl Inbound {
     }
 
     /// Handlers that were told to stop and haven't yet: the peer may not pile up more of them.
+    #[inline]
     fn check_orphans(&self) -> Result<(), Status> {
         let wanted = self.calls.len() + self.streams.len();
         let orphans = (Arc::strong_count(&self.running) - 1).saturating_sub(wanted);

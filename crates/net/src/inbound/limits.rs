@@ -78,6 +78,7 @@ impl CallLimits {
     }
 
     /// A place for a call of this protocol, if there is one.
+    #[inline]
     pub(super) fn place(&self, protocol: ProtocolId) -> Result<Place, Status> {
         let Some(limit) = self.0.protocols.get(&protocol) else { return Ok(Place(None)) };
         let place = Place(Some(limit.clone()));
@@ -105,6 +106,7 @@ impl Share {
 
     /// Whether the peer may have one more call in progress on this lane, with a body of this length. One that is longer than
     /// all of them may be together has to be alone.
+    #[inline]
     pub(super) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
         let Counts { calls, bytes } = self.counts(lane);
         let (calls, bytes) = (calls.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));

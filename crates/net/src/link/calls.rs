@@ -51,6 +51,7 @@ pub(super) struct Ended {
 }
 
 impl Drop for Ended {
+    #[inline]
     fn drop(&mut self) {
         if let Some((answer, result)) = self.answer.take() {
             // An error only says that the caller has given up.
@@ -121,6 +122,8 @@ impl Calls {
     }
 
     pub(super) fn take_passed(&mut self, now: Instant) -> Option<(u32, Call)> {
+        let live = self.slots.iter().flatten().filter_map(|call| Some((call.expires?, call.id)));
+        self.deadlines.look_ahead(now, live);
         while let Some((at, id)) = self.deadlines.take_passed(now) {
             // Numbers come round again; the deadline tells whether it is still the same call.
             if found(&self.slots, id).is_some_and(|call| call.expires == Some(at)) {
@@ -130,6 +133,7 @@ impl Calls {
         None
     }
 
+    #[inline]
     pub(super) fn remove(&mut self, id: u32) -> Option<Call> {
         if self.slots.is_empty() {
             return None;
@@ -141,6 +145,7 @@ impl Calls {
     }
 
     /// Notes that a call leaves this node. False if it has ended already.
+    #[inline]
     pub(super) fn mark_sent(&mut self, id: u32) -> bool {
         if self.slots.is_empty() {
             return false;
@@ -155,11 +160,13 @@ impl Calls {
         }
     }
 
+    #[inline(always)]
     pub(super) fn end(&mut self, id: u32, result: Answer) -> Option<Ended> {
         self.remove(id).map(|call| Ended { answer: Some((call.answer, result)) })
     }
 
     /// Ends a call that an answer came for; there is none to one that wasn't sent.
+    #[inline(always)]
     pub(super) fn end_sent(&mut self, id: u32, result: Answer) -> Option<Ended> {
         if found(&self.slots, id)?.sent { self.end(id, result) } else { None }
     }
@@ -218,6 +225,7 @@ impl Ticket {
 impl Future for Ticket {
     type Output = Answer;
 
+    #[inline]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
         let answer = std::task::ready!(Pin::new(&mut self.answer).poll(cx));
         self.ended = true;
@@ -227,6 +235,7 @@ impl Future for Ticket {
 }
 
 impl Drop for Ticket {
+    #[inline]
     fn drop(&mut self) {
         if !self.ended {
             self.link.cancel(self.id);

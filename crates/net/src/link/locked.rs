@@ -34,6 +34,7 @@ impl DerefMut for Locked<'_> {
 }
 
 impl Drop for Locked<'_> {
+    #[inline]
     fn drop(&mut self) {
         let due = self.0.take().and_then(|mut state| state.due.take());
         if let Some(waker) = due {
@@ -52,6 +53,7 @@ pub(super) struct Left {
 }
 
 impl Drop for Left {
+    #[inline]
     fn drop(&mut self) {
         self.wakers.drain(..).for_each(Waker::wake);
     }

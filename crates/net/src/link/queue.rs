@@ -48,6 +48,7 @@ impl Queue {
         self.messages.len() - self.gaps
     }
 
+    #[inline(always)]
     fn pop(&mut self) -> Option<Queued> {
         loop {
             match self.messages.pop_front()?.1 {
@@ -97,6 +98,7 @@ impl Queues {
         Self { lanes: Default::default(), messages_max, bytes_max }
     }
 
+    #[inline]
     pub(super) fn has_room(&self, lane: Lane, len: usize) -> bool {
         let queue = &self.lanes[lane.index()];
         queue.len() < self.messages_max && queue.bytes.saturating_add(len) <= self.bytes_max
@@ -108,6 +110,7 @@ impl Queues {
     }
 
     /// Adds a message. What a peer is slow to take is held in memory of its own, and what it came in is moved to `left`.
+    #[inline(always)]
     pub(super) fn push(&mut self, mut queued: Queued, left: &mut Vec<Queued>) {
         let queue = &mut self.lanes[queued.message.lane.index()];
         if queue.len() >= SLICES_MAX {
@@ -136,6 +139,7 @@ impl Queues {
     }
 
     /// The oldest message of the most urgent of the first `lanes` lanes that has any.
+    #[inline(always)]
     pub(super) fn pop(&mut self, lanes: usize) -> Option<Queued> {
         self.lanes[..lanes].iter_mut().find(|queue| queue.len() > 0)?.pop()
     }

@@ -185,20 +185,20 @@ impl<'a> Connection<'a> {
 
     /// What takes over, if this is the moment.
     fn retired(&mut self) -> Option<Retiring> {
-        let now = Instant::now();
-        if !self.is_to_retire(now) {
+        if !self.is_to_retire() {
             return None;
         }
         if self.link.has_sent() {
             self.link.give_up_sent();
         }
-        let is_last = now >= self.retiring.as_ref()?.last;
+        let is_last = Instant::now() >= self.retiring.as_ref()?.last;
         if self.outbox.is_done() || is_last { self.retiring.take() } else { None }
     }
 
     /// Whether another connection is to take over, or this one to give up the calls that keep it from that.
-    fn is_to_retire(&self, now: Instant) -> bool {
+    fn is_to_retire(&self) -> bool {
         self.retiring.as_ref().is_some_and(|retiring| {
+            let now = Instant::now();
             let is_due = if self.link.has_sent() { now >= retiring.end } else { self.outbox.is_done() };
             is_due || now >= retiring.last
         })
@@ -275,7 +275,7 @@ impl<'a> Connection<'a> {
             timer.as_mut().reset(wanted);
         }
         step.timer = timer.poll(cx).is_ready();
-        let is_over = self.is_to_retire(Instant::now());
+        let is_over = self.is_to_retire();
         if step.read || step.timer || step.signal.is_some() || is_over {
             Poll::Ready(Ok(step))
         } else {
@@ -298,13 +298,14 @@ impl<'a> Connection<'a> {
         self.link.take(now, self.outbox.room(), share, &mut batch);
         telemetry::queue_depth(self.class, batch.left);
         let mut taken = 0;
-        for queued in batch.messages.drain(..) {
-            let header = header_of(&queued, now);
+        for queued in &batch.messages {
+            let header = header_of(queued, now);
             let len = Header::LEN + queued.message.body.len();
             taken += len;
             self.traffic.sent(header.lane, len);
             self.outbox.push(header, &queued.message.body);
         }
+        batch.messages.clear();
         // After the requests: one of them may be cancelled here.
         for request in batch.cancels.drain(..) {
             if self.outbox.abandon(request) != Abandoned::Untouched {
@@ -330,8 +331,11 @@ impl<'a> Connection<'a> {
     }
 
     fn hear(&mut self) -> Result<(), Violation> {
-        while let Some(frame) = self.reader.next()? {
-            let Some(Frame { header, body }) = self.assembler.take(frame)? else { continue };
+        while let Some(Frame { mut header, mut body }) = self.reader.next()? {
+            if !self.assembler.passes(&header) {
+                let Some(whole) = self.assembler.take(Frame { header, body })? else { continue };
+                Frame { header, body } = whole;
+            }
             match header.kind {
                 Kind::Reply => self.answers.push((header.request, Ok(body))),
                 Kind::Failure => self.answers.push((header.request, Err(status_of(body)))),
@@ -375,7 +379,7 @@ fn header_of(queued: &Queued, now: Instant) -> Header {
     header.protocol = message.protocol.get();
     header.channel = message.channel;
     header.deadline_ms = queued.expires.map_or(0, |expires| {
-        let remaining = expires.duration_since(now).as_nanos().div_ceil(1_000_000);
+        let remaining = expires.duration_since(now).saturating_add(Duration::from_nanos(999_999)).as_millis();
         u32::try_from(remaining).unwrap_or(u32::MAX).max(1)
     });
     header
