@@ -49,22 +49,20 @@ pub(crate) async fn start() -> Echo {
     let (reader, frames) = split(TcpStream::connect(address).await.expect("the server listens"));
     let waiting = Arc::new(Mutex::new(Waiting::default()));
     tokio::spawn(receive(reader, waiting.clone()));
-    crate::echo(move |body| {
-        let (waiting, frames) = (waiting.clone(), frames.clone());
-        async move {
-            let (answer, answered) = oneshot::channel();
-            let id = {
-                let mut waiting = waiting.lock().expect("nobody panics");
-                let id = waiting.free.pop().unwrap_or_else(|| {
-                    waiting.calls.push(None);
-                    waiting.calls.len() as u32 - 1
-                });
-                waiting.calls[id as usize] = Some(answer);
-                id
-            };
-            frames.send((id, body)).await.expect("the writer lives");
-            answered.await.expect("the reader lives")
-        }
+    let (waiting, frames) = crate::kept((waiting, frames));
+    crate::echo(move |body| async move {
+        let (answer, answered) = oneshot::channel();
+        let id = {
+            let mut waiting = waiting.lock().expect("nobody panics");
+            let id = waiting.free.pop().unwrap_or_else(|| {
+                waiting.calls.push(None);
+                waiting.calls.len() as u32 - 1
+            });
+            waiting.calls[id as usize] = Some(answer);
+            id
+        };
+        frames.send((id, body)).await.expect("the writer lives");
+        answered.await.expect("the reader lives")
     })
 }
 

@@ -4,7 +4,7 @@
 //! framed loop can do (`limit.rs`), in turns in the same run. All of ours and the limit have checksums on; all but the
 //! limit carry a deadline of ten seconds. In the rows named `waiting` our handler awaits something, which costs it a
 //! task; tarpc's and tonic's always have one. The rows named `tls` compare ours over TLS with ours in the clear,
-//! with the default provider and with aws-lc-rs.
+//! with the default provider and with aws-lc-rs; there the cipher's tag takes the place of the bodies' checksum.
 //!
 //! `cargo bench -p quorate-benches --bench transport`; `-- 64B` runs the rows whose name contains that.
 
@@ -21,7 +21,8 @@ use cpu_time::ProcessTime;
 use quorate_benches::{Better, Row, median};
 use quorate_net::TlsProvider;
 
-const TURNS: usize = 5;
+/// Many short ones: a shared machine changes its pace within seconds.
+const TURNS: usize = 15;
 
 /// Sends one request and waits for its answer.
 type Echo = Arc<dyn Fn(Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync>;
@@ -33,12 +34,18 @@ where
     Arc::new(move |body| Box::pin(call(body)))
 }
 
+/// Keeps a client for the rest of the run, so that calls borrow it and no clone of it is measured.
+fn kept<T>(client: T) -> &'static T {
+    Box::leak(Box::new(client))
+}
+
 /// CPU microseconds a request of both ends.
 async fn measured(call: &Echo, body: &Bytes, in_flight: usize, requests: usize) -> f64 {
     let began = ProcessTime::now();
     let tasks: Vec<_> = (0..in_flight)
         .map(|_| {
-            let (call, body) = (call.clone(), body.clone());
+            // A body of its own, as real callers have: all would else count references in one place.
+            let (call, body) = (call.clone(), Bytes::copy_from_slice(body));
             tokio::spawn(async move {
                 for _ in 0..requests / in_flight {
                     assert_eq!(call(body.clone()).await.len(), body.len());
@@ -108,7 +115,7 @@ async fn run(pair: &Pair<'_>, size: &str, body: &Bytes, only: &str) {
     if !name.contains(only) && !peer_name.contains(only) {
         return;
     }
-    let requests = if in_flight == 1 { 10_000 } else { 64_000 };
+    let requests = if in_flight == 1 { 3_000 } else { 25_600 };
     let (mut own, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..TURNS {
         own.push(measured(ours, body, in_flight, requests).await);

@@ -37,8 +37,7 @@ impl Handler for Answers {
 
 /// Two endpoints that know each other.
 pub(crate) struct Pair {
-    client: Arc<Endpoint>,
-    server: Arc<Endpoint>,
+    client: &'static Endpoint,
 }
 
 impl Pair {
@@ -65,15 +64,14 @@ impl Pair {
     async fn meet(client: Endpoint, server: Endpoint) -> Self {
         server.register(PROTOCOL, Arc::new(Answers)).expect("it is the only handler").forever();
         client.call(SERVER, Message::new(PROTOCOL, "")).await.expect("the server answers");
-        Self { client: Arc::new(client), server: Arc::new(server) }
+        let (client, _server) = crate::kept((client, server));
+        Self { client }
     }
 
     /// Calls on `channel`.
     pub(crate) fn echo(&self, channel: u64) -> Echo {
-        // The server is held by the closure, so that it lives as long as anybody calls.
-        let (client, server) = (self.client.clone(), self.server.clone());
+        let client = self.client;
         crate::echo(move |body| {
-            let (client, _server) = (client.clone(), &server);
             let message = Message::new(PROTOCOL, body).on_channel(channel).within(DEADLINE);
             async move { client.call(SERVER, message).await.expect("the server answers") }
         })

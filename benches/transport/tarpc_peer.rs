@@ -37,9 +37,8 @@ pub(crate) async fn start() -> Echo {
     let transport = transport.await.expect("the server listens");
     let mut config = tarpc::client::Config::default();
     config.pending_request_buffer = 1024;
-    let client = PeerClient::new(config, transport).spawn();
+    let client = crate::kept(PeerClient::new(config, transport).spawn());
     crate::echo(move |body| {
-        let client = client.clone();
         // The context's deadline is ten seconds from now.
         async move { client.echo(tarpc::context::current(), body).await.expect("the server answers") }
     })
