@@ -2,21 +2,20 @@
 //! each detector knows at the same rate of mistakes.
 //!
 //! CPU time for the costs. The detection times are exact: they come from traces and depend on their seeds alone. In
-//! the environment, `TURNS` changes how often the costs are measured, `SEEDS` over how many seeds the detection times
-//! are taken (both at least five), `BEATS` how long the traces are.
+//! the environment, `TURNS` changes how often the costs are measured (at least five times), `SEEDS` over how many seeds
+//! the detection times are taken (0 leaves them out), `FIRST_SEED` which these are, `BEATS` how long the traces are.
+
+mod quality;
 
 use std::cell::Cell;
 use std::hint::black_box;
 use std::rc::Rc;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cpu_time::ThreadTime;
 use phi_accrual_failure_detector::{Builder, Clock, Detector as _, FailureDetector, UnsyncState};
-use quorate_benches::{Better, Row, geometric_mean, median};
+use quorate_benches::{Better, Row, median};
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_failure_detector::trace::{Kind, Trace, calibrate};
 use quorate_failure_detector::{
     Aim, Beat, Config, Detector, Heartbeat, Input, Method, Phi, PhiConfig, Watcher,
 };
@@ -183,141 +182,16 @@ fn checks(config: &Config, arrivals: Arrivals) -> (f64, f64) {
     ((checking - clock) / both, (hearing - clock) / both)
 }
 
-/// What a seed's traces gave: milliseconds of each detector on the second half and on a fresh trace, and the mistakes an
-/// hour that were made on each.
-#[derive(Clone, Copy)]
-struct Worth {
-    method: Method,
-    second: f64,
-    fresh: f64,
-    second_rate: f64,
-    fresh_rate: f64,
-}
-
-fn score(kind: Kind, seed: u64, per_hour: f64, beats: u64) -> Vec<Worth> {
-    let trace = kind.generate(seed, beats);
-    let fresh = kind.generate(seed + FRESH, beats);
-    let (first, second) = trace.halves();
-    let replay = |trace: &Trace, method, level| {
-        let score = trace.replay(method, level);
-        (score.detection.as_secs_f64() * 1e3, score.mistakes_per_hour)
-    };
-    let cell = |method| {
-        let level = calibrate(method, &first, per_hour);
-        let ((second, second_rate), (fresh, fresh_rate)) =
-            (replay(&second, method, level), replay(&fresh, method, level));
-        Worth { method, second, fresh, second_rate, fresh_rate }
-    };
-    Method::ALL.map(cell).into()
-}
-
-/// Every seed, kind and level, on two threads.
-fn scores(seeds: u64, beats: u64) -> Vec<(Kind, f64, Vec<Worth>)> {
-    let jobs: Vec<_> = Kind::ALL
-        .into_iter()
-        .flat_map(|kind| {
-            LEVELS.into_iter().flat_map(move |level| (0..seeds).map(move |seed| (kind, level, seed)))
-        })
-        .collect();
-    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
-    std::thread::scope(|scope| {
-        for _ in 0..2 {
-            scope.spawn(|| {
-                while let Some((kind, level, seed)) = jobs.get(next.fetch_add(1, Ordering::Relaxed)).copied()
-                {
-                    let cells = score(kind, FIRST_SEED + seed, level, beats);
-                    done.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((kind, level, cells));
-                }
-            });
-        }
-    });
-    done.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
-fn qualities(seeds: u64, beats: u64) {
-    let scores = scores(seeds, beats);
-    let mut ratios: Vec<(Method, Vec<f64>)> =
-        Method::ALL.into_iter().map(|method| (method, Vec::new())).collect();
-    for kind in Kind::ALL {
-        for level in LEVELS {
-            for (part, figure, rate) in PARTS_OF_SCORE {
-                // The median over the seeds for each detector, and the best of the classical ones by that.
-                let of = |method: Method, figure: fn(&Worth) -> f64| {
-                    let here = scores.iter().filter(|(k, l, _)| *k == kind && *l == level);
-                    let cells = here.flat_map(|(_, _, cells)| cells).filter(|cell| cell.method == method);
-                    median(cells.map(figure).collect())
-                };
-                let ours = of(Method::Adaptive, figure);
-                let mut best = (f64::INFINITY, Method::Fixed);
-                for (method, ratios) in ratios.iter_mut().filter(|(method, _)| *method != Method::Adaptive) {
-                    let theirs = of(*method, figure);
-                    ratios.push(theirs / ours);
-                    if theirs < best.0 {
-                        best = (theirs, *method);
-                    }
-                }
-                let row = Row {
-                    name: format!("detector/{kind}/{level}{part}"),
-                    ours,
-                    peer: best.0,
-                    peer_name: name(best.1),
-                    unit: "ms",
-                    better: Better::Lower,
-                    goal: 1.0 / 1.15,
-                };
-                let rates = (of(Method::Adaptive, rate), of(best.1, rate));
-                let worst = worst(&scores, kind, level, figure);
-                println!("{row} mistakes_per_hour={:.1}/{:.1} worst_trace={worst:.2}", rates.0, rates.1);
-            }
-        }
-    }
-    for (method, ratios) in ratios.iter().filter(|(method, _)| *method != Method::Adaptive) {
-        let (name, peer_name, unit) = ("detector/geometric_mean".to_owned(), name(*method), "ours");
-        let (ours, peer) = (1.0, geometric_mean(ratios));
-        println!("{}", Row { name, ours, peer, peer_name, unit, better: Better::Lower, goal: 1.0 });
-    }
-}
-
-/// How many times the best classical detector's time ours takes on the trace where that is most: the medians hide it.
-fn worst(scores: &[(Kind, f64, Vec<Worth>)], kind: Kind, level: f64, figure: Figure) -> f64 {
-    let here = scores.iter().filter(|(k, l, _)| *k == kind && *l == level);
-    let ratio = |(_, _, cells): &(Kind, f64, Vec<Worth>)| {
-        let (ours, others): (Vec<_>, Vec<_>) = cells.iter().partition(|cell| cell.method == Method::Adaptive);
-        let best = others.into_iter().map(figure).fold(f64::INFINITY, f64::min);
-        ours.into_iter().map(figure).fold(0.0, f64::max) / best
-    };
-    here.map(ratio).fold(0.0, f64::max)
-}
-
-fn name(method: Method) -> &'static str {
-    match method {
-        Method::Adaptive => "adaptive",
-        Method::Fixed => "fixed",
-        Method::Phi => "phi",
-        Method::Exponential => "exponential",
-        Method::Chen => "chen",
-        Method::TwoWindow => "two-window",
-        Method::Bertier => "bertier",
-        Method::Longest => "longest",
-    }
-}
-
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
 }
 
 fn main() {
     costs(setting("TURNS", 11).max(5) as usize);
-    qualities(setting("SEEDS", 5).max(5), setting("BEATS", 600_000));
+    let first = setting("FIRST_SEED", 500);
+    quality::run(first..first + setting("SEEDS", 9), setting("BEATS", 600_000));
 }
 
-type Figure = fn(&Worth) -> f64;
-
-/// The end of a row's name, and what it holds.
-const PARTS_OF_SCORE: [(&str, Figure, Figure); 2] = [
-    ("", |cell| cell.second, |cell| cell.second_rate),
-    ("/fresh", |cell| cell.fresh, |cell| cell.fresh_rate),
-];
 const PEER: &str = "phi-accrual-failure-detector-0.1.0";
 const WINDOW: usize = 1_000;
 const OPERATIONS: u64 = 1_000_000;
@@ -327,6 +201,3 @@ const WARM: u64 = 20;
 const SECONDS: u64 = 20;
 /// Nanoseconds a peer and second.
 const CHECK_BAR: f64 = 50.0;
-const LEVELS: [f64; 3] = [100.0, 10.0, 1.0];
-const FIRST_SEED: u64 = 500;
-const FRESH: u64 = 1_000_000;
