@@ -11,6 +11,7 @@ mod retreat;
 mod roles;
 mod sequential;
 pub mod session;
+mod thinning;
 pub mod txn;
 mod value;
 mod words;

@@ -19,11 +19,12 @@ use std::collections::BTreeMap;
 use super::history::{History, Operation, Reply};
 use super::model::{Decision, Model};
 use super::value::Value;
-use prepare::{Item, Prepared};
+use prepare::Prepared;
 use search::{Progress, Search};
 
 pub(super) use minimal::minimal_spelt;
 pub use minimal::{Minimal, Start, minimal};
+pub(super) use prepare::Item;
 
 /// Whether every operation can be given one moment between its invocation and its return at which it seems to
 /// happen at once (Herlihy and Wing, "Linearizability", TOPLAS 1990).

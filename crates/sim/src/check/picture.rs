@@ -31,11 +31,8 @@ pub fn minimal<I: Display, O: Display>(
 ) -> String {
     let operations: Vec<_> = least.operations.iter().map(|id| (*id, &history.operations()[*id])).collect();
     let held = least.start.as_ref().map(|start| start.told(TITLE_MAX - BEFORE_LETTERS_MAX));
-    draw(
-        title,
-        &operations,
-        &Notes { order: &[], blocked: Some(violation.blocked), optional: &least.optional, held },
-    )
+    let blocked = least.operations.last().copied().or(Some(violation.blocked));
+    draw(title, &operations, &Notes { order: &[], blocked, optional: &least.optional, held })
 }
 
 /// What is known of the operations that are drawn.

@@ -155,3 +155,13 @@ fn of_many_transactions_the_impossible_one_is_told_and_drawn() {
     let svg = fs::read_to_string(&picture).expect("the picture");
     assert!(svg.contains("T80: read") && svg.contains("22 transactions"), "{svg}");
 }
+
+#[test]
+fn a_part_keeps_the_lost_requests_that_explain_all_before_the_blamed_one() {
+    let cas = |expected: i64, new: i64| Call::Cas { expected: expected.into(), new: new.into() };
+    let mut story = Story::new();
+    story.lose(Call::Write(1.into()));
+    story.lose(Call::Write(1.into()));
+    (2..5).for_each(|new| story.add(cas(1, new), true.into()));
+    assert_eq!(story.explained(&Register::default()).operations, [0, 1, 2, 3, 4]);
+}

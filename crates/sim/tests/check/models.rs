@@ -6,7 +6,8 @@ use crate::specs::Spec;
 use quorate_core::Rng;
 use quorate_sim::check::{
     AppendList, Budget, Call, CasRegister, Counter, Decision, Effect, History, Kv, Lock, Minimal, Model,
-    Operation, Queue, Register, Reply, Set, Span, Value, Verdict, linearizable, minimal, sequential,
+    Operation, Queue, Register, Reply, Set, Span, Value, Verdict, linearizable, minimal, minimal_sequential,
+    sequential,
 };
 
 /// Histories for each model; `QUORATE_CHECK_CASES` sets another number.
@@ -37,13 +38,17 @@ where
             Verdict::Violated(violation) => {
                 broken += 1;
                 let least = minimal(model, &history, violation, 1_000_000);
-                is_broken(model, spec, operations, &least, seed);
+                is_broken(model, spec, operations, &least, Order::RealTime, seed);
             }
             Verdict::Unknown(_) => panic!("{name}, seed {seed}: unknown within the budget"),
         }
         let expected = has_order(spec, operations, Order::Process);
         let verdict = sequential(model, &history, &Budget::default());
         assert_eq!(verdict.holds(), expected, "sequential {name}, seed {seed}: {operations:#?}\n{verdict:?}");
+        if let Verdict::Violated(violation) = &verdict {
+            let least = minimal_sequential(model, &history, violation, 1_000_000);
+            is_broken(model, spec, operations, &least, Order::Process, seed);
+        }
     }
     assert!(
         held * 50 > cases() && broken * 50 > cases(),
@@ -118,27 +123,27 @@ fn is_an_order(spec: Spec, operations: &[Operation], key: &Value, order: &[usize
     }
 }
 
-/// The minimal part has no order either, and no more can be taken from it.
-fn is_broken<M>(model: &M, spec: Spec, operations: &[Operation], least: &Minimal, seed: u64)
+/// The minimal part has no order either, but has one without the answer that is blamed; and nothing that was left out
+/// would explain it.
+fn is_broken<M>(model: &M, spec: Spec, operations: &[Operation], least: &Minimal, order: Order, seed: u64)
 where
     M: Model<Input = Call, Output = Value>,
 {
-    let part = |left_out: Option<usize>| -> Vec<Operation> {
-        let mut part = Vec::new();
-        for id in &least.operations {
-            let mut operation = operations[*id].clone();
-            let observes = model.effect(&operation.call, operation.output()) == Effect::Observe;
-            if left_out == Some(*id) && observes {
-                continue;
+    let is_explained = |ids: &[usize], answered: &[usize]| {
+        let told = |(id, operation): (usize, &Operation)| match operation.output() {
+            _ if !ids.contains(&id) => None,
+            Some(output) if !answered.contains(&id) || least.optional.contains(&id) => {
+                let changes = model.effect(&operation.call, Some(output)) != Effect::Observe;
+                changes.then(|| Operation { reply: Reply::Unknown, ..operation.clone() })
             }
-            if least.optional.contains(id) || left_out == Some(*id) {
-                operation.reply = Reply::Unknown;
-            }
-            part.push(operation);
-        }
-        part
+            _ => Some(operation.clone()),
+        };
+        has_order(spec, &operations.iter().enumerate().filter_map(told).collect::<Vec<_>>(), order)
     };
-    assert!(!has_order(spec, &part(None), Order::RealTime), "seed {seed}: {least:?} of {operations:#?}");
+    let (part, all) = (&least.operations, Vec::from_iter(0..operations.len()));
+    let found =
+        [is_explained(part, part), is_explained(part, &part[..part.len() - 1]), is_explained(&all, part)];
+    assert_eq!(found, [false, true, false], "seed {seed}: {least:?} of {operations:?}");
     assert!(least.complete, "seed {seed}: the effort is enough for a small history");
 }
 

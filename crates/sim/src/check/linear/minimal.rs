@@ -1,6 +1,7 @@
 use super::super::history::{History, Operation, OperationId};
 use super::super::model::{Decision, Effect, Model};
 use super::super::picture::cut_middle;
+use super::super::thinning::Thinning;
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::{FIRST_TURN, Violation, blocks, decided, objects};
@@ -112,7 +113,7 @@ pub(crate) fn minimal_spelt<M: Model>(
         let share = left / (places.len() - tried) as u64;
         let mut shrink = Shrink::new(model, operations, violation.blocked, share);
         let found = match place {
-            0 => Some(shrink.refute(items.clone(), &whole)),
+            0 => Some(shrink.refute(&items, &whole)),
             _ => shrink.refute_from(&items, *place),
         };
         left -= share - shrink.effort;
@@ -207,20 +208,15 @@ impl<'a, M: Model> Shrink<'a, M> {
 
     /// What of the items can't be explained from the initial state on; of the `whole` object, if what has no order came
     /// later than the violation says.
-    fn refute(&mut self, mut items: Vec<Item>, whole: &[Item]) -> Vec<Item> {
-        let mut outcome = self.outcome(&items);
-        if outcome == Some(Progress::Done) {
+    fn refute(&mut self, items: &[Item], whole: &[Item]) -> Vec<Item> {
+        let mut items = self.as_known(items);
+        let mut has_order = self.has_order(&items);
+        if has_order == Some(true) {
             items = whole.to_vec();
-            outcome = self.outcome(&items);
+            has_order = self.has_order(&items);
         }
-        if outcome == Some(Progress::Stuck) {
-            self.relax(&mut items);
-            self.drop_optional(&mut items);
-        } else {
-            // Only what the effort did not suffice for comes here.
-            self.complete = false;
-        }
-        items
+        self.complete = has_order == Some(false);
+        if self.complete { self.thin(items) } else { items }
     }
 
     /// What of the items from `place` on can't be explained, whatever the object held there. `None` if that can't be found
@@ -239,27 +235,66 @@ impl<'a, M: Model> Shrink<'a, M> {
         let mut items: Vec<Item> = before.iter().filter(is_pending).copied().collect();
         self.start = Some((last, items.iter().map(|item| item.id).collect()));
         items.extend(after);
-        if !self.is_stuck(&items) {
-            return None;
+        let items = self.as_known(&items);
+        (self.has_order(&items) == Some(false)).then(|| self.thin(items))
+    }
+
+    /// Without the answers that came after the blocked one: what explains them may have begun later than all items.
+    fn as_known(&self, items: &[Item]) -> Vec<Item> {
+        let end = self.operations.get(self.blocked).and_then(Operation::returned).unwrap_or(u64::MAX);
+        self.without_answers(items, |place| self.operations[items[place].id].returned() > Some(end))
+    }
+
+    /// What is needed of items that have no order.
+    fn thin(&mut self, mut items: Vec<Item>) -> Vec<Item> {
+        self.relax(&mut items, Some(self.blocked));
+        // What was decided without a search may blame a later answer than the first that is wrong.
+        let others = self.without_answers(&items, |place| items[place].id == self.blocked);
+        if self.has_order(&others) == Some(false) {
+            items = others;
+            let answers = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id);
+            self.blocked = answers.max_by_key(|id| self.operations[*id].returned()).unwrap_or(self.blocked);
         }
-        self.relax(&mut items);
-        self.drop_optional(&mut items);
-        Some(items)
+        self.complete &= self.drop_optional(&mut items, self.blocked);
+        items
     }
 
-    /// Whether the items surely have no order. A search that takes too long proves nothing.
-    fn is_stuck(&mut self, items: &[Item]) -> bool {
-        self.outcome(items) == Some(Progress::Stuck)
+    fn told(self, items: Vec<Item>, spell: &impl Fn(&M::State, &[OperationId]) -> String) -> Minimal {
+        let optional = items.iter().filter(|item| !self.is_needed(**item)).map(|item| item.id).collect();
+        let mut operations: Vec<usize> = items.into_iter().map(|item| item.id).collect();
+        operations.sort_by_key(|id| (*id == self.blocked, self.operations[*id].invoked, *id));
+        let complete = self.complete && self.effort > 0;
+        let start = self.start.map(|(after, mut pending)| {
+            let mut held: Vec<String> = self.states.iter().map(|state| spell(state, &operations)).collect();
+            held.sort();
+            held.dedup();
+            pending.retain(|id| held.len() > 1 || operations.contains(id));
+            Start { after, held, pending }
+        });
+        Minimal { operations, optional, complete, start }
+    }
+}
+
+impl<M: Model> Thinning<M> for Shrink<'_, M> {
+    fn model(&self) -> &M {
+        self.model
     }
 
-    /// What all searches from what the object can hold come to: that there is an order for one of them, or for none.
-    /// `None` without effort left.
-    fn outcome(&mut self, items: &[Item]) -> Option<Progress> {
-        let mut outcome = Progress::Stuck;
+    fn operation(&self, id: OperationId) -> &Operation<M::Input, M::Output> {
+        &self.operations[id]
+    }
+
+    fn is_spent(&self) -> bool {
+        self.effort == 0
+    }
+
+    /// From any of the states that the object can hold before them.
+    fn has_order(&mut self, items: &[Item]) -> Option<bool> {
+        let mut outcome = Some(false);
         for state in self.states.clone() {
             let cost = items.len() as u64 * 2 + 1;
             if self.effort < cost {
-                self.complete = false;
+                self.effort = 0;
                 return None;
             }
             self.effort -= cost;
@@ -286,113 +321,11 @@ impl<'a, M: Model> Shrink<'a, M> {
             self.effort -= search.configurations().min(self.effort);
             match progress {
                 Progress::Stuck => {}
-                Progress::Done => return Some(progress),
-                Progress::Paused => outcome = progress,
+                Progress::Done => return Some(true),
+                Progress::Paused => outcome = None,
             }
         }
-        Some(outcome)
-    }
-
-    /// Forgets answers, in ever smaller pieces.
-    fn relax(&mut self, items: &mut Vec<Item>) {
-        let mut piece = items.len().div_ceil(2).max(1);
-        loop {
-            let mut start = 0;
-            let mut any = false;
-            while start < items.len() && self.effort > 0 {
-                let end = (start + piece).min(items.len());
-                let tried = self.without_answers(items, start..end);
-                if tried != *items && self.is_stuck(&tried) {
-                    any = true;
-                    // What only observed is gone, so the next piece lies further left.
-                    start = end - (items.len() - tried.len());
-                    *items = tried;
-                } else {
-                    start = end;
-                }
-            }
-            if self.effort == 0 || (piece == 1 && !any) {
-                return;
-            }
-            piece = if piece == 1 { 1 } else { piece.div_ceil(2) };
-        }
-    }
-
-    fn without_answers(&self, items: &[Item], piece: std::ops::Range<usize>) -> Vec<Item> {
-        let mut left = Vec::with_capacity(items.len());
-        for (index, item) in items.iter().enumerate() {
-            let operation = &self.operations[item.id];
-            if item.relaxed || item.id == self.blocked || !piece.contains(&index) {
-                left.push(*item);
-            } else if self.model.effect(&operation.call, operation.output()) != Effect::Observe {
-                left.push(Item { id: item.id, relaxed: true });
-            }
-        }
-        left
-    }
-
-    /// Leaves out operations that no answer needs.
-    fn drop_optional(&mut self, items: &mut Vec<Item>) {
-        let mut needed: Vec<Item> = items.iter().copied().filter(|item| self.is_needed(*item)).collect();
-        if needed.len() > NEEDED_MAX {
-            self.complete = false;
-            return;
-        }
-        // A read of what nobody wrote has no explanation to lose.
-        needed.retain(|item| self.explains(items, *item));
-        let mut piece = items.len().div_ceil(2).max(1);
-        loop {
-            let mut start = 0;
-            while start < items.len() && self.effort > 0 {
-                let end = (start + piece).min(items.len());
-                let left: Vec<Item> = items
-                    .iter()
-                    .enumerate()
-                    .filter(|(index, item)| self.is_needed(**item) || !(start..end).contains(index))
-                    .map(|(_, item)| *item)
-                    .collect();
-                if left.len() < items.len() && needed.iter().all(|item| self.explains(&left, *item)) {
-                    start = end - (items.len() - left.len());
-                    *items = left;
-                } else {
-                    start = end;
-                }
-            }
-            if piece == 1 || self.effort == 0 {
-                return;
-            }
-            piece = piece.div_ceil(2);
-        }
-    }
-
-    fn is_needed(&self, item: Item) -> bool {
-        !item.relaxed && self.operations[item.id].output().is_some()
-    }
-
-    /// Whether `item` alone has an explanation among the others when all their answers are unknown.
-    fn explains(&mut self, items: &[Item], item: Item) -> bool {
-        let alone: Vec<Item> =
-            items.iter().map(|other| Item { id: other.id, relaxed: other.id != item.id }).collect();
-        let outcome = self.outcome(&alone);
-        if outcome.is_none() {
-            self.effort = 0;
-        }
-        outcome == Some(Progress::Done)
-    }
-
-    fn told(self, items: Vec<Item>, spell: &impl Fn(&M::State, &[OperationId]) -> String) -> Minimal {
-        let optional = items.iter().filter(|item| !self.is_needed(**item)).map(|item| item.id).collect();
-        let mut operations: Vec<usize> = items.into_iter().map(|item| item.id).collect();
-        operations.sort_by_key(|id| (*id == self.blocked, self.operations[*id].invoked, *id));
-        let complete = self.complete && self.effort > 0;
-        let start = self.start.map(|(after, mut pending)| {
-            let mut held: Vec<String> = self.states.iter().map(|state| spell(state, &operations)).collect();
-            held.sort();
-            held.dedup();
-            pending.retain(|id| held.len() > 1 || operations.contains(id));
-            Start { after, held, pending }
-        });
-        Minimal { operations, optional, complete, start }
+        outcome
     }
 }
 
@@ -407,5 +340,3 @@ const TOLD_MAX: usize = 40;
 const HELD_LETTERS_MAX: usize = 160;
 /// Operations without an answer that are told before those.
 const PENDING_MAX: usize = 8;
-/// So many answers are more than a person reads; what they need is then kept whole.
-const NEEDED_MAX: usize = 64;

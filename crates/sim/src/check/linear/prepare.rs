@@ -5,15 +5,15 @@ use super::turns::Turns;
 
 /// An operation as the search is to see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Item {
+pub(crate) struct Item {
     /// Which operation of the history.
-    pub(super) id: usize,
+    pub(crate) id: usize,
     /// Whether its answer is to be forgotten, as if it were unknown.
-    pub(super) relaxed: bool,
+    pub(crate) relaxed: bool,
 }
 
 impl Item {
-    pub(super) const fn whole(id: usize) -> Self {
+    pub(crate) const fn whole(id: usize) -> Self {
         Self { id, relaxed: false }
     }
 

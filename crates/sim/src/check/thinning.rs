@@ -1,0 +1,101 @@
+//! Takes from operations without an order what is not needed for that, whatever an order has to keep.
+
+use std::ops::Range;
+
+use super::history::{Operation, OperationId};
+use super::linear::Item;
+use super::model::{Effect, Model};
+
+/// Who can tell whether a part of a history has an order, and so can thin it out.
+pub(super) trait Thinning<M: Model> {
+    fn model(&self) -> &M;
+
+    fn operation(&self, id: OperationId) -> &Operation<M::Input, M::Output>;
+
+    /// Whether the items have an order; `None` if that takes too long to find out.
+    fn has_order(&mut self, items: &[Item]) -> Option<bool>;
+
+    /// Whether no effort is left.
+    fn is_spent(&self) -> bool;
+
+    /// Without what can be seen at a glance to make no order possible.
+    fn without_unread(&self, items: Vec<Item>) -> Vec<Item> {
+        items
+    }
+
+    /// Whether its answer has to be explained.
+    fn is_needed(&self, item: Item) -> bool {
+        !item.relaxed && self.operation(item.id).output().is_some()
+    }
+
+    /// With the answers of some forgotten, by their places. Of what only observed nothing is left then.
+    fn without_answers(&self, items: &[Item], forgets: impl Fn(usize) -> bool) -> Vec<Item> {
+        let left = items.iter().enumerate().filter_map(|(place, item)| {
+            if !forgets(place) {
+                return Some(*item);
+            }
+            let operation = self.operation(item.id);
+            let changes = self.model().effect(&operation.call, operation.output()) != Effect::Observe;
+            changes.then_some(Item { relaxed: true, ..*item })
+        });
+        self.without_unread(left.collect())
+    }
+
+    /// Forgets all answers but the `kept` one without which there still is no order.
+    fn relax(&mut self, items: &mut Vec<Item>, kept: Option<OperationId>) {
+        self.by_pieces(items, |this, items, piece| {
+            let left =
+                this.without_answers(items, |place| piece.contains(&place) && Some(items[place].id) != kept);
+            (left != items && this.has_order(&left) == Some(false)).then_some(left)
+        });
+    }
+
+    /// Leaves out operations without an answer as long as that makes nothing look wrong that was not: neither the `blamed`
+    /// answer by itself, nor all others together. False if there are too many answers to try.
+    fn drop_optional(&mut self, items: &mut Vec<Item>, blamed: OperationId) -> bool {
+        let needed: Vec<_> = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id).collect();
+        if needed.len() > NEEDED_MAX {
+            return false;
+        }
+        let explains = |this: &mut Self, items: &[Item], answers: &[OperationId]| {
+            this.has_order(&this.without_answers(items, |place| !answers.contains(&items[place].id)))
+        };
+        let mut groups = vec![vec![blamed], needed.into_iter().filter(|id| *id != blamed).collect()];
+        // A read of what nobody wrote has no explanation to lose.
+        groups.retain(|answers| explains(self, items, answers) != Some(false));
+        self.by_pieces(items, |this, items, piece| {
+            let stays = |place: &usize| !piece.contains(place) || this.is_needed(items[*place]);
+            let left: Vec<Item> = (0..items.len()).filter(stays).map(|place| items[place]).collect();
+            let is_fair =
+                left != items && groups.iter().all(|answers| explains(this, &left, answers) == Some(true));
+            is_fair.then_some(left)
+        });
+        true
+    }
+
+    /// Offers ever smaller pieces to `thinner`, which answers with what is left if it can do without one, until it takes
+    /// no single item any more.
+    fn by_pieces(
+        &mut self,
+        items: &mut Vec<Item>,
+        thinner: impl Fn(&mut Self, &[Item], Range<usize>) -> Option<Vec<Item>>,
+    ) {
+        let (mut length, mut any) = (items.len(), true);
+        while length > 1 || any {
+            (length, any) = (length.div_ceil(2), false);
+            let mut start = 0;
+            while start < items.len() && !self.is_spent() {
+                let piece = start..(start + length).min(items.len());
+                start = piece.end;
+                if let Some(left) = thinner(self, items, piece) {
+                    // The next piece lies further left by what is gone.
+                    start = start.saturating_sub(items.len() - left.len());
+                    (*items, any) = (left, true);
+                }
+            }
+        }
+    }
+}
+
+/// So many answers are more than a person reads; what they need is then kept whole.
+const NEEDED_MAX: usize = 64;
