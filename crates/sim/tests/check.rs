@@ -14,6 +14,8 @@ mod histories;
 mod isolation;
 #[path = "check/models.rs"]
 mod models;
+#[path = "check/odd_sessions.rs"]
+mod odd_sessions;
 #[path = "check/oracle.rs"]
 mod oracle;
 #[path = "check/program.rs"]

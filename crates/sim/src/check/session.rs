@@ -2,14 +2,14 @@
 
 mod order;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::history::{History, Reply};
 use super::linear::intern::QuickMap;
 use super::models::Call;
 use super::value::Value;
-use order::Order;
+use order::{Demand, Order};
 
 /// What a session, that is a process, may rely on (Terry et al., "Session Guarantees for Weakly Consistent
 /// Replicated Data", PDIS 1994, section 4).
@@ -48,10 +48,9 @@ pub enum VersionOrder {
     /// The values themselves, which are integers that the system assigned in its order of versions, such as
     /// timestamps or log positions. [`Value::Nil`] comes before all. A write that did not return yet has none.
     Values,
-    /// The sessions: a value that one wrote, or read and then overwrote, comes before what it wrote next. All
-    /// values of an object must be different. Versions that no session has compared are in no order, so
-    /// breaches may go unseen; of one object, monotonic writes and writes that follow reads are broken where the
-    /// sessions' own orders contradict each other.
+    /// Nothing but the sessions: the guarantees hold if for each session there is an order of all writes that its reads
+    /// follow, and in which every write comes after what its own session had read and written. Two sessions may see
+    /// concurrent writes in different orders. All values of an object must be different.
     Sessions,
 }
 
@@ -62,62 +61,40 @@ pub enum SessionError {
     /// These two write the same value to the same object, or one writes the initial value [`Value::Nil`], so that
     /// reads don't tell which write they saw.
     NotDifferentiated(usize, usize),
-    /// So many versions, of which each is held against every session that wrote its object, are too many.
-    TooLarge(usize),
 }
 
-/// All breaches of the guarantees in a history of reads and writes, in the order of their last operation; of
-/// an operation and a guarantee only the first.
+/// The breaches of the guarantees in a history of reads and writes, in the order of their last operation; of
+/// an operation and a guarantee only one.
 ///
-/// Reads and writes of one object are held against each other. Across objects, who reads what a session wrote must
-/// from then on see, on every object, what that session had written (monotonic writes) or read (writes follow
-/// reads) before it. Other calls than [`Call::Read`] and [`Call::Write`], and what failed or is unknown, are passed
-/// over. By [`VersionOrder::Sessions`] a read of what nobody wrote is a breach too, unless other calls may have made it.
+/// Each read and write is held against the last read and the last write of its session. Across objects, who reads what a
+/// session wrote must from then on see, on every object, what that session had written (monotonic writes) or read (writes
+/// follow reads) before it. Other calls than [`Call::Read`] and [`Call::Write`], and what failed or is unknown, are passed
+/// over.
 ///
-/// Takes O(n · s · log n) time for n operations of s sessions, and by [`VersionOrder::Sessions`] memory for a
-/// number for each version and each session that wrote its object.
+/// By [`VersionOrder::Sessions`] a read of what nobody wrote is a breach too; an unknown write counts where it was read,
+/// and comes after what its session did before it; an object that other calls may have changed is passed over as a whole;
+/// and of the breaches that lie in the order of writes the first 64 are told.
+///
+/// Takes O(n · s · log n) time for n operations of s sessions, and about O(n) memory.
 pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
-    let log = Log::gather(history);
-    let mut broken = Vec::new();
-    let order = match order {
-        VersionOrder::Values => Order::Values,
-        VersionOrder::Sessions => {
-            broken.extend(thin_air(history));
-            Order::of_sessions(&log, &mut broken)?
-        }
-    };
+    let log = Log::gather(history, order);
     let writers = log.writers();
-    for own in 0..log.sessions.len() {
-        log.compare(own, &order, &mut broken);
-        log.compare_across(own, &order, &writers, &mut broken);
-    }
-    let operations = history.operations();
-    broken.sort_by_key(|breach| {
+    let demands = (0..log.sessions.len()).map(|own| [log.within(own), log.across(own, &writers)].concat());
+    let mut broken = match order {
+        VersionOrder::Values => demands
+            .flatten()
+            .filter(|demand| demand.newer.value < demand.older.value)
+            .map(|demand| demand.breach())
+            .collect(),
+        VersionOrder::Sessions => Order::new(&log)?.breaches(demands),
+    };
+    let place = |breach: &BrokenGuarantee| {
         let last = breach.seen.map_or(breach.second, |(_, last)| last);
-        (operations[last].invoked, last, breach.guarantee)
-    });
+        (history.operations()[last].invoked, last, breach.guarantee)
+    };
+    broken.sort_by_key(place);
+    broken.dedup_by_key(|breach| place(breach));
     Ok(broken)
-}
-
-/// The reads of what nobody wrote.
-fn thin_air(history: &History) -> impl Iterator<Item = BrokenGuarantee> {
-    let operations = history.operations();
-    let mut written: QuickMap<(&Value, &Value), ()> = QuickMap::default();
-    // Objects of which more is asked than to be read and written: nobody knows here what that leaves.
-    let mut others: QuickMap<&Value, ()> = QuickMap::default();
-    for operation in operations.iter().filter(|operation| operation.reply != Reply::Failed) {
-        match &operation.call {
-            Call::Read => {}
-            Call::Write(value) => drop(written.insert((&operation.key, value), ())),
-            _ => drop(others.insert(&operation.key, ())),
-        }
-    }
-    operations.iter().enumerate().filter_map(move |(id, operation)| {
-        let read = operation.output().filter(|read| operation.call == Call::Read && **read != Value::Nil)?;
-        let is_known = written.contains_key(&(&operation.key, read)) || others.contains_key(&operation.key);
-        let breach = BrokenGuarantee { guarantee: Guarantee::NoThinAir, first: id, second: id, seen: None };
-        (!is_known).then_some(breach)
-    })
 }
 
 /// A read or a write.
@@ -125,48 +102,59 @@ struct Step<'a> {
     id: usize,
     object: usize,
     is_write: bool,
+    /// An unknown write may happen after what its session did next, so nothing is held against it.
+    is_known: bool,
     value: &'a Value,
 }
 
 struct Log<'a> {
     /// The steps of each session, in order.
     sessions: Vec<Vec<Step<'a>>>,
-    /// For each session and object the places of its reads and of its writes.
+    /// For each session and object the places of its reads and of its known writes.
     places: Vec<QuickMap<usize, [Vec<usize>; 2]>>,
-    objects: usize,
 }
 
 /// Who wrote a value: the session and the place, unless several did.
 type Writers<'a> = QuickMap<(usize, &'a Value), Option<(usize, usize)>>;
 
 impl<'a> Log<'a> {
-    fn gather(history: &'a History) -> Self {
+    fn gather(history: &'a History, order: VersionOrder) -> Self {
         let operations = history.operations();
         let mut objects: QuickMap<&Value, usize> = QuickMap::default();
         let mut sessions: BTreeMap<u64, Vec<Step<'a>>> = BTreeMap::new();
         let mut ids: Vec<usize> = (0..operations.len()).collect();
+        if order == VersionOrder::Sessions {
+            // Nobody knows here what other calls leave: it may be a value that was there before.
+            let others = operations.iter().filter(|operation| {
+                operation.reply != Reply::Failed && !matches!(operation.call, Call::Read | Call::Write(_))
+            });
+            let unclear: BTreeSet<&Value> = others.map(|operation| &operation.key).collect();
+            ids.retain(|id| !unclear.contains(&operations[*id].key));
+        }
         ids.sort_by_key(|id| (operations[*id].invoked, *id));
         for id in ids {
             let operation = &operations[id];
             let (is_write, value) = match (&operation.call, &operation.reply) {
                 (Call::Read, Reply::Returned { output, .. }) => (false, output),
                 (Call::Write(value), Reply::Returned { .. }) => (true, value),
+                (Call::Write(value), Reply::Unknown) if order == VersionOrder::Sessions => (true, value),
                 _ => continue,
             };
             let next = objects.len();
             let object = *objects.entry(&operation.key).or_insert(next);
-            sessions.entry(operation.process).or_default().push(Step { id, object, is_write, value });
+            let step = Step { id, object, is_write, is_known: operation.output().is_some(), value };
+            sessions.entry(operation.process).or_default().push(step);
         }
         let sessions: Vec<Vec<Step<'a>>> = sessions.into_values().collect();
         let mut places: Vec<QuickMap<usize, [Vec<usize>; 2]>> = Vec::new();
         for steps in &sessions {
             let mut own: QuickMap<usize, [Vec<usize>; 2]> = QuickMap::default();
-            for (place, step) in steps.iter().enumerate() {
+            for (place, step) in steps.iter().enumerate().filter(|(_, step)| step.is_known) {
                 own.entry(step.object).or_default()[usize::from(step.is_write)].push(place);
             }
             places.push(own);
         }
-        Self { sessions, places, objects: objects.len() }
+        Self { sessions, places }
     }
 
     fn writers(&self) -> Writers<'a> {
@@ -180,47 +168,26 @@ impl<'a> Log<'a> {
         writers
     }
 
-    /// Holds each step against the newest that the session wrote and read before of the same object.
-    fn compare(&self, session: usize, order: &Order<'_>, broken: &mut Vec<BrokenGuarantee>) {
-        let mut newest: QuickMap<usize, [Vec<&Step<'a>>; 2]> = QuickMap::default();
-        for step in &self.sessions[session] {
-            let newest = newest.entry(step.object).or_default();
-            for (was_write, before) in [(false, &newest[0]), (true, &newest[1])] {
-                let guarantee = match (was_write, step.is_write) {
-                    (true, false) => Guarantee::ReadYourWrites,
-                    (false, false) => Guarantee::MonotonicReads,
-                    (true, true) => Guarantee::MonotonicWrites,
-                    (false, true) => Guarantee::WritesFollowReads,
-                };
-                // The sessions' own orders were held against each other when they were gathered.
-                if step.is_write && !matches!(order, Order::Values) {
-                    continue;
-                }
-                if let Some(first) = before.iter().find(|first| order.is_older(step, first)) {
-                    broken.push(BrokenGuarantee { guarantee, first: first.id, second: step.id, seen: None });
-                }
-            }
-            // Versions without an order among them are all newest.
-            let own = &mut newest[usize::from(step.is_write)];
-            own.retain(|other| other.value != step.value && !order.is_older(other, step));
-            if !own.iter().any(|other| order.is_older(step, other)) {
-                own.push(step);
-            }
+    /// Holds each step against the last that the session wrote and read before of the same object.
+    fn within(&self, session: usize) -> Vec<Demand<'_>> {
+        let mut demands = Vec::new();
+        let mut last: QuickMap<usize, [Option<&Step<'a>>; 2]> = QuickMap::default();
+        for newer in self.sessions[session].iter().filter(|step| step.is_known) {
+            let last = last.entry(newer.object).or_default();
+            demands.extend(last.iter().flatten().map(|older| Demand { older, newer, through: None }));
+            last[usize::from(newer.is_write)] = Some(newer);
         }
+        demands
     }
 
     /// Holds each read against what the writers of what was read before had written and read by then.
-    fn compare_across(
-        &self,
-        session: usize,
-        order: &Order<'_>,
-        writers: &Writers<'a>,
-        broken: &mut Vec<BrokenGuarantee>,
-    ) {
+    fn across(&self, session: usize, writers: &Writers<'a>) -> Vec<Demand<'_>> {
+        let mut demands = Vec::new();
+        // Of each other session and object, how many reads and writes an earlier read was held against.
+        let mut passed: QuickMap<(usize, usize), [usize; 2]> = QuickMap::default();
         // Of each other session the two latest writes of different objects that were seen, and by which read.
         let mut learnt: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
         for read in self.sessions[session].iter().filter(|step| !step.is_write) {
-            let mut told = [false; 2];
             for (other, seen) in &learnt {
                 let steps = &self.sessions[*other];
                 let latest = seen.iter().find(|(place, _)| steps[*place].object != read.object);
@@ -228,17 +195,12 @@ impl<'a> Log<'a> {
                 else {
                     continue;
                 };
-                for (kind, guarantee) in
-                    [Guarantee::WritesFollowReads, Guarantee::MonotonicWrites].iter().enumerate()
-                {
-                    let before = places[kind].partition_point(|place| place < write);
-                    let Some(place) = before.checked_sub(1).map(|last| places[kind][last]) else { continue };
-                    let first = &steps[place];
-                    if !told[kind] && order.is_older(read, first) {
-                        told[kind] = true;
-                        let (second, seen) = (steps[*write].id, Some((*by, read.id)));
-                        broken.push(BrokenGuarantee { guarantee: *guarantee, first: first.id, second, seen });
-                    }
+                let through = Some((steps[*write].id, *by));
+                for (places, passed) in places.iter().zip(passed.entry((*other, read.object)).or_default()) {
+                    let before = places.partition_point(|place| place < write);
+                    let news = places[passed.saturating_sub(1)..before].iter().rev();
+                    demands.extend(news.map(|place| Demand { older: &steps[*place], newer: read, through }));
+                    *passed = before;
                 }
             }
             if let Some(Some((other, place))) = writers.get(&(read.object, read.value)) {
@@ -247,6 +209,7 @@ impl<'a> Log<'a> {
                 }
             }
         }
+        demands
     }
 
     fn learn(&self, other: usize, place: usize, by: usize, seen: &mut Vec<(usize, usize)>) {
@@ -281,7 +244,6 @@ impl fmt::Display for SessionError {
             Self::NotDifferentiated(first, second) => {
                 write!(f, "operations {first} and {second} can't be told apart by what they write")
             }
-            Self::TooLarge(count) => write!(f, "{count} versions by so many sessions are too many"),
         }
     }
 }

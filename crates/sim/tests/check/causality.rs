@@ -74,7 +74,7 @@ fn reads_last(operations: &[Operation], order: &[usize], at: usize) -> bool {
 }
 
 /// The definitions 3, 5 and 7 of Bouajjani et al. For differentiated histories the least causal order is the best.
-fn is_causal(operations: &[Operation], causality: Causality) -> bool {
+pub(crate) fn is_causal(operations: &[Operation], causality: Causality) -> bool {
     let Some(before) = causes(operations) else { return false };
     let all = (1u32 << operations.len()) - 1;
     let past = |at: usize| before[at] | 1 << at;

@@ -67,3 +67,19 @@ fn extend(
     }
     false
 }
+
+/// Whether the items fit in any order, by trying every one.
+pub(crate) fn any_order(items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
+    fn from(at: usize, items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
+        if at == items.len() {
+            return fits(items);
+        }
+        (at..items.len()).any(|other| {
+            items.swap(at, other);
+            let found = from(at + 1, items, fits);
+            items.swap(at, other);
+            found
+        })
+    }
+    from(0, items, fits)
+}

@@ -118,3 +118,10 @@ fn a_picture_that_can_not_be_written_is_no_success() {
     let [file, nowhere] = [&file, &nowhere].map(|path| path.to_str().expect("a path in UTF-8"));
     assert_eq!(run(&[file, "--model", "register", "--picture", nowhere]).status.code(), Some(2));
 }
+
+#[test]
+fn sessions_are_not_said_to_hold_of_what_was_not_looked_at() {
+    let (text, code, _) =
+        said("unseen", "0i dequeue; 0o dequeue 7", &["--model", "queue", "--consistency", "session"]);
+    assert!(code == Some(2) && text.contains("neither a read nor a write"), "{text}");
+}

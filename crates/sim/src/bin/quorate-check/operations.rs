@@ -102,12 +102,14 @@ fn weaker(
             ));
         }
     };
+    let is_other =
+        |one: &Operation| one.reply != Reply::Failed && !matches!(one.call, Call::Read | Call::Write(_));
+    if let Some(id) = history.operations().iter().position(is_other) {
+        return Err(format!("{file}: what line {} asks is neither a read nor a write", line(recorded, id)));
+    }
     let broken: Vec<(String, Vec<usize>)> = match causality {
         Some(causality) => causal(history, causality)
             .map_err(|error| match error {
-                CausalError::NotReadOrWrite(id) => {
-                    format!("{file}: what line {} asks is neither a read nor a write", line(recorded, id))
-                }
                 CausalError::NotDifferentiated(first, second) => alike(options, recorded, first, second),
                 error => format!("{file}: {error}"),
             })?
