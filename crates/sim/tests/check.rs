@@ -16,6 +16,8 @@ mod isolation;
 mod models;
 #[path = "check/odd_sessions.rs"]
 mod odd_sessions;
+#[path = "check/odd_transactions.rs"]
+mod odd_transactions;
 #[path = "check/oracle.rs"]
 mod oracle;
 #[path = "check/program.rs"]

@@ -49,7 +49,7 @@ pub enum Status {
     },
     /// It had no effect and never will.
     Aborted,
-    /// Nobody knows. What it read is not known either.
+    /// Nobody knows. What it read is not known either. If another read what it wrote, it is taken to have committed.
     Unknown,
 }
 
@@ -316,6 +316,14 @@ impl Access {
     fn key(&self) -> &Value {
         let (Self::Read { key, .. } | Self::Append { key, .. } | Self::Write { key, .. }) = self;
         key
+    }
+
+    /// The object and the value, unless it only reads.
+    fn written(&self) -> Option<(&Value, &Value)> {
+        match self {
+            Self::Append { key, value } | Self::Write { key, value } => Some((key, value)),
+            Self::Read { .. } => None,
+        }
     }
 
     pub(super) fn parts(self) -> (&'static str, Value, Value) {

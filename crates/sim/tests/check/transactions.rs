@@ -75,6 +75,16 @@ fn a_read_of_what_was_taken_back_is_g1a() {
 }
 
 #[test]
+fn a_list_may_go_on_without_what_was_taken_back() {
+    let mut all =
+        history(&[vec![a("x", 1)], vec![r("x", &[1])], vec![a("x", 2), a("x", 3)], vec![r("x", &[2, 3])]]);
+    all[0].status = Status::Aborted;
+    let report = list_append(&all, Ordering::Free);
+    assert_eq!(kinds(&report), [AnomalyKind::G1a]);
+    assert!(report.proves(Isolation::ReadUncommitted));
+}
+
+#[test]
 fn a_read_of_an_intermediate_version_is_g1b() {
     assert!(appends(&[vec![a("x", 1), a("x", 2)], vec![r("x", &[1])]]).contains(&AnomalyKind::G1b));
     assert!(writes(&[vec![w("x", 1), w("x", 2)], vec![g("x", 1)]]).contains(&AnomalyKind::G1b));

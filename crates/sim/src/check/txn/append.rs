@@ -1,3 +1,4 @@
+mod aborted;
 mod internal;
 
 use super::super::linear::intern::QuickMap;
@@ -14,7 +15,9 @@ use super::{
 /// known. `ordering` adds the order in time, for which see [`Isolation::ordering`](super::Isolation::ordering).
 /// At most a few anomalies of each kind are told, the worst kinds first.
 pub fn list_append(transactions: &[Transaction], ordering: Ordering) -> Report {
-    let mut lists = Lists { transactions, ..Lists::default() };
+    let (transactions, anomalies) = aborted::without_aborted(transactions);
+    let transactions = &*transactions;
+    let mut lists = Lists { transactions, anomalies, ..Lists::default() };
     let mut graph = Graph::new(transactions.len());
     lists.gather(&mut graph);
     let numbers = lists.order_versions(&graph);
@@ -194,26 +197,9 @@ impl<'a> Lists<'a> {
         let list = &self.lists[number as usize];
         let is_longest = list.longest.is_some_and(|(_, longest)| longest.len() == read.len());
         let looked: &[Value] = if is_longest { read } else { std::slice::from_ref(last) };
-        let mut bad = Vec::new();
-        for item in looked {
-            match list.writers.get(item) {
-                None => bad.push((AnomalyKind::ThinAirRead, vec![id], item)),
-                Some(writer)
-                    if self.transactions[writer.transaction].status == Status::Aborted
-                        && !list.is_repeated =>
-                {
-                    bad.push((AnomalyKind::G1a, vec![id, writer.transaction], item));
-                }
-                Some(_) => {}
-            }
-        }
-        for (kind, involved, item) in bad {
-            let why = if kind == AnomalyKind::G1a {
-                "whose append was taken back"
-            } else {
-                "which nobody appended"
-            };
-            self.report(kind, involved, format!("T{id} read {item} in {key}, {why}"));
+        if let Some(item) = looked.iter().find(|item| !list.writers.contains_key(item)) {
+            let detail = format!("T{id} read {item} in {key}, which nobody appended");
+            self.report(AnomalyKind::ThinAirRead, vec![id], detail);
         }
     }
 
@@ -252,11 +238,7 @@ impl<'a> Lists<'a> {
         let list = &self.lists[number];
         let key = number as u32;
         let versions = list.longest.map_or(&[][..], |(_, longest)| longest);
-        // Versions that are shown by their last writer only; what was taken back has none.
-        let writer = |item: &Value| {
-            let writer = list.writers.get(item)?;
-            (self.transactions[writer.transaction].status != Status::Aborted).then_some(writer.transaction)
-        };
+        let writer = |item: &Value| list.writers.get(item).map(|writer| writer.transaction);
         let writers: Vec<Option<usize>> = versions.iter().map(writer).collect();
         for pair in writers.windows(2) {
             if let [Some(before), Some(after)] = pair {
@@ -322,10 +304,7 @@ impl<'a> Lists<'a> {
 }
 
 fn appends(transaction: &Transaction, list: &Value) -> bool {
-    transaction.accesses.iter().any(|access| match access {
-        Access::Append { key, .. } | Access::Write { key, .. } => key == list,
-        Access::Read { .. } => false,
-    })
+    transaction.accesses.iter().filter_map(Access::written).any(|(key, _)| key == list)
 }
 
 /// Anomalies of one kind that are told.

@@ -134,6 +134,8 @@ impl<'a> Registers<'a> {
             }
             // What the transaction knows each register to hold, and the version that it read from others.
             let mut known: QuickMap<u32, Held<'_>> = QuickMap::default();
+            // The versions that it read before that one, where reads were not repeatable.
+            let mut earlier: QuickMap<u32, Vec<usize>> = QuickMap::default();
             for access in &transaction.accesses {
                 match access {
                     Access::Read { key, value } => {
@@ -142,7 +144,8 @@ impl<'a> Registers<'a> {
                         if before.is_some_and(|held| held.value == value) {
                             continue;
                         }
-                        if let Some(Held { value: held, is_own, .. }) = before {
+                        if let Some(Held { value: held, is_own, version }) = before {
+                            earlier.entry(number).or_default().extend(version);
                             let (kind, why) = if is_own {
                                 (AnomalyKind::Internal, "wrote")
                             } else {
@@ -162,7 +165,8 @@ impl<'a> Registers<'a> {
                         let before = known.get(&number).and_then(|held| held.version);
                         let register = &mut self.registers[number as usize];
                         if let (Some(before), Some(after)) = (before, register.numbers.get(value)) {
-                            register.order.push((before, *after));
+                            let read = earlier.remove(&number).into_iter().flatten().chain([before]);
+                            register.order.extend(read.map(|before| (before, *after)));
                             if register.versions[before].updaters.last() != Some(&id) {
                                 register.versions[before].updaters.push(id);
                             }

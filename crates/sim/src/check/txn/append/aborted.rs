@@ -1,0 +1,45 @@
+//! Reads of what was taken back.
+
+use std::borrow::Cow;
+
+use super::super::super::linear::intern::QuickMap;
+use super::super::super::value::Value;
+use super::super::{Access, Anomaly, AnomalyKind, Status, Transaction, contradiction};
+use super::{TOLD_MAX, items};
+
+/// The transactions as if nobody had read what only aborted ones appended, and the reads that did. Such an item may stay in
+/// its list or vanish from it, so it tells nothing of the order of versions.
+pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transaction]>, Vec<Anomaly>) {
+    let aborted = aborted(transactions);
+    let (mut clean, mut anomalies) = (Cow::Borrowed(transactions), Vec::new());
+    for (id, transaction) in transactions.iter().enumerate().filter(|(_, one)| one.is_committed()) {
+        for (place, access) in transaction.accesses.iter().enumerate() {
+            let Access::Read { key, value } = access else { continue };
+            let Some(writers) = aborted.get(key) else { continue };
+            let Some(item) = items(value).iter().find(|item| writers.contains_key(item)) else { continue };
+            if anomalies.len() < TOLD_MAX {
+                let detail = format!("T{id} read {item} in {key}, whose append was taken back");
+                anomalies.push(contradiction(AnomalyKind::G1a, vec![id, writers[item]], detail));
+            }
+            let value = Value::list(items(value).iter().filter(|item| !writers.contains_key(item)).cloned());
+            clean.to_mut()[id].accesses[place] = Access::Read { key: key.clone(), value };
+        }
+    }
+    (clean, anomalies)
+}
+
+/// For each list the items that only aborted transactions appended, with one of these.
+fn aborted(transactions: &[Transaction]) -> QuickMap<&Value, QuickMap<&Value, usize>> {
+    let appends = transactions.iter().enumerate().flat_map(|(id, transaction)| {
+        transaction.accesses.iter().filter_map(Access::written).map(move |written| (id, written))
+    });
+    let is_aborted = |id: &usize| transactions[*id].status == Status::Aborted;
+    let mut aborted: QuickMap<&Value, QuickMap<&Value, usize>> = QuickMap::default();
+    for (id, (key, item)) in appends.clone().filter(|(id, _)| is_aborted(id)) {
+        aborted.entry(key).or_default().insert(item, id);
+    }
+    for (_, (key, item)) in appends.filter(|(id, _)| !is_aborted(id)) {
+        aborted.get_mut(key).and_then(|writers| writers.remove(item));
+    }
+    aborted
+}
