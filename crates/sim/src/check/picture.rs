@@ -67,8 +67,7 @@ fn draw<I: Display, O: Display>(
     let before = notes.held.iter().cloned().chain(untold).collect::<Vec<_>>().join(", then ");
     let label = cut_middle(&before, BEFORE_LETTERS_MAX);
     let left = if before.is_empty() { LEFT } else { LEFT + label.chars().count() as f64 * LETTER + 24.0 };
-    let title_width = title.chars().count().min(TITLE_MAX) as f64 * TITLE_LETTER + 32.0;
-    let width = (left + moments.len() as f64 * STEP + RIGHT).max(title_width);
+    let width = (left + moments.len() as f64 * STEP + RIGHT).max(text_width(title, &[]));
     let height = TOP + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>() + BOTTOM;
     let mut svg = String::new();
     head(&mut svg, title, width, height);
@@ -130,21 +129,18 @@ pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction
     // The last of the others has the place of all of them.
     let others = involved.len().saturating_sub(BOXES_MAX);
     let involved = &involved[others..];
-    let height = TOP + involved.len() as f64 * BOX_STEP + 40.0;
+    let proofs = anomaly.iter().flat_map(|anomaly| &anomaly.proofs).take(BOXES_MAX);
+    let proofs = proofs.map(|(id, proof)| format!("T{id} {proof}"));
+    let remarks: Vec<String> = anomaly.map(ToString::to_string).into_iter().chain(proofs).collect();
+    let bottom = TOP + involved.len() as f64 * BOX_STEP;
+    let height = bottom + (remarks.len() + 1) as f64 * REMARK;
     let mut svg = String::new();
-    head(&mut svg, title, BOX_WIDTH + 220.0, height);
+    head(&mut svg, title, (BOX_WIDTH + 220.0).max(text_width(title, &remarks)), height);
     let Some(anomaly) = anomaly else {
         line(&mut svg, format_args!("<text x='16' y='60'>no anomaly</text></svg>"));
         return svg;
     };
-    line(
-        &mut svg,
-        format_args!(
-            "<text x='16' y='{:.0}'>{}</text>",
-            height - 16.0,
-            escape(&cut(&anomaly.to_string(), TITLE_MAX))
-        ),
-    );
+    foot(&mut svg, &remarks, bottom);
     for (index, id) in involved.iter().enumerate() {
         let top = TOP + index as f64 * BOX_STEP;
         let accesses: Vec<String> = transactions[*id].accesses.iter().map(ToString::to_string).collect();
@@ -269,6 +265,20 @@ fn head(svg: &mut String, title: &str, width: f64, height: f64) {
     line(svg, format_args!("<text class='title' x='16' y='26'>{}</text>", escape(&cut(title, TITLE_MAX))));
 }
 
+/// Lines of text from `top` downwards.
+fn foot(svg: &mut String, remarks: &[String], top: f64) {
+    for (index, remark) in remarks.iter().enumerate() {
+        let base = top + (index + 1) as f64 * REMARK;
+        line(svg, format_args!("<text x='16' y='{base:.0}'>{}</text>", escape(&cut(remark, TITLE_MAX))));
+    }
+}
+
+/// How wide a picture must be for its title and its remarks.
+fn text_width(title: &str, remarks: &[String]) -> f64 {
+    let width = |text: &str, letter: f64| text.chars().count().min(TITLE_MAX) as f64 * letter + 32.0;
+    remarks.iter().map(|remark| width(remark, LETTER)).fold(width(title, TITLE_LETTER), f64::max)
+}
+
 fn line(svg: &mut String, text: std::fmt::Arguments<'_>) {
     // Writing to a string can't fail.
     let _ = writeln!(svg, "{text}");
@@ -319,6 +329,7 @@ const RIGHT: f64 = 24.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 16.0;
 const ROW: f64 = 32.0;
+const REMARK: f64 = 18.0;
 const STEP: f64 = 72.0;
 /// The width of a letter, for cutting labels that would not fit.
 const LETTER: f64 = 7.4;

@@ -98,6 +98,9 @@ pub struct Anomaly {
     pub transactions: Vec<usize>,
     /// Why each is followed by the next, and the last by the first; empty if it is no cycle.
     pub edges: Vec<Edge>,
+    /// For each [`Edge::WriteWrite`] of a list, the transaction whose read shows who appended first, and how:
+    /// `read 1 before 2 in x`.
+    pub proofs: Vec<(usize, String)>,
     /// One line that tells it.
     pub detail: String,
 }
@@ -418,5 +421,5 @@ impl fmt::Display for Anomaly {
 
 /// An anomaly that is no cycle.
 fn contradiction(kind: AnomalyKind, transactions: Vec<usize>, detail: String) -> Anomaly {
-    Anomaly { kind, transactions, edges: Vec::new(), detail }
+    Anomaly { kind, transactions, edges: Vec::new(), proofs: Vec::new(), detail }
 }

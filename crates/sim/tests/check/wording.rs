@@ -125,3 +125,14 @@ fn sessions_are_not_said_to_hold_of_what_was_not_looked_at() {
         said("unseen", "0i dequeue; 0o dequeue 7", &["--model", "queue", "--consistency", "session"]);
     assert!(code == Some(2) && text.contains("neither a read nor a write"), "{text}");
 }
+
+#[test]
+fn dirty_writes_are_shown_with_the_read_that_proves_them() {
+    let all = ["[:append x 1] [:append y 1]", "[:append x 2] [:append y 2]", "[:r x [1 2]] [:r y [2 1]]"];
+    let steps = all.map(|accesses| format!("0i txn [{accesses}]; 0o txn [{accesses}]")).join(";");
+    let (text, _, svg) = said("dirty", &steps, &["--model", "list-append", "--consistency", "serializable"]);
+    for proof in ["read 1 before 2 in x", "read 2 before 1 in y"] {
+        assert!(text.contains(&format!("T2 on line 5 {proof}")), "{text}");
+        assert!(svg.contains(&format!("T2 {proof}")), "{svg}");
+    }
+}

@@ -41,6 +41,9 @@ pub(super) fn check(
                 read.transactions[*id].accesses.iter().map(ToString::to_string).collect();
             say!("    T{id} on line {}: {}", read.lines[*id], accesses.join(", "));
         }
+        for (id, proof) in anomaly.proofs.iter().take(TOLD_MAX) {
+            say!("    T{id} on line {} {proof}", read.lines[*id]);
+        }
     }
     let (name, count) = (level.name(), read.transactions.len());
     let verdict = match &order {

@@ -5,7 +5,8 @@ use super::super::linear::intern::QuickMap;
 use super::super::value::Value;
 use super::graph::{Graph, Kind};
 use super::{
-    Access, Anomaly, AnomalyKind, Isolation, Ordering, Report, Status, Transaction, contradiction, cycle,
+    Access, Anomaly, AnomalyKind, Edge, Isolation, Ordering, Report, Status, Transaction, contradiction,
+    cycle,
 };
 
 /// The anomalies of transactions that append to lists and read them. Of a list to which an item was appended twice few
@@ -27,7 +28,15 @@ pub fn list_append(transactions: &[Transaction], ordering: Ordering) -> Report {
     }
     lists.connect(&mut graph);
     graph.order(transactions, ordering);
-    let found = cycle::cycles(&mut graph);
+    let mut found = cycle::cycles(&mut graph);
+    for Anomaly { transactions, edges, proofs, .. } in &mut found.anomalies {
+        let pairs = transactions.iter().zip(transactions.iter().cycle().skip(1));
+        for ((first, second), edge) in pairs.zip(edges) {
+            if let Edge::WriteWrite(key) = edge {
+                proofs.extend(lists.proof(graph.key(key), key, *first, *second));
+            }
+        }
+    }
     let repeated = (0..).zip(&lists.lists).filter(|(_, list)| list.is_repeated);
     let repeated: Vec<Value> = repeated.map(|(number, _)| graph.key_value(number).clone()).collect();
     let hidden = if !repeated.is_empty() {
@@ -291,6 +300,19 @@ impl<'a> Lists<'a> {
             );
             self.report(AnomalyKind::LostUpdate, readers, detail);
         }
+    }
+
+    /// Who saw that `first` appended to a list before `second` did, and what it saw.
+    fn proof(&self, number: u32, key: &Value, first: usize, second: usize) -> Option<(usize, String)> {
+        let list = &self.lists[number as usize];
+        let (reader, longest) = list.longest?;
+        let appended = |id: usize| {
+            let all = self.transactions[id].accesses.iter().filter_map(Access::written);
+            all.filter(|(other, _)| *other == key).map(|(_, item)| (list.writers[item].place, item))
+        };
+        let ((_, earlier), (place, later)) = (appended(first).min()?, appended(second).max()?);
+        let how = if place < longest.len() { "before" } else { "and not yet" };
+        Some((reader, format!("read {earlier} {how} {later} in {key}")))
     }
 
     /// The reader comes before whoever wrote next. If that is itself, then before whoever came after it.

@@ -216,7 +216,7 @@ fn told(graph: &Graph, cycle: &[Step]) -> Anomaly {
     }
     while cut(&mut transactions, &mut edges) {}
     let detail = format!("a cycle of {} transactions", transactions.len());
-    Anomaly { kind: named(&edges), transactions, edges, detail }
+    Anomaly { kind: named(&edges), transactions, edges, proofs: Vec::new(), detail }
 }
 
 /// Makes two cycles of one that passes a transaction twice, which it may do where transactions have two copies, and
