@@ -22,7 +22,7 @@ pub fn svg<I: Display, O: Display>(
 
 /// Draws what [`minimal`](super::minimal) left of a violated history, as [`svg`] does: at the left edge what the object held
 /// before, if that was not its initial state, and like unknown operations those of which it does not matter whether they
-/// happened.
+/// happened. Beneath stands the [contrast](Minimal::contrast).
 pub fn minimal<I: Display, O: Display>(
     title: &str,
     history: &History<I, O>,
@@ -31,8 +31,9 @@ pub fn minimal<I: Display, O: Display>(
 ) -> String {
     let operations: Vec<_> = least.operations.iter().map(|id| (*id, &history.operations()[*id])).collect();
     let held = least.start.as_ref().map(|start| start.told(TITLE_MAX - BEFORE_LETTERS_MAX));
+    let remarks = least.contrast(history);
     let blocked = least.operations.last().copied().or(Some(violation.blocked));
-    draw(title, &operations, &Notes { order: &[], blocked, optional: &least.optional, held })
+    draw(title, &operations, &Notes { order: &[], blocked, optional: &least.optional, held, remarks })
 }
 
 /// What is known of the operations that are drawn.
@@ -43,6 +44,8 @@ struct Notes<'a> {
     optional: &'a [OperationId],
     /// What the object held before them.
     held: Option<String>,
+    /// What stands beneath them.
+    remarks: Vec<String>,
 }
 
 fn draw<I: Display, O: Display>(
@@ -67,8 +70,11 @@ fn draw<I: Display, O: Display>(
     let before = notes.held.iter().cloned().chain(untold).collect::<Vec<_>>().join(", then ");
     let label = cut_middle(&before, BEFORE_LETTERS_MAX);
     let left = if before.is_empty() { LEFT } else { LEFT + label.chars().count() as f64 * LETTER + 24.0 };
-    let width = (left + moments.len() as f64 * STEP + RIGHT).max(text_width(title, &[]));
-    let height = TOP + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>() + BOTTOM;
+    let width = (left + moments.len() as f64 * STEP + RIGHT).max(text_width(title, &notes.remarks));
+    let height = TOP
+        + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>()
+        + notes.remarks.len() as f64 * REMARK
+        + BOTTOM;
     let mut svg = String::new();
     head(&mut svg, title, width, height);
     let mut top = TOP;
@@ -89,6 +95,7 @@ fn draw<I: Display, O: Display>(
         );
         top += lane.rows as f64 * ROW;
     }
+    foot(&mut svg, &notes.remarks, top);
     if !before.is_empty() {
         line(
             &mut svg,

@@ -136,3 +136,16 @@ fn dirty_writes_are_shown_with_the_read_that_proves_them() {
         assert!(svg.contains(&format!("T2 {proof}")), "{svg}");
     }
 }
+
+#[test]
+fn what_is_wrong_in_the_middle_of_a_long_text_is_shown() {
+    let appends: String =
+        (0..90).map(|n| format!("0i append [k \"<{n}>\"]; 0o append [k \"<{n}>\"]; ")).collect();
+    let whole: String = (0..90).map(|n| format!("<{n}>")).collect();
+    for (middle, shown) in [("<45>", "it lacks \"<44>\" (line 89)"), ("<45><44>", "<43><45><44><46>")] {
+        let steps = format!("{appends}1i get [k nil]; 1o get [k \"{}\"]", whole.replace("<44><45>", middle));
+        let (text, _, svg) = said("middle", &steps, &["--model", "kv"]);
+        assert!(text.contains(shown), "{text}");
+        assert!(svg.contains("&lt;44&gt;"), "{svg}");
+    }
+}

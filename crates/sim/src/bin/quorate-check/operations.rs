@@ -171,7 +171,9 @@ fn at_key(key: &Value) -> String {
 fn tell(recorded: &Recorded, violation: &Violation, least: &Minimal) {
     say!("  this operation{} has no place in any order:", at_key(&violation.key));
     say!("    {}", describe(recorded, violation.blocked));
-    if let Some(difference) = difference(recorded, violation.blocked) {
+    for difference in
+        difference(recorded, violation.blocked).into_iter().chain(least.contrast(&recorded.history))
+    {
         say!("    {difference}");
     }
     let part = if least.complete { "a smallest part" } else { "a part" };
@@ -185,21 +187,44 @@ fn tell(recorded: &Recorded, violation: &Violation, least: &Minimal) {
 fn difference(recorded: &Recorded, id: usize) -> Option<String> {
     let operations = recorded.history.operations();
     let read = &operations[id];
-    let told: BTreeSet<&Value> = read.output().filter(|_| read.call == Call::Read)?.items()?.iter().collect();
-    let same = || operations.iter().enumerate().filter(|(_, other)| other.key == read.key);
-    let removed: BTreeSet<&Value> = same()
-        .filter_map(|(_, other)| if let Call::Remove(item) = &other.call { Some(item) } else { None })
+    let same: Vec<_> = operations
+        .iter()
+        .enumerate()
+        .filter(|(_, other)| other.key == read.key && other.reply != Reply::Failed)
         .collect();
-    let mut added = BTreeSet::new();
-    let mut lacking = Vec::new();
-    for (id, other) in same().filter(|(_, other)| !matches!(other.reply, Reply::Failed)) {
-        let (Call::Add(item) | Call::Append(item)) = &other.call else { continue };
-        let is_over = other.returned().is_some_and(|at| at < read.invoked);
-        if added.insert(item) && is_over && !told.contains(item) && !removed.contains(item) {
-            lacking.push(format!("{item} (line {})", line(recorded, id)));
+    let added = same.iter().filter_map(|(id, other)| match &other.call {
+        Call::Add(item) | Call::Append(item) => Some((*id, item)),
+        _ => None,
+    });
+    let mut lacking: Vec<_> = added
+        .clone()
+        .filter(|(id, _)| operations[*id].returned().is_some_and(|at| at < read.invoked))
+        .collect();
+    let mut strange = Vec::new();
+    match read.output().filter(|_| read.call == Call::Read)? {
+        Value::Text(text) => {
+            // What was appended before a write was over may rightly be gone.
+            let resets = same.iter().filter(|(_, other)| {
+                matches!(other.call, Call::Write(_) | Call::Cas { .. })
+                    && Some(other.invoked) <= read.returned()
+            });
+            let reset = resets.map(|(_, write)| write.returned().unwrap_or(u64::MAX)).max();
+            lacking.retain(|(id, piece)| {
+                Some(operations[*id].invoked) > reset
+                    && matches!(piece, Value::Text(piece) if !text.contains(&**piece))
+            });
+        }
+        list => {
+            let mut told: BTreeSet<&Value> = list.items()?.iter().collect();
+            strange.extend(told.difference(&added.map(|(_, item)| item).collect()).map(ToString::to_string));
+            told.extend(same.iter().filter_map(|(_, other)| {
+                if let Call::Remove(item) = &other.call { Some(item) } else { None }
+            }));
+            lacking.retain(|(_, item)| told.insert(item));
         }
     }
-    let strange: Vec<String> = told.difference(&added).map(ToString::to_string).collect();
+    let lacking: Vec<_> =
+        lacking.iter().map(|(id, item)| format!("{item} (line {})", line(recorded, *id))).collect();
     let listed = |items: &[String]| {
         let more = items.len().saturating_sub(DIFFERENT_MAX);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };

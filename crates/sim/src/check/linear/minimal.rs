@@ -1,6 +1,8 @@
+use std::fmt::Display;
+
 use super::super::history::{History, Operation, OperationId};
 use super::super::model::{Decision, Effect, Model};
-use super::super::picture::cut_middle;
+use super::super::picture::{cut, cut_middle};
 use super::super::thinning::Thinning;
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
@@ -64,6 +66,25 @@ impl Minimal {
         let larger = "(fewer might do; no more effort was spent on taking some away)";
         let larger = (!self.complete).then(|| larger.to_owned());
         more.into_iter().chain(before).chain(start).chain(untold).chain(operations).chain(larger).collect()
+    }
+
+    /// The answer that has no place, and beneath it the state or the other answer that begins most like it, both around
+    /// the first letter in which they differ. Nothing where that is so early that the eye finds it.
+    pub fn contrast<I, O: Display>(&self, history: &History<I, O>) -> Vec<String> {
+        let answer = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
+        let Some(wrong) = self.operations.last().and_then(answer) else { return Vec::new() };
+        let answers = self.operations.iter().filter_map(answer).map(|text| ("an answer was:", text));
+        let held =
+            self.start.iter().flat_map(|start| &start.held).map(|text| ("the state was:", text.clone()));
+        let common =
+            |text: &str| wrong.chars().zip(text.chars()).take_while(|(one, other)| one == other).count();
+        let others = answers.chain(held).filter(|(_, text)| *text != wrong && common(text) > CONTEXT_LETTERS);
+        let Some((name, other)) = others.max_by_key(|(_, text)| common(text)) else { return Vec::new() };
+        let around = |text: &str| {
+            let rest: String = text.chars().skip(common(&other) - CONTEXT_LETTERS).collect();
+            cut(&rest, 4 * CONTEXT_LETTERS)
+        };
+        vec![format!("its answer is: …{}", around(&wrong)), format!("{name} …{}", around(&other))]
     }
 }
 
@@ -340,3 +361,5 @@ const TOLD_MAX: usize = 40;
 const HELD_LETTERS_MAX: usize = 160;
 /// Operations without an answer that are told before those.
 const PENDING_MAX: usize = 8;
+/// Letters that are shown before the one in which two texts differ.
+const CONTEXT_LETTERS: usize = 16;
