@@ -146,7 +146,9 @@ fn what_is_held_at_first_is_written_as_in_the_file() {
     assert_eq!(code(&[path, "--model", "register", "--initial", "[1"]), Some(2));
     assert_eq!(code(&[path, "--model", "counter", "--initial", "1"]), Some(2));
     let file = transactions("initial.edn", &[("[[:w :x 1] [:r :y nil]]", "[[:w :x 1] [:r :y 2]]")]);
-    assert_eq!(code(&[&file, "--model", "rw-register", "--initial", "2"]), Some(2));
+    assert_eq!(code(&[&file, "--model", "rw-register", "--initial", "2"]), Some(0));
+    assert_eq!(code(&[&file, "--model", "register", "--initial", "2"]), Some(0));
+    assert_eq!(code(&[&file, "--model", "rw-register", "--initial", "1"]), Some(1));
 }
 
 #[test]

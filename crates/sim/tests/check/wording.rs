@@ -149,3 +149,11 @@ fn what_is_wrong_in_the_middle_of_a_long_text_is_shown() {
         assert!(svg.contains("&lt;44&gt;"), "{svg}");
     }
 }
+
+#[test]
+fn a_register_that_held_something_at_first_does_not_read_as_nil() {
+    for level in ["linearizable", "sequential", "causal", "session"] {
+        let arguments = ["--model", "register", "--consistency", level, "--initial", "0"];
+        assert_eq!(said("nil", "0i read; 0o read nil", &arguments).1, Some(1), "{level}");
+    }
+}

@@ -70,23 +70,26 @@ fn run(options: &Options) -> Result<ExitCode, String> {
     if let Some(tells) = options.nil_read {
         recording = recording.nil_read(tells);
     }
-    let has_initial =
-        matches!(options.what, What::Model(ModelName::Register | ModelName::CasRegister | ModelName::Kv));
+    let has_initial = matches!(
+        options.what,
+        What::Model(ModelName::Register | ModelName::CasRegister | ModelName::Kv)
+            | What::Transactions(Workload::RwRegister)
+    );
     let initial = match &options.initial {
-        Some(text) if has_initial && !recording.has_wide_transactions() => {
+        Some(text) if has_initial => {
             read::value(text, recording.format()).map_err(|error| format!("--initial {text}: {error}"))?
         }
         Some(_) => {
-            return Err("--initial is for register, cas-register and kv, and not for transactions".to_owned());
+            return Err("--initial is for register, cas-register, kv and rw-register".to_owned());
         }
         None => Value::Nil,
     };
     match options.what {
-        What::Transactions(workload) => transactions::check(options, &recording, workload),
+        What::Transactions(workload) => transactions::check(options, &recording, workload, &initial),
         What::Model(name) if recording.has_wide_transactions() => match name {
-            ModelName::AppendList => transactions::check(options, &recording, Workload::ListAppend),
+            ModelName::AppendList => transactions::check(options, &recording, Workload::ListAppend, &initial),
             ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
-                transactions::check(options, &recording, Workload::RwRegister)
+                transactions::check(options, &recording, Workload::RwRegister, &initial)
             }
             _ => Err(failed(&format!("holds transactions, which the model {} does not have", name.name()))),
         },
@@ -104,6 +107,16 @@ fn run(options: &Options) -> Result<ExitCode, String> {
                 ModelName::AppendList => operations::check(options, &recorded, &AppendList),
             }
         }
+    }
+}
+
+/// A value for the checkers that take for granted that an object holds nil at first. Where it does not, nil is a value like
+/// any other, and becomes a word that no file can hold.
+fn renamed(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
+    match value {
+        _ if is_initial(value) => Value::Nil,
+        Value::Nil => Value::Word("nil".into()),
+        _ => value.clone(),
     }
 }
 
@@ -155,7 +168,7 @@ FILE may be - for the standard input.
   --nil-read WHAT      what a read of nil tells: absent, that there is no value (default), or nothing,
                        as Knossos takes it
   --initial VALUE      what a register or an entry holds at first, written as in the file; nil unless
-                       given
+                       given, and called nil in the anomalies of transactions
   --budget N           configurations to look at before the answer is unknown; 10000000 unless given
 
 Exit status: 0 it holds, 1 it is violated, 2 it is unknown or can't be read,

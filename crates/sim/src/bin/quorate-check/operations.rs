@@ -10,7 +10,7 @@ use quorate_sim::check::{
 };
 
 use super::options::Options;
-use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, say};
+use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, renamed, say};
 
 pub(super) fn check<M: Model<Input = Call, Output = Value>>(
     options: &Options,
@@ -70,10 +70,8 @@ fn from_nil<M: Model<Input = Call, Output = Value>>(model: &M, history: &History
     let told_anew = |operation: &Operation| {
         let mut operation = operation.clone();
         match (&mut operation.call, &mut operation.reply) {
-            (Call::Read, Reply::Returned { output: value, .. }) | (Call::Write(value), _)
-                if is_initial(value) =>
-            {
-                *value = Value::Nil;
+            (Call::Read, Reply::Returned { output: value, .. }) | (Call::Write(value), _) => {
+                *value = renamed(value, is_initial);
             }
             _ => {}
         }

@@ -1,16 +1,17 @@
 use std::process::ExitCode;
 
 use quorate_sim::check::read::Recording;
-use quorate_sim::check::txn::{self, Anomaly, Isolation, Ordering, Transaction, Workload};
+use quorate_sim::check::txn::{self, Access, Anomaly, Isolation, Ordering, Transaction, Workload};
 use quorate_sim::check::{Budget, Exhausted, Value, picture};
 
 use super::options::Options;
-use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, say};
+use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, renamed, say};
 
 pub(super) fn check(
     options: &Options,
     recording: &Recording<'_>,
     workload: Workload,
+    initial: &Value,
 ) -> Result<ExitCode, String> {
     let file = options.file.display();
     let level = options.consistency.as_deref().unwrap_or("strict-serializable");
@@ -19,11 +20,12 @@ pub(super) fn check(
         format!("--consistency of transactions is one of {names}, not {level}")
     })?;
     let read = recording.transactions(workload).map_err(|error| format!("{file}: {error}"))?;
-    let mut report = workload.anomalies(&read.transactions, level.ordering());
+    let checked = from_nil(&read.transactions, initial);
+    let mut report = workload.anomalies(&checked, level.ordering());
     let order = if report.refutes(level) || report.proves(level) {
         Ok(None)
     } else {
-        order(&read.transactions, workload, level, &options.budget)
+        order(&checked, workload, level, &options.budget)
     };
     if let Ok(Some(anomaly)) = &order {
         report.anomalies.push(anomaly.clone());
@@ -69,6 +71,17 @@ pub(super) fn check(
     };
     say!("{file}: unknown; {why}, and no order of all {count} transactions was found");
     Ok(ExitCode::from(UNKNOWN))
+}
+
+/// The transactions as if every register had held nil at first.
+fn from_nil(transactions: &[Transaction], initial: &Value) -> Vec<Transaction> {
+    let mut transactions = transactions.to_vec();
+    for access in transactions.iter_mut().flat_map(|transaction| &mut transaction.accesses) {
+        if let Access::Read { value, .. } | Access::Write { value, .. } = access {
+            *value = renamed(value, |value| value == initial);
+        }
+    }
+    transactions
 }
 
 /// Looks for an order of all transactions: an anomaly if there is none where the level demands one. With an order in real
