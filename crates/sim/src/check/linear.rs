@@ -281,7 +281,7 @@ fn keys<I, O>(operations: &[Operation<I, O>]) -> Vec<(Value, Vec<usize>)> {
 }
 
 /// One order for each key from those of its parts, in which everything happens as early as it can.
-fn joined<I, O>(
+pub(super) fn joined<I, O>(
     operations: &[Operation<I, O>],
     mut orders: Vec<(Value, Vec<usize>)>,
 ) -> Vec<(Value, Vec<usize>)> {

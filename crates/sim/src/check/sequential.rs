@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::history::{History, Operation, Reply};
 use super::linear::intern::{Interner, QuickMap, Seen};
-use super::linear::{Budget, Exhausted, STATE_BYTES, Verdict, Violation, Witness};
+use super::linear::{Budget, Exhausted, STATE_BYTES, Verdict, Violation, Witness, joined, linearizable};
 use super::model::{Effect, Model};
 use super::value::Value;
 
@@ -17,13 +17,39 @@ pub use minimal::minimal_sequential;
 /// Unlike linearizability it does not ask that an operation take effect before it returns, and it is not local:
 /// all objects are checked together. An unknown operation may happen at any place after those that its process
 /// did before it, or never. Deciding it is NP-complete; the search is depth first over how far each process has
-/// come, and what only observes happens as soon as it can. When `budget` is used up the answer is
+/// come, and what only observes happens as soon as it can. Where that takes long, half of the `budget` goes to
+/// [`linearizable`], whose order will do and is far easier to find. When all is used up the answer is
 /// [`Verdict::Unknown`].
 ///
 /// A [`Violation`] here is for all keys: its key is [`Value::Nil`], `longest` is an order that came furthest, and
 /// `blocked` the next operation of a process that could not follow it.
 pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
-    decide(&mut Search::new(model, history.operations()), budget)
+    let operations = history.operations();
+    let mut search = Search::new(model, operations);
+    let half = Budget { configurations: budget.configurations / 2, ..*budget };
+    match decide(&mut search, &Budget { configurations: half.configurations.min(FIRST_TURN), ..half }) {
+        Verdict::Unknown(_) => {}
+        verdict => return verdict,
+    }
+    if awaits_answers(operations) {
+        match linearizable(model, history, &half) {
+            Verdict::Holds(Witness { orders }) => {
+                let orders = orders.into_iter().map(|(_, order)| (Value::Nil, order)).collect();
+                return Verdict::Holds(Witness { orders: joined(operations, orders) });
+            }
+            Verdict::Unknown(exhausted) => search.configurations += exhausted.configurations,
+            Verdict::Violated(_) => {}
+        }
+    }
+    decide(&mut search, budget)
+}
+
+/// Whether no process asks while an answer is still to come, so that the order in time includes that of each.
+fn awaits_answers<I, O>(operations: &[Operation<I, O>]) -> bool {
+    let mut all: Vec<&Operation<I, O>> = operations.iter().collect();
+    all.sort_by_key(|operation| (operation.process, operation.invoked));
+    all.windows(2)
+        .all(|pair| pair[0].process != pair[1].process || pair[0].returned() < Some(pair[1].invoked))
 }
 
 fn decide<M: Model>(search: &mut Search<'_, M>, budget: &Budget) -> Verdict {
@@ -272,3 +298,5 @@ fn chains<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> Ve
 
 /// Chains that are looked through in the time of one configuration, about.
 const CHAINS: u64 = 128;
+/// Configurations after which an order in real time is looked for.
+const FIRST_TURN: u64 = 10_000;

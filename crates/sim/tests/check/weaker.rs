@@ -7,8 +7,8 @@ use quorate_sim::check::causal::{BadPatternKind, Causality, causal};
 use quorate_sim::check::convergence::{additions, converged};
 use quorate_sim::check::session::{Guarantee, VersionOrder, sessions};
 use quorate_sim::check::{
-    Budget, Call, History, Operation, Register, Reply, Value, Verdict, linearizable, minimal_sequential,
-    sequential,
+    Budget, Call, History, Operation, Register, Reply, Value, Verdict, Witness, linearizable,
+    minimal_sequential, sequential,
 };
 
 use crate::random;
@@ -194,4 +194,22 @@ fn what_is_left_of_a_history_that_is_not_sequential_is_not_either() {
         assert!(is_wrong, "seed {seed}: {least:?} of {history:?}");
     }
     assert!(violated > 500, "{violated}");
+}
+
+#[test]
+fn what_is_linearizable_is_found_to_be_sequential_at_once() {
+    let (mut history, mut rng) = (History::new(), Rng::from_seed(1));
+    let mut held = vec![Value::Nil; 10];
+    for number in 0..2_000i64 {
+        let key = rng.index(held.len());
+        let call = if rng.chance(500_000) { Call::Read } else { Call::Write(number.into()) };
+        if let Call::Write(value) = &call {
+            held[key] = value.clone();
+        }
+        let id = history.invoke(rng.range(0..20), Value::Int(key as i64), call);
+        history.returned(id, held[key].clone());
+    }
+    let budget = Budget { configurations: 50_000, ..Budget::default() };
+    let orders = vec![(Value::Nil, (0..2_000).collect())];
+    assert_eq!(sequential(&Register::default(), &history, &budget), Verdict::Holds(Witness { orders }));
 }
