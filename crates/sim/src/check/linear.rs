@@ -14,11 +14,10 @@ mod turns;
 mod wander;
 mod zones;
 
-use std::collections::BTreeMap;
-
 use super::history::{History, Operation, Reply};
 use super::model::{Decision, Model};
 use super::value::Value;
+use intern::Interner;
 use prepare::Prepared;
 use search::{Progress, Search};
 
@@ -54,7 +53,7 @@ fn decide<M: Model>(
     budget: &Budget,
     first_turn: u64,
 ) -> Verdict {
-    let mut open = Vec::new();
+    let mut undecided = Vec::new();
     let mut orders = Vec::new();
     let objects = objects(model, operations);
     let has_parts = objects.windows(2).any(|pair| pair[0].0 == pair[1].0);
@@ -62,18 +61,20 @@ fn decide<M: Model>(
         match zones::decide(model, operations, &ids) {
             Some(Ok(order)) => orders.push((key, order)),
             Some(Err(core)) => return zones::violation(model, operations, key, core),
-            None => {
-                let items: Vec<Item> = ids.into_iter().map(Item::whole).collect();
-                let prepared = Prepared::new(model, operations, &items);
-                open.push((key, Search::new(model, operations, prepared)));
-            }
+            None => undecided.push((key, ids)),
         }
     }
+    // Most searches are over in their first turn, and leave their memory to the next.
+    let mut fresh = undecided.into_iter().map(|(key, ids)| {
+        let items: Vec<Item> = ids.into_iter().map(Item::whole).collect();
+        (key, Search::new(model, operations, Prepared::new(model, operations, &items)))
+    });
+    let mut open = Vec::new();
     let mut limit = first_turn;
     let mut spent = 0u64;
-    while !open.is_empty() {
+    while fresh.len() + open.len() > 0 {
         let mut still_open = Vec::new();
-        for (key, mut search) in open {
+        for (key, mut search) in fresh.by_ref().chain(open) {
             let allowed = limit.min(budget.configurations.saturating_sub(spent));
             let before = search.configurations();
             let progress = search.run(allowed, budget.bytes);
@@ -271,11 +272,17 @@ fn keys<I, O>(operations: &[Operation<I, O>]) -> Vec<(Value, Vec<usize>)> {
     match operations.first() {
         Some(first) if single => vec![(first.key.clone(), (0..operations.len()).filter(alive).collect())],
         _ => {
-            let mut by_key: BTreeMap<&Value, Vec<usize>> = BTreeMap::new();
+            let (mut numbers, mut by_key) = (Interner::new(), Vec::new());
             for id in (0..operations.len()).filter(alive) {
-                by_key.entry(&operations[id].key).or_default().push(id);
+                let key = &operations[id].key;
+                let number = numbers.number(key) as usize;
+                if number == by_key.len() {
+                    by_key.push((key.clone(), Vec::new()));
+                }
+                by_key[number].1.push(id);
             }
-            by_key.into_iter().map(|(key, ids)| (key.clone(), ids)).collect()
+            by_key.sort_unstable();
+            by_key
         }
     }
 }

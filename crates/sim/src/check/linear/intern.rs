@@ -12,15 +12,14 @@ impl Hasher for Quick {
         mixed ^ (mixed >> 29)
     }
 
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         let mut words = bytes.chunks_exact(8);
         for word in &mut words {
             self.write_u64(word.try_into().map_or(0, u64::from_le_bytes));
         }
-        let mut last = [0; 8];
-        let rest = words.remainder();
-        last[..rest.len()].copy_from_slice(rest);
-        self.write_u64(u64::from_le_bytes(last) ^ ((bytes.len() as u64) << 56));
+        let last = words.remainder().iter().rev().fold(0, |last, byte| last << 8 | u64::from(*byte));
+        self.write_u64(last ^ ((bytes.len() as u64) << 56));
     }
 
     fn write_u8(&mut self, number: u8) {
@@ -51,17 +50,21 @@ pub(crate) struct Interner<T> {
 
 impl<T: Clone + Eq + Hash> Interner<T> {
     pub(crate) fn new() -> Self {
-        Self { numbers: QuickMap::default(), values: Vec::new() }
+        Self::with_capacity(0)
+    }
+
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        Self {
+            numbers: QuickMap::with_capacity_and_hasher(count, Default::default()),
+            values: Vec::with_capacity(count),
+        }
     }
 
     pub(crate) fn number(&mut self, value: T) -> u32 {
-        if let Some(number) = self.numbers.get(&value) {
-            return *number;
-        }
-        let number = self.values.len() as u32;
-        self.values.push(value.clone());
-        self.numbers.insert(value, number);
-        number
+        *self.numbers.entry(value).or_insert_with_key(|value| {
+            self.values.push(value.clone());
+            self.values.len() as u32 - 1
+        })
     }
 
     pub(crate) fn len(&self) -> usize {

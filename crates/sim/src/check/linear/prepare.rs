@@ -90,7 +90,7 @@ impl Prepared {
             operations,
             events,
             classes,
-            observers: Vec::new(),
+            observers: Vec::with_capacity(ahead / 2),
             next_observer: Vec::with_capacity(ahead),
             any: Vec::new(),
             next_any: Vec::with_capacity(ahead),
@@ -135,7 +135,7 @@ fn classify<M: Model>(
 ) -> (Vec<Prep>, Vec<Class>) {
     let mut numbers: QuickMap<Likeness<'_, M::Input, M::Output>, u32> =
         QuickMap::with_capacity_and_hasher(items.len().min(CLASSES_FIRST), Default::default());
-    let mut classes: Vec<Class> = Vec::new();
+    let mut classes: Vec<Class> = Vec::with_capacity(numbers.capacity());
     let mut operations = Vec::with_capacity(items.len());
     for item in items {
         let operation = &history[item.id];

@@ -107,7 +107,7 @@ impl<'a, M: Model> Search<'a, M> {
         let returning = prepared.returning;
         let masks = if prepared.has_optional() { words - returning / 64 } else { 0 };
         let keys = if masks == 0 { words } else { returning.div_ceil(64) } + 1;
-        let mut states = Interner::new();
+        let mut states = Interner::with_capacity(prepared.classes.len());
         let state = states.number(initial);
         Self {
             model,
@@ -317,6 +317,9 @@ impl<'a, M: Model> Search<'a, M> {
         let output = operation.output().filter(|_| !sample.unknown);
         let after = self.model.step(self.states.value(state), &operation.call, output);
         let number = after.map_or(ILLEGAL, |after| {
+            if sample.effect == Effect::Observe {
+                return state;
+            }
             let count = self.states.len();
             let number = self.states.number(after);
             if self.states.len() > count {

@@ -18,6 +18,7 @@ impl Table {
         (row + self.classes <= ROWS_MAX).then_some(row)
     }
 
+    #[inline]
     pub(super) fn read(&self, state: u32, class: u32) -> Option<u32> {
         match self.row(state) {
             Some(row) => self.rows.get(row + class as usize).copied().filter(|known| *known != UNASKED),
@@ -25,11 +26,12 @@ impl Table {
         }
     }
 
+    #[inline]
     pub(super) fn write(&mut self, state: u32, class: u32, answer: u32) {
         if let Some(row) = self.row(state) {
             if self.rows.is_empty() {
                 // Mostly each operation leads to a state of its own.
-                self.rows.reserve((self.classes * (self.classes + 1)).min(ROWS_FIRST).max(self.classes));
+                self.rows = vec![UNASKED; (self.classes * (self.classes + 1)).min(ROWS_FIRST)];
             }
             if self.rows.len() < row + self.classes {
                 self.rows.resize(row + self.classes, UNASKED);

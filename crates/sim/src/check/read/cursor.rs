@@ -39,6 +39,38 @@ impl<'a> Cursor<'a> {
         comes
     }
 
+    /// Passes `word` and a space if they come next.
+    #[inline]
+    pub(super) fn pass_word(&mut self, word: &str) -> bool {
+        let comes = matches!(self.text.as_bytes()[self.at..].strip_prefix(word.as_bytes()), Some([b' ', ..]));
+        if comes {
+            self.at += word.len() + 1;
+        }
+        comes
+    }
+
+    /// Passes all before the next quote or backslash, eight bytes at a time.
+    #[inline]
+    pub(super) fn take_plain(&mut self) -> &'a str {
+        const ONES: u64 = u64::from_le_bytes([1; 8]);
+        let from = self.at;
+        while let Some(bytes) = self.text.as_bytes()[self.at..].first_chunk() {
+            // The lowest byte that is zero is the lowest whose top bit is set by taking one away.
+            let marks = |byte: u8| {
+                let word = u64::from_le_bytes(*bytes) ^ (ONES * u64::from(byte));
+                word.wrapping_sub(ONES) & !word & (ONES << 7)
+            };
+            let found = marks(b'"') | marks(b'\\');
+            if found != 0 {
+                self.at += found.trailing_zeros() as usize / 8;
+                return self.slice(from);
+            }
+            self.at += 8;
+        }
+        self.take_while(|byte| byte != b'"' && byte != b'\\');
+        self.slice(from)
+    }
+
     /// Passes all bytes that `belongs` holds of. Bytes of characters beyond ASCII always belong together, so
     /// `belongs` must answer the same for all of them.
     #[inline]
@@ -65,6 +97,7 @@ impl<'a> Cursor<'a> {
         Some(next)
     }
 
+    #[inline]
     pub(super) fn slice(&self, from: usize) -> &'a str {
         self.text.get(from..self.at).unwrap_or("")
     }

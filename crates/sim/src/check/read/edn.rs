@@ -15,11 +15,14 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, Read
     let (mut anything, mut is_over) = (false, false);
     let mut texts = Texts::new();
     loop {
-        skip_blank(cursor)?;
-        if cursor.skip_remark() {
-            continue;
+        cursor.pass(b'\n');
+        if cursor.peek() != Some(b'{') {
+            skip_blank(cursor)?;
+            if cursor.skip_remark() {
+                continue;
+            }
+            skip_tags(cursor)?;
         }
-        skip_tags(cursor)?;
         let Some(next) = cursor.peek() else { break };
         let is_first = !std::mem::replace(&mut anything, true);
         let offset = cursor.at;
@@ -56,6 +59,12 @@ fn event<'a>(
     let event = &mut events[index];
     let mut met = Met::default();
     cursor.skip(1);
+    // To expect the fields in their usual order is much cheaper than to find out which one comes.
+    expected(cursor, texts, ":process", event, &mut met)?;
+    expected(cursor, texts, ":type", event, &mut met)?;
+    expected(cursor, texts, ":f", event, &mut met)?;
+    expected(cursor, texts, ":key", event, &mut met)?;
+    expected(cursor, texts, ":value", event, &mut met)?;
     loop {
         skip_blank(cursor)?;
         match cursor.peek() {
@@ -80,6 +89,26 @@ fn event<'a>(
     }
 }
 
+/// Reads the field of this name if it comes next.
+#[inline(always)]
+fn expected<'a>(
+    cursor: &mut Cursor<'a>,
+    texts: &mut Texts<'a>,
+    name: &str,
+    event: &mut Event<'a>,
+    met: &mut Met,
+) -> Result<(), ReadError> {
+    if cursor.pass_word(name) {
+        if cursor.peek().is_some_and(|byte| BLANK[byte as usize]) {
+            skip_all_blank(cursor)?;
+        }
+        field(cursor, texts, name, event, met)?;
+        cursor.pass_word(",");
+    }
+    Ok(())
+}
+
+#[inline(always)]
 fn field<'a>(
     cursor: &mut Cursor<'a>,
     texts: &mut Texts<'a>,
@@ -121,7 +150,7 @@ fn field<'a>(
 }
 
 /// A keyword without its colon, a symbol or a string.
-#[inline]
+#[inline(always)]
 fn label<'a>(cursor: &mut Cursor<'a>) -> Result<Cow<'a, str>, ReadError> {
     match cursor.peek() {
         Some(b':') => Ok(Cow::Borrowed(&word(cursor)[1..])),
@@ -211,13 +240,13 @@ fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
 fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
     let offset = cursor.at;
     cursor.skip(1);
-    let plain = cursor.take_while(|byte| byte != b'"' && byte != b'\\');
+    let plain = cursor.take_plain();
     if cursor.pass(b'"') {
         return Ok(Value::Text(plain.into()));
     }
     let mut built = plain.to_owned();
     loop {
-        built.push_str(cursor.take_while(|byte| byte != b'"' && byte != b'\\'));
+        built.push_str(cursor.take_plain());
         if cursor.pass(b'"') {
             return Ok(built.into());
         }

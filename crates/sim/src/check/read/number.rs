@@ -4,12 +4,17 @@ use super::super::value::Value;
 use super::cursor::Cursor;
 
 /// The integer of a few digits that comes next, as most are; nothing is passed if something else does.
+#[inline]
 pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     let before = *cursor;
-    let digits = cursor.take_while(|byte| byte.is_ascii_digit());
+    let mut number = 0i64;
+    while let Some(digit @ b'0'..=b'9') = cursor.peek() {
+        number = number.wrapping_mul(10).wrapping_add(i64::from(digit - b'0'));
+        cursor.skip(1);
+    }
     let is_whole = matches!(cursor.peek(), None | Some(b' ' | b',' | b'}' | b']' | b')' | b'\n'));
-    if (1..=DIGITS_MAX).contains(&digits.len()) && is_whole {
-        return Some(digits.bytes().fold(0, |number, digit| number * 10 + i64::from(digit - b'0')));
+    if (1..=DIGITS_MAX).contains(&(cursor.at - before.at)) && is_whole {
+        return Some(number);
     }
     *cursor = before;
     None

@@ -14,10 +14,11 @@ impl<'a> Texts<'a> {
     }
 
     /// The text in quotes that comes next. `None`, and nothing is passed, if something else does, or if it has escapes.
+    #[inline]
     pub(super) fn next(&mut self, cursor: &mut Cursor<'a>) -> Option<Arc<str>> {
         let before = *cursor;
         if cursor.pass(b'"') {
-            let plain = cursor.take_while(|byte| byte != b'"' && byte != b'\\');
+            let plain = cursor.take_plain();
             if cursor.pass(b'"') {
                 return Some(self.share(plain));
             }
