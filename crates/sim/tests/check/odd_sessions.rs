@@ -67,9 +67,10 @@ fn earlier<'a>(all: &'a [Operation], than: &'a Operation) -> impl Iterator<Item 
         .filter(|one| one.process == than.process && one.invoked < than.invoked && one.output().is_some())
 }
 
-/// What an operation must not fall behind: its session's doings, and those that led to the writes that it has read.
+/// What an operation must not fall behind: its session's doings, and those that led to the writes of others that it has read.
 fn known<'a>(all: &'a [Operation], to: &'a Operation) -> impl Iterator<Item = &'a Operation> {
     let seen = earlier(all, to).filter(|_| !is_write(to)).flat_map(|read| writers(all, read));
+    let seen = seen.filter(|write| write.process != to.process);
     earlier(all, to).chain(seen.flat_map(|write| earlier(all, write))).filter(|one| one.key == to.key)
 }
 
