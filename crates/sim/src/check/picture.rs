@@ -70,7 +70,9 @@ fn draw<I: Display, O: Display>(
     let before = notes.held.iter().cloned().chain(untold).collect::<Vec<_>>().join(", then ");
     let label = cut_middle(&before, BEFORE_LETTERS_MAX);
     let left = if before.is_empty() { LEFT } else { LEFT + label.chars().count() as f64 * LETTER + 24.0 };
-    let width = (left + moments.len() as f64 * STEP + RIGHT).max(text_width(title, &notes.remarks));
+    let is_wordy = drawn.iter().any(|(_, operation)| told(operation).chars().count() > BRIEF_LETTERS_MAX);
+    let stride = if is_wordy { 2.0 * STEP } else { STEP };
+    let width = (left + moments.len() as f64 * stride + RIGHT).max(text_width(title, &notes.remarks));
     let height = TOP
         + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>()
         + notes.remarks.len() as f64 * REMARK
@@ -112,7 +114,9 @@ fn draw<I: Display, O: Display>(
             ),
         );
     }
-    let place = |moment: u64| left + (moments.partition_point(|other| *other < moment) as f64 + 0.5) * STEP;
+    let place = |moment: u64, part: f64| {
+        left + (moments.partition_point(|other| *other < moment) as f64 + part) * stride
+    };
     for (index, (id, operation)) in drawn.iter().enumerate() {
         let lane = processes.partition_point(|process| *process < operation.process);
         let top = tops[lane] + lanes[lane].places[&index] as f64 * ROW;
@@ -228,19 +232,14 @@ fn bar<I: Display, O: Display>(
     svg: &mut String,
     operation: &Operation<I, O>,
     top: f64,
-    place: &impl Fn(u64) -> f64,
+    place: &impl Fn(u64, f64) -> f64,
     width: f64,
     step: Option<usize>,
     class: &str,
 ) {
-    let from = place(operation.invoked) - STEP * 0.4;
-    let to = operation.returned().map_or(width - 4.0, |at| place(at) + STEP * 0.4);
-    let answer = match &operation.reply {
-        Reply::Returned { output, .. } => format!(" → {output}"),
-        Reply::Failed => " failed".to_owned(),
-        Reply::Unknown => " → ?".to_owned(),
-    };
-    let label = format!("{}{answer}", operation.asked());
+    let from = place(operation.invoked, 0.1);
+    let to = operation.returned().map_or(width - 4.0, |at| place(at, 0.9));
+    let label = told(operation);
     let shown = step.map_or_else(|| label.clone(), |step| format!("{}. {label}", step + 1));
     let room = (((to - from) / LETTER) as usize).max(3);
     line(
@@ -257,6 +256,15 @@ fn bar<I: Display, O: Display>(
             escape(&cut(&shown, room))
         ),
     );
+}
+
+fn told<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
+    let answer = match &operation.reply {
+        Reply::Returned { output, .. } => format!(" → {output}"),
+        Reply::Failed => " failed".to_owned(),
+        Reply::Unknown => " → ?".to_owned(),
+    };
+    format!("{}{answer}", operation.asked())
 }
 
 fn head(svg: &mut String, title: &str, width: f64, height: f64) {
@@ -341,6 +349,8 @@ const STEP: f64 = 72.0;
 /// The width of a letter, for cutting labels that would not fit.
 const LETTER: f64 = 7.4;
 const TITLE_LETTER: f64 = 8.6;
+/// Where an operation takes more letters, all bars are twice as long.
+const BRIEF_LETTERS_MAX: usize = 24;
 const DRAWN_MAX: usize = 200;
 /// Of what was before the operations that are drawn.
 const BEFORE_LETTERS_MAX: usize = 40;

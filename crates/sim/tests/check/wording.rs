@@ -157,3 +157,10 @@ fn a_register_that_held_something_at_first_does_not_read_as_nil() {
         assert_eq!(said("nil", "0i read; 0o read nil", &arguments).1, Some(1), "{level}");
     }
 }
+
+#[test]
+fn bars_have_room_for_what_is_appended_to_an_entry() {
+    let (_, _, svg) =
+        said("room", "0i append [k \"some words\"]; 0o append [k \"some words\"]", &["--model", "kv"]);
+    assert!(svg.contains("some words&quot; → ok</text>"), "{svg}");
+}
