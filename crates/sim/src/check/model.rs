@@ -82,6 +82,14 @@ pub trait Model {
         true
     }
 
+    /// Whether the operation changes the state without looking at it. With the effect [`Effect::Any`] it is always legal and
+    /// leaves the same state. With [`Effect::Grow`] it is legal in every state that fails to [foresee](Self::foresees) some
+    /// observation, and other growth never makes it legal. Where all changes are blind, states that are overwritten before
+    /// anybody sees them need not be told apart.
+    fn is_blind(&self, _input: &Self::Input) -> bool {
+        false
+    }
+
     /// Decides the history of one object without trying its orders, as far as the model knows a way: a read of what
     /// nobody wrote, say, is hard to refute by a search. The operations come in the order of their invocation. Asked where
     /// a search takes long. An order is looked over before it is believed; that there is none is not.

@@ -3,7 +3,7 @@
 use std::fs;
 
 use quorate_sim::check::{
-    AppendList, Budget, Call, Counter, History, Minimal, Model, Operation, Queue, Register, Reply, Value,
+    AppendList, Budget, Call, Counter, History, Kv, Minimal, Model, Operation, Queue, Register, Reply, Value,
     Verdict, linearizable, minimal,
 };
 use quorate_sim::{Recorder, Trace};
@@ -164,4 +164,22 @@ fn a_part_keeps_the_lost_requests_that_explain_all_before_the_blamed_one() {
     story.lose(Call::Write(1.into()));
     (2..5).for_each(|new| story.add(cas(1, new), true.into()));
     assert_eq!(story.explained(&Register::default()).operations, [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn appends_that_were_overwritten_are_no_part_of_the_explanation() {
+    let mut story = Story { width: 15, ..Story::new() };
+    // Pieces come again, so that a read does not tell who appended them.
+    for round in 0..6 {
+        let mut text = format!("round {round}:");
+        story.add(Call::Write(text.clone().into()), Value::Nil);
+        for piece in (0..8).map(|number| format!("<{}>", (round * 8 + number) % 24)) {
+            text += &piece;
+            story.add(Call::Append(piece.into()), Value::Nil);
+            story.add(Call::Read, text.clone().into());
+        }
+    }
+    story.add(Call::Read, "round 5:<16>".into());
+    let least = story.explained(&Kv::default());
+    assert!(least.operations.len() <= 11, "{least:?}");
 }

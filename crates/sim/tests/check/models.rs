@@ -168,6 +168,11 @@ fn maps_agree_with_the_oracle() {
 }
 
 #[test]
+fn entries_that_are_changed_blindly_agree_with_the_oracle() {
+    agrees("kv", &Kv::default(), Spec::Entry, &random::BLIND_KV);
+}
+
+#[test]
 fn counters_agree_with_the_oracle() {
     agrees("counter", &Counter, Spec::Counter, &random::COUNTER);
 }

@@ -200,3 +200,16 @@ pub(crate) const APPEND_LIST: Shape = Shape {
     answer: |rng, call| if *call == Call::Read { Value::list(few(rng)) } else { Value::Nil },
     objects: 2,
 };
+
+/// One entry that is often overwritten, now and then with what is no text, and never compared.
+pub(crate) const BLIND_KV: Shape = Shape {
+    call: |rng, _| match rng.index(8) {
+        0..3 => Call::Read,
+        3..5 => {
+            Call::Write(["a".into(), "b".into(), "".into(), Value::Nil, Value::Int(1)][rng.index(5)].clone())
+        }
+        _ => Call::Append(["a", "b"][rng.index(2)].into()),
+    },
+    objects: 1,
+    ..KV
+};

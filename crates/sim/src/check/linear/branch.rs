@@ -63,6 +63,13 @@ impl<M: Model> Search<'_, M> {
             {
                 continue;
             }
+            // Nor need what is unknown and leaves nothing that anybody sees.
+            if candidate.returned == NEVER
+                && self.is_doomed(after)
+                && (self.prepared.effect(candidate.operation) == Effect::Grow || self.is_doomed(self.state))
+            {
+                continue;
+            }
             candidate.rank = if candidate.operation == blocked {
                 0
             } else if self.step(after, wanted).is_some() {
@@ -108,6 +115,27 @@ impl<M: Model> Search<'_, M> {
             }
             next += 1;
         }
+    }
+
+    /// Whether the state must be overwritten before anybody looks at it: the next observer can't see what it grows into, and
+    /// neither can any that begins before that one returns. All such states have the same future.
+    pub(super) fn is_doomed(&mut self, state: u32) -> bool {
+        let Some(target) = self.next_sight().filter(|_| self.prepared.is_blind) else { return false };
+        let returned = self.prepared.operations[target as usize].returned;
+        if returned - self.at > AHEAD_MAX || self.foresees(state, target) {
+            return false;
+        }
+        let is_watched = (0..self.prepared.returning).any(|slot| {
+            let (word, bit) = place(slot as u32);
+            self.watch[word] & !self.done[word] & bit != 0 && self.foresees(state, self.slots[slot])
+        });
+        !is_watched
+            && !(self.at..returned).any(|at| {
+                let event = self.prepared.events[at as usize];
+                event % 2 == 0
+                    && self.prepared.effect(event / 2) == Effect::Observe
+                    && self.foresees(state, event / 2)
+            })
     }
 
     fn class(&self, operation: u32) -> u32 {
@@ -204,3 +232,5 @@ enum Restorer {
 const TRIED: u64 = 4;
 /// Operations that are looked through for one that restores a sight.
 const RESTORERS_MAX: u32 = 256;
+/// Events that are looked through for somebody who may see a state.
+const AHEAD_MAX: u32 = 512;

@@ -48,6 +48,8 @@ pub(super) struct Prepared {
     pub(super) next_any: Vec<u32>,
     /// Whether operations are about that only grow the object, so that looking ahead pays.
     pub(super) grows: bool,
+    /// Whether it grows, and all that changes it [is blind](Model::is_blind).
+    pub(super) is_blind: bool,
     /// In which order items must be put, where the object is a queue.
     pub(super) turns: Option<Turns>,
 }
@@ -82,11 +84,14 @@ impl Prepared {
         let events = order(history, &mut operations);
         let (returning, slots) = assign_slots(&mut operations, &events);
         let grows = classes.iter().any(|class| class.effect == Effect::Grow);
+        let is_blind =
+            |class: &Class| class.effect == Effect::Observe || model.is_blind(&history[class.id].call);
         let ahead = if grows { events.len() } else { 0 };
         let mut this = Self {
             words: slots.div_ceil(64).max(1),
             returning,
             grows,
+            is_blind: grows && classes.iter().all(is_blind),
             operations,
             events,
             classes,

@@ -200,8 +200,9 @@ impl<'a, M: Model> Search<'a, M> {
                 self.mask[index - returning / 64] = done & !kept;
             }
         }
+        let state = if self.is_doomed(self.state) { ILLEGAL } else { self.state };
         if let Some(word) = self.key.last_mut() {
-            *word = u64::from(self.at) << 32 | u64::from(self.state);
+            *word = u64::from(self.at) << 32 | u64::from(state);
         }
         let (is_news, compared) = self.memo.insert(&self.key, &self.mask);
         // Many comparisons take as long as a configuration more.

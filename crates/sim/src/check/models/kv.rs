@@ -116,6 +116,10 @@ impl Model for Kv {
         }
     }
 
+    fn is_blind(&self, input: &Call) -> bool {
+        matches!(input, Call::Write(_) | Call::Append(Value::Text(_)))
+    }
+
     fn access(&self, input: &Call, output: Option<&Value>) -> Access<Entry> {
         match (input, output) {
             // Empty text may tell of an absent entry too, so it does not name one state.
