@@ -343,7 +343,7 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
             match progress {
                 Progress::Stuck => {}
                 Progress::Done => return Some(true),
-                Progress::Paused => outcome = None,
+                Progress::Paused => (outcome, self.complete) = (None, false),
             }
         }
         outcome
