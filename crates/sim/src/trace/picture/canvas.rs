@@ -3,11 +3,30 @@ use std::fmt::Write as _;
 /// An SVG under construction. Writing to a string can't fail, so the results are dropped.
 pub(super) struct Canvas {
     text: String,
-    // Where labels are, so that the next ones keep clear of them: left, right and height.
-    labels: Vec<(f64, f64, f64)>,
+    // Where labels are, so that the next ones keep clear of them.
+    labels: Vec<Baseline>,
 }
 
 type Point = (f64, f64);
+
+/// The line that a text stands on.
+#[derive(Clone, Copy)]
+struct Baseline {
+    middle: Point,
+    /// Half of its width.
+    half: f64,
+    slope: f64,
+}
+
+impl Baseline {
+    fn meets(&self, other: &Self) -> bool {
+        let left = (self.middle.0 - self.half).max(other.middle.0 - other.half);
+        let right = (self.middle.0 + self.half).min(other.middle.0 + other.half);
+        let height = |line: &Self, x: f64| line.middle.1 + line.slope * (x - line.middle.0);
+        let [one, two] = [left, right].map(|x| height(self, x) - height(other, x));
+        left < right && one.min(two) < LINE_HEIGHT && one.max(two) > -LINE_HEIGHT
+    }
+}
 
 impl Canvas {
     pub(super) fn new(width: f64, height: f64) -> Self {
@@ -62,6 +81,8 @@ impl Canvas {
     }
 
     pub(super) fn text(&mut self, x: f64, y: f64, class: &str, text: &str) {
+        let half = text.chars().count() as f64 * NOTE_LETTER / 2.0;
+        self.labels.push(Baseline { middle: (x + half, y), half, slope: 0.0 });
         self.write(x, y, class, "start", text);
     }
 
@@ -91,22 +112,21 @@ impl Canvas {
         let half = text.chars().count() as f64 * LETTER / 2.0;
         let edge = (half + 6.0) / run.max(1.0);
         let places = [edge, 1.0 - edge, 0.5, 0.3, 0.7].map(|along| along.clamp(0.0, 1.0));
-        let free = places.into_iter().find(|along| {
-            let (x, y) = (a.0 + (b.0 - a.0) * along, a.1 + (b.1 - a.1) * along);
-            let meets = |label: &(f64, f64, f64)| {
-                label.0 < x + half && x - half < label.1 && (label.2 - y).abs() < LINE_HEIGHT
-            };
-            !self.labels.iter().rev().take(LABELS_COMPARED).any(meets)
+        let slope = (b.1 - a.1) / (b.0 - a.0);
+        let slope = if slope.is_finite() { slope.clamp(-SLOPE_MAX, SLOPE_MAX) } else { 0.0 };
+        let lines = places.map(|along| Baseline {
+            middle: (a.0 + (b.0 - a.0) * along, a.1 + (b.1 - a.1) * along - 3.0),
+            half,
+            slope,
         });
-        let Some(along) = free else { return };
-        let (x, y) = (a.0 + (b.0 - a.0) * along, a.1 + (b.1 - a.1) * along);
-        self.labels.push((x - half, x + half, y));
-        let slope = ((b.1 - a.1) / (b.0 - a.0)).atan().to_degrees();
-        let slope = if slope.is_finite() { slope.clamp(-50.0, 50.0) } else { 0.0 };
+        let is_free =
+            |line: &Baseline| !self.labels.iter().rev().take(LABELS_COMPARED).any(|other| line.meets(other));
+        let Some(line) = lines.into_iter().find(is_free) else { return };
+        self.labels.push(line);
+        let ((x, y), slope) = (line.middle, slope.atan().to_degrees());
         let _ = writeln!(
             self.text,
-            r#"<text class="{class}" text-anchor="middle" transform="translate({x:.1} {:.1}) rotate({slope:.1})">{}</text>"#,
-            y - 3.0,
+            r#"<text class="{class}" text-anchor="middle" transform="translate({x:.1} {y:.1}) rotate({slope:.1})">{}</text>"#,
             escape(&text)
         );
     }
@@ -180,6 +200,10 @@ fn escape(text: &str) -> String {
 /// How wide a letter of a label is, on average, and how high a line.
 const LETTER: f64 = 5.0;
 const LINE_HEIGHT: f64 = 10.0;
+/// How wide a letter of a role or of a mark is.
+const NOTE_LETTER: f64 = 7.0;
+/// Steeper labels are hard to read: about 50 degrees.
+const SLOPE_MAX: f64 = 1.2;
 /// Labels farther back are above all that is drawn now.
 const LABELS_COMPARED: usize = 60;
 const ARROW_HEAD: &str = r##"<defs><marker id="spacetime-head" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="6" markerHeight="6" orient="auto-start-reverse"><path d="M0 0.6 L8 4 L0 7.4 z" fill="#4a5568"/></marker></defs>"##;
@@ -195,3 +219,20 @@ const STYLE: &str = ".title{font-size:16px;font-weight:600;fill:#1a202c}.name{fo
 .healed{stroke:#2f855a;stroke-width:1.4;stroke-dasharray:8 4}.violated{fill:none;stroke:#c53030;stroke-width:3}\
 .violation{stroke:#c53030;stroke-width:1.6}.violation-head{font-size:13px;font-weight:700;fill:#9b2c2c}\
 .violation-text{font-size:12px;fill:#742a2a}";
+
+#[cfg(test)]
+mod tests {
+    use super::Canvas;
+
+    #[test]
+    fn a_label_keeps_clear_of_roles_and_of_labels_that_slant_into_it() {
+        let mut canvas = Canvas::new(400.0, 400.0);
+        let long = |name: &str| format!("{name:_<40}");
+        canvas.label((0.0, 0.0), (220.0, 0.0), "", &long("level"));
+        canvas.label((0.0, 0.0), (220.0, 30.0), "", &long("slanted"));
+        canvas.text(80.0, 200.0, "", "leader");
+        canvas.label((0.0, 200.0), (220.0, 200.0), "", &long("covering"));
+        let svg = canvas.finish();
+        assert!(svg.contains("level") && !svg.contains("slanted") && !svg.contains("covering"), "{svg}");
+    }
+}
