@@ -157,7 +157,7 @@ impl Config {
             Aim::DetectWithin(time) => (Method::Fixed.build(self.interval, 0.0), time.as_secs_f64()),
             Aim::Level(Method::Adaptive, level) => (self.adaptive(level), level),
             Aim::Level(method, level) => (method.build(self.interval, level), level),
-            Aim::Phi(config, level) => (AnyDetector::Phi(Phi::new(config)), level),
+            Aim::Phi(config, level) => (AnyDetector::Phi(Phi::new(config).prepared_for(level)), level),
             Aim::Custom(build, level) => (AnyDetector::Custom(build(self.interval)), level),
         }
     }

@@ -48,7 +48,7 @@ impl Method {
         match self {
             Self::Adaptive => AnyDetector::Adaptive(Adaptive::new(interval, level)),
             Self::Fixed => AnyDetector::Fixed(Fixed::new()),
-            Self::Phi => AnyDetector::Phi(phi(Model::Normal)),
+            Self::Phi => AnyDetector::Phi(phi(Model::Normal).prepared_for(level)),
             Self::Exponential => AnyDetector::Phi(phi(Model::Exponential)),
             Self::Chen => AnyDetector::Chen(Chen::new(interval, WINDOW)),
             Self::TwoWindow => AnyDetector::Chen(Chen::two_window(interval, WINDOW)),

@@ -27,6 +27,8 @@ pub struct Phi {
     mean: f64,
     deviation: f64,
     inverse: f64,
+    /// A level, and after how many deviations it is reached.
+    prepared: Option<(f64, f64)>,
     pause: f64,
     deviation_min: f64,
     gap_max: u64,
@@ -91,7 +93,16 @@ impl Phi {
             deviation_min: nanos(config.deviation_min).max(1) as f64,
             gap_max: config.interval_max.map_or(u64::MAX, nanos),
             config,
+            prepared: None,
         }
+    }
+
+    /// The same detector, with the tail inverted for `level` once, which else takes most of the time of each
+    /// [`deadline`](Detector::deadline). No answer changes, and other levels can still be asked for.
+    #[must_use]
+    pub fn prepared_for(mut self, level: f64) -> Self {
+        self.prepared = Some((level, self.deviate(level)));
+        self
     }
 
     /// The mean interval, or the first estimate of it.
@@ -143,6 +154,14 @@ impl Phi {
         self.phi_after(gap as f64) >= level
     }
 
+    fn deviate(&self, level: f64) -> f64 {
+        match (self.prepared, self.config.model) {
+            (Some((prepared, deviate)), _) if prepared == level => deviate,
+            (_, Model::Logistic) => logistic_deviate(level),
+            _ => tail::deviate(level),
+        }
+    }
+
     fn refresh(&mut self) {
         // Heartbeats that all came at one moment have a mean of zero, by which nothing can be divided.
         self.mean = self.intervals.mean().max(1.0) + self.pause;
@@ -181,8 +200,7 @@ impl Detector for Phi {
     fn deadline(&self, level: f64) -> Option<Time> {
         let last = self.last?;
         let silence = match self.config.model {
-            Model::Normal => self.mean + tail::deviate(level) * self.deviation,
-            Model::Logistic => self.mean + logistic_deviate(level) * self.deviation,
+            Model::Normal | Model::Logistic => self.mean + self.deviate(level) * self.deviation,
             Model::Exponential => level * LN_10 * self.mean,
         };
         Some(after(last, silence))

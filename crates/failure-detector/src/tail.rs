@@ -37,7 +37,7 @@ pub fn phi(z: f64) -> f64 {
 /// The inverse of [`phi`]: the deviate whose upper tail has this φ, within 1e-12 relative or absolute,
 /// whichever is larger.
 ///
-/// Zero or less, and not a number, give -37.5: there, the lower tail is as small as a normal float can be. Some 100 ns.
+/// Zero or less, and not a number, give -37.5: there, the lower tail is as small as a normal float can be. Costs several Newton steps.
 ///
 /// ```
 /// use quorate_failure_detector::tail::{deviate, phi};

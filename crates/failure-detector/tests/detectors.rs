@@ -353,3 +353,14 @@ fn heartbeats_that_keep_their_time_are_suspected_no_more_often_than_allowed() {
         );
     }
 }
+
+#[test]
+fn preparing_phi_for_a_level_changes_no_deadline() {
+    for config in [PhiConfig::default(), PhiConfig::akka(), PhiConfig::cassandra()] {
+        let [plain, prepared] = [Phi::new(config), Phi::new(config).prepared_for(8.0)].map(|mut phi| {
+            phi.heartbeat(Beat::new(Time::ZERO, 1));
+            [3.0, 8.0].map(|level| phi.deadline(level))
+        });
+        assert_eq!(plain, prepared);
+    }
+}

@@ -172,6 +172,21 @@ fn ours_is_near_the_best_on_every_kind_and_ahead_of_each_overall() {
     }
 }
 
+/// Rare, long pauses are where learning costs most and a timeout serves best; this one is even set in hindsight.
+#[test]
+fn from_a_cold_start_ours_is_near_the_timeout_that_makes_as_many_mistakes() {
+    for (kind, seed) in
+        [Kind::Gc, Kind::Wan].into_iter().flat_map(|kind| (0..4).map(move |seed| (kind, seed)))
+    {
+        let trace = kind.generate(seed, 600_000);
+        // φ for 10 an hour at ten beats a second.
+        let ours = trace.replay(Method::Adaptive, 3_600_f64.log10());
+        let timeout = calibrate(Method::Fixed, &trace, ours.mistakes_per_hour);
+        assert!((8.0..12.0).contains(&ours.mistakes_per_hour), "{kind}, seed {seed}: {ours:?}");
+        assert!(ours.detection.as_secs_f64() <= 1.15 * timeout, "{kind}, seed {seed}: {ours:?}, {timeout} s");
+    }
+}
+
 #[test]
 fn ours_makes_about_the_mistakes_it_is_allowed() {
     for kind in Kind::ALL {

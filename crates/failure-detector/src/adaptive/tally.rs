@@ -87,9 +87,9 @@ impl Tally {
 
     fn end(&self, few: f64) -> End {
         let (mut above, mut logs) = (0.0, 0.0);
-        for bin in (1..=self.top).rev() {
+        for bin in (1..=self.top).rev().filter(|bin| self.bins[*bin] > 0.0) {
             let here = f64::from(self.bins[bin]);
-            if here > 0.0 && above + here >= few {
+            if above + here >= few {
                 let score = within(bin, (few - above) / here);
                 logs += (few - above) * libm::log((edge(bin + 1) * score).sqrt());
                 let spread = (logs - few * libm::log(score)).max(0.0);
