@@ -64,6 +64,7 @@ impl Deadlines {
 
     /// Takes out one deadline that has passed by `now`.
     pub(crate) fn take_passed(&mut self, now: Instant) -> Option<(Instant, u32)> {
+        debug_assert!(self.beyond.is_none_or(|beyond| beyond > now), "the horizon is moved first");
         if self.earliest()? > now {
             return None;
         }

@@ -289,6 +289,7 @@ fn establish(stream: &mut Stream, reader: &mut FrameReader, theirs: &Hello) {
     stream.establish();
 }
 
+/// Says the hello, with the integrity that the stream offers.
 async fn send(stream: &mut Stream, hello: &Hello) -> io::Result<()> {
     let hello = Hello { integrity: stream.integrity, ..*hello };
     let mut writer = FrameWriter::default();

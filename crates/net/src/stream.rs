@@ -203,6 +203,11 @@ impl Stream {
         Ok(Self { vouches, established, signs, ..wrapped })
     }
 
+    /// Whether it [authenticates every byte](Self::sealed).
+    pub fn is_sealed(&self) -> bool {
+        self.integrity == Integrity::Sealed
+    }
+
     /// Whether the other end has proved who it is.
     pub fn is_proven(&self) -> bool {
         self.vouches.is_some()

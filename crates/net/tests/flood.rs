@@ -13,7 +13,7 @@ use quorate_net::{BulkHandler, BulkOffer, Endpoint};
 use quorate_transport::{
     Body, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Status, Transport,
 };
-use support::{PROTOCOL, Wires, config, frame, hello, sealed};
+use support::{PROTOCOL, Wires, checksummed, config, frame, hello};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -48,7 +48,7 @@ fn introduction(node: u64, class: u8) -> Vec<u8> {
     let mut bytes = hello((1, 1));
     bytes[32 + 12] = class;
     bytes[32 + 24..32 + 32].copy_from_slice(&node.to_le_bytes());
-    sealed(bytes)
+    checksummed(bytes)
 }
 
 /// A conversation that could be honest, often is, and always has checksums that fit.
@@ -79,7 +79,7 @@ fn conversation(rng: &mut Rng, node: u64) -> Vec<u8> {
         if rng.chance(50_000) {
             frame[10..12].copy_from_slice(&(rng.next_u64() as u16).to_le_bytes());
         }
-        bytes.extend(sealed(frame));
+        bytes.extend(checksummed(frame));
     }
     bytes
 }

@@ -53,6 +53,15 @@ async fn nodes_talk_both_ways_on_all_lanes() {
 }
 
 #[tokio::test]
+async fn both_ends_are_sealed() {
+    let authority = Authority::new();
+    let two = start(TWO, &authority.tls(2), QuicConfig::default()).await;
+    let bound = Quic::bind("127.0.0.1:0", &authority.tls(1), QuicConfig::default()).await;
+    let (connector, _acceptor) = bound.expect("loopback is free");
+    roads::assert_sealed(connector, &two).await;
+}
+
+#[tokio::test]
 async fn certificates_are_bound_to_nodes_as_over_tls() {
     let (ours, others) = (Authority::new(), Authority::named("another"));
     let cases = [

@@ -66,6 +66,13 @@ async fn nodes_with_certificates_talk_both_ways() {
 }
 
 #[tokio::test]
+async fn both_ends_are_sealed() {
+    let authority = Authority::new();
+    let two = listening(&authority.tls(2), patient()).await;
+    roads::assert_sealed(authority.tls(1).connector(Tcp), &two).await;
+}
+
+#[tokio::test]
 async fn a_certificate_of_another_node_is_refused() {
     let authority = Authority::new();
     let why = verdict(authority.material(1), authority.material(3)).await;

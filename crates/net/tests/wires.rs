@@ -14,7 +14,7 @@ use quorate_transport::{
     Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, Reason, Status, StatusCode,
     Transport,
 };
-use support::{Answers, PROTOCOL, Wires, config, frame, hello, identity, sealed, soon};
+use support::{Answers, PROTOCOL, Wires, checksummed, config, frame, hello, identity, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -356,7 +356,7 @@ fn answer_of(node: u64) -> Vec<u8> {
     let mut bytes = hello((1, 1));
     bytes[32 + 24..32 + 32].copy_from_slice(&node.to_le_bytes());
     bytes[32 + 40..32 + 48].copy_from_slice(&1u64.to_le_bytes());
-    sealed(bytes)
+    checksummed(bytes)
 }
 
 /// A peer that introduces itself and then reads so many bytes every 100 ms and says no more; reads nothing for zero.

@@ -7,7 +7,7 @@ use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_transport::{Body, NodeIdentity};
 use tokio::io::AsyncWrite;
 
-use super::{Frame, FrameReader, FrameWriter, Header, Kind, Outbox, Room, Violation};
+use super::{Assembler, Frame, FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Room, Violation};
 use crate::handshake::{Class, Hello, Objection};
 
 /// Takes what is written, in pieces of at most `piece` bytes.
@@ -55,6 +55,43 @@ impl AsyncWrite for Hoard {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<std::io::Result<()>> {
         Poll::Pending
+    }
+}
+
+#[test]
+fn a_sealed_frame_has_zero_for_its_body_and_a_checked_header() {
+    let mut sink = Sink { taken: Vec::new(), piece: 100 };
+    let mut outbox = Outbox::new(32 << 10).with_integrity(Integrity::Sealed);
+    outbox.push(Header::new(Kind::OneWay), &Body::from("abc"));
+    assert!(outbox.poll_write(&mut Context::from_waker(Waker::noop()), &mut sink).is_ready());
+    let frame =
+        |body_crc| [&Header { len: 3, body_crc, ..Header::new(Kind::OneWay) }.encode()[..], b"abc"].concat();
+    assert_eq!(sink.taken, frame(0));
+    let violation = |bytes: &[u8]| {
+        let mut reader = FrameReader::new(100);
+        reader.set_integrity(Integrity::Sealed);
+        reader.room().extend_from_slice(bytes);
+        reader.next().err()
+    };
+    assert_eq!(violation(&frame(0)), None);
+    assert_eq!(violation(&frame(crc32c::crc32c(b"abc"))), Some(Violation::BodyChecksum));
+    sink.taken[0] ^= 1;
+    assert_eq!(violation(&sink.taken), Some(Violation::HeaderChecksum));
+}
+
+#[test]
+fn what_passes_the_assembler_would_come_out_of_it_as_it_is() {
+    let frame = |kind, lane| Frame { header: Header { lane, ..Header::new(kind) }, body: Bytes::from("abc") };
+    let mut assembler = Assembler::new(100);
+    assert!(matches!(assembler.take(frame(Kind::OneWay, 1 | Header::MORE)), Ok(None)));
+    assert!(assembler.passes(&Header::new(Kind::Request)));
+    for frame in Kind::ALL.into_iter().flat_map(|kind| (0..=u8::MAX).map(move |lane| frame(kind, lane))) {
+        let header = frame.header;
+        if assembler.passes(&header) {
+            assert!(
+                matches!(assembler.take(frame), Ok(Some(out)) if out.header == header && out.body == "abc")
+            );
+        }
     }
 }
 
@@ -301,7 +338,7 @@ proptest! {
         let class = Class::Main;
         let versions = (min, max);
         let hello =
-            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Default::default(), started };
+            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Integrity::Checksum, started };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         // A later version may append fields; a shorter hello is none.

@@ -68,18 +68,25 @@ async fn handlers_of_streams_that_do_not_stop_are_not_piled_up() {
 #[tokio::test(start_paused = true)]
 async fn requests_that_are_given_up_leave_no_deadlines_behind() {
     let mut inbound = inbound(Class::Main, &EndpointConfig::default());
+    // A deadline that passes brings those of the next 100 ms into order.
+    inbound.deadlines.add(Instant::now(), 0, 0, |_, _| false);
+    inbound.expire(Instant::now());
     for round in 0..5000 {
         for kind in [Kind::Request, Kind::Cancel] {
             let mut header = Header::of_request(kind, round);
             header.lane = 1;
             header.protocol = ProtocolId::USER.get();
-            header.deadline_ms = u32::MAX;
+            header.deadline_ms = 50;
             header.body_crc = crc32c::crc32c(&Bytes::new());
             inbound.reader.room().extend_from_slice(&header.encode());
         }
         tokio::time::advance(std::time::Duration::from_micros(1)).await;
         inbound.hear(&mut Context::from_waker(Waker::noop()), Instant::now()).expect("the frames are valid");
-        assert!(inbound.deadlines.len() <= 200, "{} deadlines in round {round}", inbound.deadlines.len());
+        assert!(
+            (1..=200).contains(&inbound.deadlines.len()),
+            "{} deadlines in round {round}",
+            inbound.deadlines.len()
+        );
     }
 }
 

@@ -120,3 +120,21 @@ pub(crate) async fn echoed(from: &Endpoint, to: NodeId, body: &'static str) {
     };
     soon(answered).await;
 }
+
+/// Dials node 2 by hand: the stream is sealed, and the hello that answers any other says so of its own.
+pub(crate) async fn assert_sealed(connector: impl quorate_net::Connector, two: &Endpoint) {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let mut stream = soon(connector.connect(TWO, two.local_addr())).await.expect("two listens");
+    assert!(stream.is_sealed());
+    let mut frame = [0; 32 + 64];
+    (frame[0], frame[8]) = (64, 1);
+    frame[32..39].copy_from_slice(b"quorate");
+    for (at, over) in [(4, 32..96), (28, 0..28)] {
+        let crc = crc32c::crc32c(&frame[over]);
+        frame[at..at + 4].copy_from_slice(&crc.to_le_bytes());
+    }
+    stream.write_all(&frame).await.expect("two reads");
+    stream.flush().await.expect("two reads");
+    soon(stream.read_exact(&mut frame)).await.expect("two answers");
+    assert_eq!(frame[32 + 15], 1);
+}

@@ -70,7 +70,7 @@ pub(crate) fn frame(kind: u8, lane: u8, request: u32, body: &[u8]) -> Vec<u8> {
 }
 
 /// The same frame with checksums that fit.
-pub(crate) fn sealed(mut frame: Vec<u8>) -> Vec<u8> {
+pub(crate) fn checksummed(mut frame: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&frame[32..]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
     let crc = crc32c::crc32c(&frame[..28]);
