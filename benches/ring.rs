@@ -256,6 +256,18 @@ fn others(nodes: u32, keys: &[Key]) -> Result<(), Failure> {
     }
     let (maglev, jump) = (Maglev::new(ids(nodes))?, Jump::new(nodes)?);
     let slots = Slots::new(16_384, ids(nodes))?;
+    if nodes <= 1_000 {
+        let even = Ring::with_config(RingConfig::EVEN, ids(nodes))?;
+        let figures = race(&mut [boxed(|key| even.owner(key)), boxed(|key| KeyHash::of(key))], keys);
+        print(
+            format!("ring/others/even/nodes={nodes}"),
+            figures[0],
+            figures[1],
+            "hash-only-limit",
+            "ns_cpu/op",
+            0.0,
+        );
+    }
     let mut laps = [
         boxed(|key| maglev.owner(key)),
         boxed(|key| jump.owner(key)),
@@ -326,7 +338,7 @@ fn movements(nodes: u32) -> Result<(), Failure> {
     })
 }
 
-/// The mean and the worst of [`JOINS`] nodes, each of which joins `before` alone.
+/// Of [`JOINS`] nodes, each of which joins `before` alone: how far off their mean is, and the worst of them.
 fn movement<P: Placement>(
     what: &str,
     before: &P,
@@ -341,9 +353,9 @@ fn movement<P: Placement>(
         let moved = moved.inspect(|key| assert_eq!(after.owner(*key), Some(id), "keys move to who joins"));
         percents.push((moved.count() as f64 / ideal - 1.0) * 100.0);
     }
-    let mean = (percents.iter().sum::<f64>() / JOINS as f64).abs();
+    let bias = (percents.iter().sum::<f64>() / JOINS as f64).abs();
     let worst = percents.into_iter().map(f64::abs).fold(0.0, f64::max);
-    for (which, percent) in [("mean", mean), ("worst", worst)] {
+    for (which, percent) in [("bias", bias), ("worst", worst)] {
         print(format!("ring/movement/{what}/{which}/nodes={nodes}"), percent, 5.0, "bar", "percent_off", 1.0);
     }
     Ok(())

@@ -75,7 +75,7 @@ impl RingConfig {
     /// the ideal. That is four deviations: one node in 15,000 lies beyond.
     ///
     /// A unit of weight takes 100 kB, and the weights may sum to 5,242. From a sum of 656 on, the ring has more points than
-    /// [`Ring::DECODED_POINTS_MAX`].
+    /// [`Ring::decode`] accepts: take [`Ring::decode_within`].
     ///
     /// ```
     /// use quorate_ring::{Ring, RingConfig, diff};
