@@ -1,7 +1,8 @@
 //! How soon each detector knows, at a rate of mistakes. Two comparisons are made on each second half and each fresh trace.
 //!
 //! - **Calibrated**: every level is set on the first half. The rows are medians over the seeds. A level keeps its rate only
-//!   about, so beneath each stand the mistakes that were really made, and the single trace on which ours is furthest behind.
+//!   about, so they end with the mistakes that were really made, and with how many times the best one's time ours takes on the
+//!   single trace where that is most.
 //! - **Equal mistakes**: ours as before, but each classical detector is set in hindsight, on the very trace that it is scored
 //!   on, to make no more mistakes than ours did there. Nobody is quick by missing the rate, so the rows are of the worst
 //!   single trace.
@@ -71,10 +72,10 @@ impl Contest {
         format!("{:.1}/{:.1}", self.ours().per_hour, self.best_classical().per_hour)
     }
 
-    fn row(&self, row_name: String, goal: f64) -> Row {
+    fn row(&self, row_name: String) -> Row {
         let (ours, best) = (self.ours().detection_ms, self.best_classical());
         let (peer, peer_name) = (best.detection_ms, name(best.method));
-        Row { name: row_name, ours, peer, peer_name, unit: "ms", better: Better::Lower, goal }
+        Row { name: row_name, ours, peer, peer_name, unit: "ms", better: Better::Lower, goal: GOAL }
     }
 }
 
@@ -95,14 +96,12 @@ pub(crate) fn run(seeds: Range<u64>, beats: u64) {
                 let Some(worst) = Contest::worst(&calibrated) else { return };
                 let median = Contest::median(&calibrated);
                 medians.push(median);
-                println!("{}", median.row(name.clone(), if per_hour < RATE_MIN { 0.0 } else { GOAL }));
-                let (rates, behind, there) = (median.rates(), worst.behind(), worst.rates());
-                println!(
-                    "  mistakes an hour {rates}; on the worst trace {behind:.2} times the time, at {there}"
-                );
+                let (row, rates) = (median.row(name.clone()), median.rates());
+                let (behind, there) = (worst.behind(), worst.rates());
+                println!("{row} mistakes_per_hour={rates} worst_trace={behind:.2} mistakes_there={there}");
                 let equal = Vec::from_iter(scored.iter().filter_map(|scored| scored[at].equal));
                 if let Some(worst) = Contest::worst(&equal) {
-                    println!("{}", worst.row(format!("{name}/equal_mistakes/worst_trace"), GOAL));
+                    println!("{}", worst.row(format!("{name}/equal_mistakes/worst_trace")));
                 }
             }
         }
@@ -147,6 +146,6 @@ fn name(method: Method) -> &'static str {
 }
 
 const GOAL: f64 = 1.0 / 1.15;
-/// With fewer mistakes an hour a half has so few that rows are printed without a goal.
+/// With fewer mistakes an hour a half has so few that single traces say nothing.
 const RATE_MIN: f64 = 10.0;
 const FRESH: u64 = 1_000_000;

@@ -110,7 +110,9 @@ impl Frames {
     /// Waits for bytes and appends the frames that are whole; false once the other end is gone.
     async fn read(&mut self, frames: &mut Vec<(u32, Bytes)>) -> bool {
         let Self { reader, bytes } = self;
-        bytes.reserve(64 << 10);
+        if bytes.capacity() - bytes.len() < 32 << 10 {
+            bytes.reserve(64 << 10);
+        }
         if reader.read_buf(bytes).await.expect("the other end lives") == 0 {
             return false;
         }
