@@ -64,7 +64,7 @@ pub enum SessionError {
 }
 
 /// The breaches of the guarantees in a history of reads and writes, in the order of their last operation; of
-/// an operation and a guarantee only one.
+/// an operation and a guarantee only one, and of the reads of a session that miss the same of another only the first.
 ///
 /// Each read and write is held against the last read and the last write of its session. Across objects, who reads what a
 /// session wrote must from then on see, on every object, what that session had written (monotonic writes) or read (writes
@@ -75,7 +75,8 @@ pub enum SessionError {
 /// and comes after what its session did before it; an object that other calls may have changed is passed over as a whole;
 /// and of the breaches that lie in the order of writes the first 64 are told.
 ///
-/// Takes O(n · s · log n) time for n operations of s sessions, and about O(n) memory.
+/// Takes O(n · s · log n) time for n operations of s sessions, and about O(n) memory. An unknown write that was read takes
+/// as much more as its session has read since its last known write.
 pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
     let log = Log::gather(history, order);
     let writers = log.writers();
@@ -183,7 +184,8 @@ impl<'a> Log<'a> {
     /// Holds each read against what the writers of what was read before had written and read by then.
     fn across(&self, session: usize, writers: &Writers<'a>) -> Vec<Demand<'_>> {
         let mut demands = Vec::new();
-        // Of each other session and object, how many reads and writes an earlier read was held against.
+        // Of each other session and object, how many reads and writes an earlier read was held against. Later
+        // reads must not fall behind that one, so each is demanded once.
         let mut passed: QuickMap<(usize, usize), [usize; 2]> = QuickMap::default();
         // Of each other session the two latest writes of different objects that were seen, and by which read.
         let mut learnt: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
@@ -198,7 +200,7 @@ impl<'a> Log<'a> {
                 let through = Some((steps[*write].id, *by));
                 for (places, passed) in places.iter().zip(passed.entry((*other, read.object)).or_default()) {
                     let before = places.partition_point(|place| place < write);
-                    let news = places[passed.saturating_sub(1)..before].iter().rev();
+                    let news = places[*passed..before].iter().rev();
                     demands.extend(news.map(|place| Demand { older: &steps[*place], newer: read, through }));
                     *passed = before;
                 }

@@ -142,3 +142,13 @@ fn a_value_that_another_call_brought_back_accuses_nobody() {
     let history = history(&[&[w("x", 1), w("x", 2), back, r("x", 1)]]);
     assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
 }
+
+#[test]
+fn a_write_of_another_session_is_demanded_of_one_read_only() {
+    let stale = history(&[&[w("x", 1), w("y", 1)], &[r("y", 1), r("x", 0), r("x", 0), r("x", 0)]]);
+    for order in [VersionOrder::Sessions, VersionOrder::Values] {
+        let found = sessions(&stale, order).expect("differentiated");
+        let found: Vec<_> = found.iter().map(|breach| (breach.guarantee, breach.seen)).collect();
+        assert_eq!(found, [(Guarantee::MonotonicWrites, Some((1, 3)))], "{order:?}");
+    }
+}
