@@ -47,6 +47,7 @@ pub struct BrokenGuarantee {
 pub enum VersionOrder {
     /// The values themselves, which are integers that the system assigned in its order of versions, such as
     /// timestamps or log positions. [`Value::Nil`] comes before all. A write that did not return yet has none.
+    /// Equal values are one version, so a session may write what it has read, as a request that is sent again does.
     Values,
     /// Nothing but the sessions: the guarantees hold if for each session there is an order of all writes that its reads
     /// follow, and in which every write comes after what its own session had read and written. Two sessions may see
@@ -69,7 +70,8 @@ pub enum SessionError {
 /// Each read and write is held against the last read and the last write of its session. Across objects, who reads what a
 /// session wrote must from then on see, on every object, what that session had written (monotonic writes) or read (writes
 /// follow reads) before it. Other calls than [`Call::Read`] and [`Call::Write`], and what failed or is unknown, are passed
-/// over.
+/// over. What must be seen is handed on from a writer to its readers and no further: longer chains are followed by
+/// [`causal`](super::causal::causal).
 ///
 /// By [`VersionOrder::Sessions`] a read of what nobody wrote is a breach too; an unknown write counts where it was read,
 /// and comes after what its session did before it; an object that other calls may have changed is passed over as a whole;

@@ -152,3 +152,18 @@ fn a_write_of_another_session_is_demanded_of_one_read_only() {
         assert_eq!(found, [(Guarantee::MonotonicWrites, Some((1, 3)))], "{order:?}");
     }
 }
+
+#[test]
+fn a_session_may_write_what_it_has_read_only_where_values_are_versions() {
+    let again = history(&[&[r("x", 5), w("x", 5)]]);
+    assert_eq!(sessions(&again, VersionOrder::Values), Ok(Vec::new()));
+    let found = sessions(&again, VersionOrder::Sessions).expect("differentiated");
+    assert_eq!(found[0].guarantee, Guarantee::WritesFollowReads);
+}
+
+#[test]
+fn a_chain_through_several_writers_is_left_to_causality() {
+    let chain = history(&[&[w("x", 1), w("y", 1)], &[r("y", 1), w("z", 1)], &[r("z", 1), r("x", 0)]]);
+    assert_eq!(sessions(&chain, VersionOrder::Sessions), Ok(Vec::new()));
+    assert!(causal(&chain, Causality::Weak).expect("differentiated").is_some());
+}
