@@ -172,3 +172,13 @@ fn a_picture_that_can_not_be_written_hides_no_violation() {
     assert_eq!(code(&arguments), Some(2));
     assert!(fs::read_to_string(&picture).expect("the picture").contains("unknown"));
 }
+
+#[test]
+fn a_read_of_nil_may_tell_nothing_in_a_transaction_too() {
+    let (write, read) = ("[[:w :x 1] [:w :y 1]]", "[[:r :x nil] [:r :y nil]]");
+    let file = transactions("untold.edn", &[(write, write), (read, "[[:r :x 1] [:r :y nil]]"), (read, read)]);
+    for model in ["register", "rw-register"] {
+        assert_eq!(code(&[&file, "--model", model]), Some(1), "{model}");
+        assert_eq!(code(&[&file, "--model", model, "--nil-read", "nothing"]), Some(0), "{model}");
+    }
+}

@@ -224,6 +224,11 @@ impl<'a> Recording<'a> {
                         return Err(self.bad(event, &event.value, "a list wherever it was read"));
                     }
                     transaction.accesses = accesses;
+                    if self.nil_read == NilRead::Nothing && workload == Workload::RwRegister {
+                        transaction
+                            .accesses
+                            .retain(|access| !matches!(access, Access::Read { value: Value::Nil, .. }));
+                    }
                     transaction.status = Status::Committed { at: moment };
                 }
                 EventKind::Fail if calls::is_timeout(begun[id], event) => {}
