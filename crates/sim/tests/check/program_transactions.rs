@@ -182,3 +182,14 @@ fn a_read_of_nil_may_tell_nothing_in_a_transaction_too() {
         assert_eq!(code(&[&file, "--model", model, "--nil-read", "nothing"]), Some(0), "{model}");
     }
 }
+
+#[test]
+fn an_absent_entry_may_read_as_empty_text_in_a_transaction_too() {
+    let fill = (r#"[[:r :x nil] [:w :x "a"] [:w :y ""]]"#, r#"[[:r :x ""] [:w :x "a"] [:w :y ""]]"#);
+    let file = transactions("absent.edn", &[fill, ("[[:r :y nil]]", r#"[[:r :y ""]]"#)]);
+    assert_eq!(code(&[&file, "--model", "kv"]), Some(0));
+    assert_eq!(code(&[&file, "--model", "kv", "--initial", "b"]), Some(1));
+    assert_eq!(code(&[&file, "--model", "register"]), Some(1));
+    let stale = transactions("absent-stale.edn", &[fill, ("[[:r :x nil]]", r#"[[:r :x ""]]"#)]);
+    assert_eq!(code(&[&stale, "--model", "kv"]), Some(1));
+}

@@ -1,10 +1,11 @@
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-use quorate_sim::check::read::Recording;
+use quorate_sim::check::read::{ModelName, Recording};
 use quorate_sim::check::txn::{self, Access, Anomaly, Isolation, Ordering, Transaction, Workload};
 use quorate_sim::check::{Budget, Exhausted, Value, picture};
 
-use super::options::Options;
+use super::options::{Options, What};
 use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, renamed, say};
 
 pub(super) fn check(
@@ -20,7 +21,10 @@ pub(super) fn check(
         format!("--consistency of transactions is one of {names}, not {level}")
     })?;
     let read = recording.transactions(workload).map_err(|error| format!("{file}: {error}"))?;
-    let checked = from_nil(&read.transactions, initial);
+    let mut checked = from_nil(&read.transactions, initial);
+    if matches!(options.what, What::Model(ModelName::Kv)) {
+        read_empty_as(&mut checked, &renamed(&Value::Nil, |value| value == initial));
+    }
     let mut report = workload.anomalies(&checked, level.ordering());
     let order = if report.refutes(level) || report.proves(level) {
         Ok(None)
@@ -82,6 +86,27 @@ fn from_nil(transactions: &[Transaction], initial: &Value) -> Vec<Transaction> {
         }
     }
     transactions
+}
+
+/// An entry that reads as empty text is `absent`, unless somebody writes that text to it.
+fn read_empty_as(transactions: &mut [Transaction], absent: &Value) {
+    let empty = Value::from("");
+    let emptied: BTreeSet<Value> = transactions
+        .iter()
+        .flat_map(|transaction| &transaction.accesses)
+        .filter_map(|access| match access {
+            Access::Write { key, value } if *value == empty => Some(key.clone()),
+            _ => None,
+        })
+        .collect();
+    for access in transactions.iter_mut().flat_map(|transaction| &mut transaction.accesses) {
+        match access {
+            Access::Read { key, value } if *value == empty && !emptied.contains(key) => {
+                *value = absent.clone()
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Looks for an order of all transactions: an anomaly if there is none where the level demands one. With an order in real
