@@ -38,14 +38,18 @@ impl Story {
     }
 
     fn explained<M: Model<Input = Call, Output = Value>>(&self, model: &M) -> Minimal {
+        let least = self.thinned(model);
+        assert!(least.complete, "{least:?}");
+        least
+    }
+
+    fn thinned<M: Model<Input = Call, Output = Value>>(&self, model: &M) -> Minimal {
         let Verdict::Violated(found) = linearizable(model, &self.history, &Budget::default()) else {
             panic!("the last answer is wrong")
         };
         let least = minimal(model, &self.history, &found, 1_000_000);
         let last = self.history.operations().len() - 1;
         assert_eq!(least.operations.last(), Some(&last), "{least:?}");
-        // With dozens of answers of a queue forgotten, searches give up.
-        assert!(least.complete || least.operations.len() > 40, "{least:?}");
         least
     }
 }
@@ -107,7 +111,10 @@ fn of_more_than_a_person_reads_the_guilty_operation_is_told() {
     let mut queue = Story::new();
     sixty(&mut queue, Call::Enqueue);
     (0..50).chain([51]).for_each(|number| queue.add(Call::Dequeue, number.into()));
-    for (least, last) in [(list.explained(&AppendList), 61), (queue.explained(&Queue), 111)] {
+    // With dozens of answers of a queue forgotten, searches give up.
+    let queue = queue.thinned(&Queue);
+    assert!(!queue.complete, "{queue:?}");
+    for (least, last) in [(list.explained(&AppendList), 61), (queue, 111)] {
         let lines = least.lines(|id| format!("#{id}"));
         assert!(lines.len() <= 42 && lines.contains(&format!("#{last}")), "{lines:?}");
     }
