@@ -6,6 +6,8 @@ mod answers;
 mod busy;
 #[path = "check/causality.rs"]
 mod causality;
+#[path = "check/convergence.rs"]
+mod convergence;
 #[path = "check/explained.rs"]
 mod explained;
 #[path = "check/histories.rs"]
