@@ -61,6 +61,10 @@ impl Minted {
         None
     }
 
+    fn refusal(&self, call: &CallId) -> Option<Refusal> {
+        self.known.get(call).copied().flatten()
+    }
+
     fn refuse(&mut self, call: CallId, refusal: Refusal) {
         if let Some(outcome) = self.known.get_mut(&call) {
             *outcome = Some(refusal);
@@ -70,8 +74,8 @@ impl Minted {
 
 #[derive(Clone, Debug)]
 enum Slot {
-    /// The record is being read, for this job and those that have come since.
-    Loading(Job, Vec<Job>),
+    /// The record is being read, since this epoch, for this job and those that have come since.
+    Loading(Epoch, Job, Vec<Job>),
     Held(Held),
 }
 
@@ -131,7 +135,7 @@ impl Hash for Replica {
         let slots = self.slots.iter().map(|(key, slot)| {
             let mut hasher = Fingerprint::default();
             match slot {
-                Slot::Loading(_, later) => (key, later.len()).hash(&mut hasher),
+                Slot::Loading(.., later) => (key, later.len()).hash(&mut hasher),
                 Slot::Held(held) => (key, &held.bytes).hash(&mut hasher),
             }
             hasher.finish()
@@ -196,13 +200,7 @@ impl Node {
         if self.replica.waiting >= self.config.requests_max {
             return Err(Refusal::Overloaded);
         }
-        let (is_owner, is_current) = self.view.owns(&*self.config.strategy, key, self.config.node);
-        if !is_owner {
-            return Err(Refusal::NotOwner);
-        }
-        if !self.is_clean(is_current) {
-            return Err(Refusal::Filling);
-        }
+        let is_current = self.may_keep(key)?;
         // What was lost may have been a promise, or the only copy that a quorum relies on. A write, however, is a copy
         // like any other; and an owner to be is asked beside a whole set of old ones.
         let lacks = !self.standing.is_full && is_current;
@@ -212,25 +210,34 @@ impl Node {
         Ok(())
     }
 
+    /// Refuses a key of which nothing may be stored here now. True if this node owns it already, and is not merely to.
+    fn may_keep(&self, key: &Key) -> Result<bool, Refusal> {
+        let (is_owner, is_current) = self.view.owns(&*self.config.strategy, key, self.config.node);
+        if !is_owner {
+            return Err(Refusal::NotOwner);
+        }
+        if self.is_clean(is_current) { Ok(is_current) } else { Err(Refusal::Filling) }
+    }
+
     /// Carries a job out as soon as the key's record is here.
     pub(crate) fn work(&mut self, key: Key, job: Job) {
         match self.replica.slots.get_mut(&key) {
-            Some(Slot::Loading(_, later)) => later.push(job),
+            Some(Slot::Loading(.., later)) => later.push(job),
             Some(Slot::Held(held)) => {
                 let mut held = std::mem::take(held);
                 self.carry_out(&key, &mut held, job);
                 self.replica.slots.insert(key, Slot::Held(held));
             }
             None => {
-                self.replica.slots.insert(key.clone(), Slot::Loading(job, Vec::new()));
+                self.replica.slots.insert(key.clone(), Slot::Loading(self.epoch, job, Vec::new()));
                 self.outbox.push(Output::Load { key });
             }
         }
     }
 
     pub(crate) fn loaded(&mut self, key: Key, bytes: Option<Bytes>) {
-        let (first, later) = match self.replica.slots.remove(&key) {
-            Some(Slot::Loading(first, later)) => (first, later),
+        let (epoch, first, later) = match self.replica.slots.remove(&key) {
+            Some(Slot::Loading(epoch, first, later)) => (epoch, first, later),
             Some(held) => return drop(self.replica.slots.insert(key, held)),
             None => return,
         };
@@ -239,8 +246,19 @@ impl Node {
         if held.is_damaged {
             self.damaged(&key);
         }
-        for job in std::iter::once(first).chain(later) {
-            self.carry_out(&key, &mut held, job);
+        // The key may have gone to others meanwhile. What was written now, the survey that removes leftovers would miss.
+        let gone = if epoch == self.epoch { None } else { self.may_keep(&key).err() };
+        for (place, job) in std::iter::once(first).chain(later).enumerate() {
+            let refusal = match &job {
+                // It may repeat a request for a dot that was refused just now: the record would pass for its success.
+                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.replica.minted.refusal(call),
+                Job::Request { ask: Ask::Read, .. } | Job::Send { .. } | Job::Remove => None,
+                Job::Request { .. } | Job::Pulled { .. } | Job::Rebuild { .. } => gone,
+            };
+            match refusal {
+                Some(refusal) => self.end_job(&key, held.sequence, job, Answer::Refused(refusal)),
+                None => self.carry_out(&key, &mut held, job),
+            }
         }
         // Unless something was changed, there is nothing to wait for.
         if held.sequence != 0 {
@@ -268,21 +286,25 @@ impl Node {
             }
             Ok((answer, None)) => answer,
             Err(refusal) => {
-                match &job {
-                    Job::Pulled { .. } => self.event(Event::Damaged { key: key.clone() }),
-                    Job::Request { call, ask: Ask::Mint { .. }, .. } => {
-                        self.replica.minted.refuse(*call, refusal);
-                    }
-                    _ => {}
+                if let Job::Pulled { .. } = job {
+                    self.event(Event::Damaged { key: key.clone() });
                 }
                 Answer::Refused(refusal)
             }
         };
+        self.end_job(key, held.sequence, job, answer);
+    }
+
+    /// Tells whoever waits for a job, once the write of this sequence is durable.
+    fn end_job(&mut self, key: &Key, sequence: u64, job: Job, answer: Answer) {
         match job {
-            Job::Request { from, call, .. } => {
-                self.promise(held.sequence, Promise::Answer { to: from, call, answer })
+            Job::Request { from, call, ask } => {
+                if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
+                    self.replica.minted.refuse(call, *refusal);
+                }
+                self.promise(sequence, Promise::Answer { to: from, call, answer })
             }
-            Job::Pulled { fill, .. } => self.promise(held.sequence, Promise::FillStored { fill }),
+            Job::Pulled { fill, .. } => self.promise(sequence, Promise::FillStored { fill }),
             Job::Rebuild { .. } => self.damage.mended(key),
             Job::Send { .. } | Job::Remove => {}
         }

@@ -88,6 +88,8 @@ pub(crate) struct Cluster {
     pub(crate) hints: Vec<(NodeId, NodeId, Key, Bytes)>,
     /// What became of those that were handed over.
     pub(crate) replayed: Vec<Delivery>,
+    /// A node whose reads of records don't end, and what they have found.
+    pub(crate) stalled: Option<(NodeId, Vec<Input>)>,
     pub(crate) sent: u64,
     pub(crate) sent_bytes: u64,
 }
@@ -124,6 +126,7 @@ impl Cluster {
             skew: BTreeMap::new(),
             hints: Vec::new(),
             replayed: Vec::new(),
+            stalled: None,
             sent: 0,
             sent_bytes: 0,
         };
@@ -233,7 +236,10 @@ impl Cluster {
                 }
                 Output::Load { key } => {
                     let record = host.seen.records.get(&key).cloned();
-                    self.input(id, Input::Loaded { key, record });
+                    match &mut self.stalled {
+                        Some((node, reads)) if *node == id => reads.push(Input::Loaded { key, record }),
+                        _ => self.input(id, Input::Loaded { key, record }),
+                    }
                 }
                 Output::Scan { id: scan, keyspace, from, bytes_max } => {
                     let scanned = host.seen.scan(keyspace, &from, bytes_max);
@@ -397,6 +403,13 @@ impl Cluster {
             let message = wire::decode(bytes).expect("what was sent");
             self.input(to, Input::Message { from, message });
         }
+    }
+
+    /// Has the reads end that were stalled.
+    pub(crate) fn end_stall(&mut self) {
+        let (node, reads) = self.stalled.take().expect("a node is stalled");
+        assert!(!reads.is_empty(), "nothing has waited");
+        reads.into_iter().for_each(|read| self.input(node, read));
     }
 
     /// Has a bit of a record on a disk turn over.

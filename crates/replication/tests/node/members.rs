@@ -197,6 +197,24 @@ fn a_former_member_that_comes_back_is_filled_first() {
 }
 
 #[test]
+fn a_write_that_waits_for_the_disk_while_its_key_goes_to_others_leaves_no_copy() {
+    let mut cluster = Cluster::new(3, 1, plain);
+    let key = key(LATEST, "k");
+    cluster.stalled = Some((NodeId::new(3), Vec::new()));
+    cluster.call(1, &key, put("v", Level::QUORUM)).expect("two answer");
+    cluster.deliver(1, 3);
+    let joint = cluster.view.joint([1, 2].map(|node| Member::new(NodeId::new(node))));
+    for view in [joint.clone(), joint.complete()] {
+        (1..=3).for_each(|node| cluster.input(NodeId::new(node), Input::View(view.clone())));
+        cluster.run_for(Duration::from_secs(3));
+    }
+    assert!(cluster.has_event(3, |event| matches!(event, Event::View { epoch: 3 })));
+    cluster.end_stall();
+    cluster.run_for(Duration::from_secs(3));
+    assert_eq!(cluster.record(3, &key), None);
+}
+
+#[test]
 fn a_view_that_shares_no_owners_with_the_last_one_is_refused() {
     let mut cluster = Cluster::new(3, 1, plain);
     let refused = |cluster: &Cluster| cluster.has_event(1, |event| matches!(event, Event::Refused { .. }));

@@ -253,3 +253,28 @@ fn a_quorum_read_does_not_wait_for_the_record_of_an_owner_that_went_down() {
     cluster.crash(2);
     assert_eq!(values(cluster.wait(id)).0, [bytes("old")], "two of three agree");
 }
+
+#[test]
+fn a_refused_write_that_came_twice_while_its_record_was_read_is_not_acknowledged() {
+    for seed in Cluster::seeds(20) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(4, seed, |config| {
+            plain(config);
+            config.siblings_max = 2;
+        });
+        let key = key(CAUSAL, "k");
+        let owners = owners_of(&cluster, &key);
+        let other = (1..=4).find(|node| !owners.contains(node)).expect("three of four own it");
+        for value in ["one", "two"] {
+            cluster.call(other, &key, put(value, Level::ALL)).expect("there is room");
+        }
+        cluster.mail.clear();
+        let id = cluster.submit(other, &key, put("too many", Level::QUORUM), None);
+        let owner = cluster.mail[0].1;
+        cluster.stalled = Some((owner, Vec::new()));
+        cluster.mail.extend_from_within(..);
+        cluster.deliver(other, owner.get());
+        cluster.end_stall();
+        cluster.wait(id).expect_err("no owner has room for it");
+    }
+}
