@@ -59,9 +59,10 @@ impl StampClock {
     pub(crate) fn tell(&mut self, now: Time, wall: Time) {
         self.told = Some((now, wall));
         // The first stamp of a run is after all that may have been given before it, which was reserved for the greatest drift
-        // and more. Half of the drift is left for what clocks differ. If it is further ahead, the wall clock was set back, and
-        // waiting would take as long as that. Once waited for, it is not held again, whatever becomes of the wall clock.
-        let ahead = HybridStamp::from_u64(self.recovered).time().since(wall + self.drift_max / 2);
+        // and more. All of that is waited for: a stamp ahead of the wall clock could win over a later write of another node,
+        // though all clocks are right. If it is further ahead, the wall clock was set back, and waiting would take as long as
+        // that. Once waited for, it is not held again, whatever becomes of the wall clock.
+        let ahead = HybridStamp::from_u64(self.recovered).time().since(wall);
         let ahead = ahead.min(self.drift_max + AHEAD);
         self.held_until = self.held_until.min(now + ahead);
     }
@@ -160,8 +161,8 @@ impl StampClock {
     }
 }
 
-/// How far ahead stamps are reserved, beyond the greatest drift. A restart begins after them, and waits until that is not
-/// too far in the future.
+/// How far ahead stamps are reserved, beyond the greatest drift. A restart begins after them, and waits until the wall
+/// clock has come that far.
 const AHEAD: Duration = Duration::from_millis(200);
 /// Four milliseconds, in stamps: so that a clock that was set back still gets on.
 const LEAST_AHEAD: u64 = 4 << 16;
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restarted_clock_waits_until_others_take_its_stamps() {
+    fn a_restarted_clock_gives_no_stamp_ahead_of_the_wall_clock() {
         let drift = Duration::from_millis(500);
         let (start, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
         let mut first = StampClock::new(0, drift);
@@ -187,13 +188,14 @@ mod tests {
         let Err(NoStamp::Ahead(pause)) = second.next(start, HybridStamp::default()) else {
             panic!("a stamp that others would refuse")
         };
-        assert!(pause <= drift / 2 + AHEAD + Duration::from_millis(1), "{pause:?}");
+        assert!(pause <= drift + AHEAD + Duration::from_millis(1), "{pause:?}");
         let later = start + pause;
         assert_eq!(second.next(later, HybridStamp::default()), Err(NoStamp::Unreserved));
         let more = second.reserve_next(later).expect("all was given, as far as it knows");
         second.reserved(more);
         let stamp = second.next(later, HybridStamp::default()).expect("it has waited");
         assert!(stamp.as_u64() > reserved);
+        assert_eq!(second.ahead(later, stamp), Duration::ZERO);
         let mut other = StampClock::new(0, drift);
         other.tell(later, wall + pause);
         assert_eq!(other.observe(later, stamp), Ok(()));

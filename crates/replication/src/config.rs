@@ -55,7 +55,7 @@ pub struct Config {
     /// How far ahead of the own wall clock a last-writer stamp may be: one further ahead is refused, for it would win
     /// over everything until the clock has come that far. A node whose clock is wrong by more can still store such a write
     /// itself, and reads that ask it find that; once its clock is right again, it takes what the other owners have instead, and
-    /// what it alone had acknowledged at [`Level::ONE`](crate::Level::ONE) is lost. After a restart, a node waits for up to half of it
+    /// what it alone had acknowledged at [`Level::ONE`](crate::Level::ONE) is lost. After a restart, a node waits for up to this and 200 ms
     /// before its first such write. At most an hour.
     pub drift_max: Duration,
     /// How owners find what they lack of each other. `None` leaves it to reads and hints.
