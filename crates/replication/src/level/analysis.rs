@@ -138,15 +138,27 @@ impl Levels {
 
     /// How many owners may fail, whichever they are, with reads still possible from any zone; `None` if they never are.
     pub fn reads_tolerate(&self) -> Option<usize> {
-        self.tolerates(self.read)
+        self.spare(self.read)
     }
 
     /// How many owners may fail, whichever they are, with writes still possible from any zone; `None` if they never are.
     pub fn writes_tolerate(&self) -> Option<usize> {
-        self.tolerates(self.write)
+        self.spare(self.write)
     }
 
-    fn tolerates(&self, level: Level) -> Option<usize> {
+    /// How many owners may fail, whichever they are, with both reads and writes still possible; `None` if either never is.
+    ///
+    /// ```
+    /// use quorate_replication::Levels;
+    /// assert_eq!(Levels::counts(5, 3, 3).tolerates(), Some(2));
+    /// assert_eq!(Levels::counts(3, 1, 3).tolerates(), Some(0));
+    /// assert_eq!(Levels::counts(3, 4, 1).tolerates(), None);
+    /// ```
+    pub fn tolerates(&self) -> Option<usize> {
+        self.reads_tolerate().min(self.writes_tolerate())
+    }
+
+    fn spare(&self, level: Level) -> Option<usize> {
         let zones = self.shape.zones().map(|(zone, _)| zone);
         let spare = |demand: Demand| self.shape.spare(demand);
         let least = |zone| level.demands(&self.shape, zone).into_iter().map(spare).min();
