@@ -17,6 +17,7 @@ use quorate_core::{Outcome, StoreId};
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 pub(crate) use self::reader::Reader;
 use crate::message::{Epoch, Message};
+use crate::record::{Record, Traits};
 
 /// Bytes that can't be decoded. A message of such is dropped, like one that was lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -61,6 +62,16 @@ pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     head.reserve(length);
     payloads.iter().for_each(|payload| head.put_slice(payload));
     (head.freeze(), Vec::new())
+}
+
+/// What tells a record in a node's [`Storage`](crate::Storage) from other versions of it, to compare replicas from outside: owners
+/// that have converged have the same. Their bytes may differ, in what acceptors have promised. `None` is as good as no record.
+///
+/// # Errors
+///
+/// If it is damaged.
+pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
+    Ok(Traits::of(Some(&Record::decode(record)?), Some(record)).version)
 }
 
 /// Encodes a message into one piece.

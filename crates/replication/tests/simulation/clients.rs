@@ -21,6 +21,9 @@ pub(crate) struct Clients {
     clients: Vec<Client>,
     open: BTreeMap<OperationId, usize>,
     operations: u64,
+    /// How many operations are yet to be asked for at leisure, and in a hurry.
+    left: u64,
+    hurried: u64,
     processes: u64,
     values: i64,
     rng: Rng,
@@ -75,7 +78,19 @@ impl Clients {
         let clients = (0..options.clients).map(client).collect();
         let (recorder, carts, open) = (Recorder::new(), Carts::default(), BTreeMap::new());
         let processes = options.clients;
-        Self { recorder, carts, clients, open, operations: 0, processes, values: 0, rng, mood: Mood::Mixed }
+        Self {
+            recorder,
+            carts,
+            clients,
+            open,
+            operations: 0,
+            left: options.operations,
+            hurried: 0,
+            processes,
+            values: 0,
+            rng,
+            mood: Mood::Mixed,
+        }
     }
 
     pub(crate) fn next(&self) -> Time {
@@ -86,6 +101,17 @@ impl Clients {
         self.open.len()
     }
 
+    /// Has some operations follow each other at once, for what is wrong only for a moment.
+    pub(crate) fn hurry(&mut self, now: Time) {
+        self.hurried = HURRIED;
+        self.clients.iter_mut().filter(|client| client.asked.is_none()).for_each(|client| client.next = now);
+    }
+
+    fn pause(&mut self, options: &Options) -> Duration {
+        let longest = if self.hurried > 0 { Duration::from_millis(2) } else { options.think_max };
+        self.rng.duration(Duration::from_micros(100)..longest)
+    }
+
     /// Has every client whose time has come ask some node for something.
     pub(crate) fn turn(&mut self, world: &mut World<Host>, options: &Options) {
         for place in 0..self.clients.len() {
@@ -93,12 +119,12 @@ impl Clients {
                 continue;
             }
             self.give_up(place);
-            let pause = self
-                .rng
-                .duration(Duration::from_micros(100)..options.think_max.max(Duration::from_millis(1)));
+            let pause = self.pause(options);
             self.clients[place].next = world.now() + pause;
             let nodes: Vec<NodeId> = world.alive().map(|(id, _)| id).collect();
-            if !nodes.is_empty() && self.operations < options.operations {
+            let left = if self.hurried > 0 { &mut self.hurried } else { &mut self.left };
+            if !nodes.is_empty() && *left > 0 {
+                *left -= 1;
                 let (node, key) = (nodes[self.rng.index(nodes.len())], self.rng.range(0..options.keys));
                 // Who deletes looks first what there is.
                 let reads = self.rng.chance(500_000) || self.mood == Mood::Reading;
@@ -210,8 +236,7 @@ impl Clients {
             self.open.insert(id, place);
             self.give_up(place);
         }
-        let pause =
-            self.rng.duration(Duration::from_micros(100)..options.think_max.max(Duration::from_millis(1)));
+        let pause = self.pause(options);
         let client = &mut self.clients[place];
         client.next = now + pause;
         let Some(Asked { key, what }) = client.asked.take() else { return };
@@ -257,5 +282,7 @@ fn number(value: Option<i64>) -> Value {
     value.map_or(Value::Nil, Value::from)
 }
 
+/// How many operations a hurry has.
+const HURRIED: u64 = 16;
 /// How long an operation may take.
 const PATIENCE: Duration = Duration::from_millis(800);

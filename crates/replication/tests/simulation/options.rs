@@ -43,7 +43,7 @@ pub(crate) struct Options {
     pub(crate) absence: Duration,
     /// Whether clients delete everything once that node is down, and then only read.
     pub(crate) farewell: bool,
-    /// Whether new members are cut off from the old ones just before a change is completed.
+    /// Whether new members are cut off from most old ones just before a change is completed.
     pub(crate) split: bool,
     /// How long the members stay the same; zero for ever.
     pub(crate) change_every: Duration,
@@ -101,6 +101,9 @@ impl Options {
             _ => Repair::Off,
         };
         let absence = ms(swarm.pick("absence_ms", &[0, 0, 0, 1_000, 5_000, 8_000]));
+        let farewell = !absence.is_zero() && swarm.chance("farewell", 500_000);
+        // The operations are used up in half of the time, or last to its end.
+        let think_max = chaos * clients as u32 * swarm.pick("leisure", &[1, 2]) / operations as u32;
         Self {
             nodes,
             first,
@@ -113,15 +116,16 @@ impl Options {
             },
             clients,
             operations,
-            think_max: chaos.saturating_mul(clients as u32) / operations as u32,
-            chaos,
+            think_max,
+            // There must be something to delete that the absent node has.
+            chaos: if farewell { chaos.max(absence + ms(1_500)) } else { chaos },
             sync_max: Duration::from_micros(swarm.pick("sync_max_us", &[100, 1_000, 20_000])),
             read_max: Duration::from_micros(swarm.pick("read_max_us", &[0, 0, 500, 10_000])),
             turn_max: Duration::from_micros(swarm.pick("turn_max_us", &[0, 0, 100, 1_000])),
             losses: swarm.pick("disks_lost", &[0, 0, 1, 3]),
             loss_chance: 500_000,
             absence,
-            farewell: !absence.is_zero() && swarm.chance("farewell", 500_000),
+            farewell,
             split: changes && swarm.chance("split", 500_000),
             change_every: if changes {
                 ms(swarm.pick("change_every_ms", &[200, 500, 1_500]))

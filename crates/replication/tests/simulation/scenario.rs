@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_replication::{Key, Member, Strategy, ZonedRendezvous};
+use quorate_replication::{Key, Member, Strategy, ZonedRendezvous, wire};
 use quorate_sim::check::causal::{Causality, causal};
 use quorate_sim::check::session::{VersionOrder, sessions};
 use quorate_sim::check::{Budget, CasRegister};
@@ -13,7 +13,7 @@ use quorate_sim::{Partition, PartitionKind, Run, Violation, World};
 
 use super::clients::{Clients, Mood};
 use super::host::{Board, Host, Task};
-use super::options::{CARTS, CONSENSUS, LATEST, Options};
+use super::options::{CARTS, LATEST, Options};
 
 struct Cluster {
     world: World<Host>,
@@ -73,6 +73,7 @@ impl Cluster {
                 self.world.crash(NodeId::new(absent))?;
                 if self.options.farewell {
                     self.clients.mood = Mood::Deleting;
+                    self.clients.hurry(self.world.now());
                 }
             }
             if self.clients.mood == Mood::Deleting
@@ -104,7 +105,6 @@ impl Cluster {
         let view = self.board.notes().view.clone();
         let next = match &view.next {
             None => {
-                self.split.take().into_iter().for_each(|cut| self.world.mend(cut));
                 let count = self.rng.range(3..self.options.nodes + 1) as usize;
                 let mut members: Vec<u64> = (1..=self.options.nodes).collect();
                 while members.len() > count {
@@ -121,11 +121,17 @@ impl Cluster {
                     return self.tell();
                 }
                 if self.splits && self.split.is_none() {
-                    // What is written from now on doesn't come to them.
-                    let new: BTreeSet<NodeId> = next.iter().map(|member| member.node).collect();
-                    let new = new.into_iter().filter(|node| !view.is_member(*node)).collect();
+                    // What is written from now on doesn't come to them, nor to one more: that can be a quorum of the new owners.
+                    let mut new: BTreeSet<NodeId> = next.iter().map(|member| member.node).collect();
+                    new.retain(|node| !view.is_member(*node));
+                    new.insert(next[self.rng.index(next.len())].node);
                     self.split = Some(self.world.cut(apart(&new, self.options.nodes)));
-                    return;
+                    return self.clients.hurry(self.world.now());
+                }
+                if let Some(cut) = self.split.take() {
+                    // The new owners are asked before anything has repaired them.
+                    self.world.mend(cut);
+                    self.clients.hurry(self.world.now());
                 }
                 view.complete()
             }
@@ -258,13 +264,12 @@ fn is_alike(world: &World<Host>, members: &[Member], key: &Key) -> bool {
     for (id, host) in world.alive() {
         let record = host.records().get(key);
         if owners.contains(&id) {
-            records.insert(record);
+            records.insert(record.and_then(|record| wire::record_version(record).expect("no disk rots")));
         } else if record.is_some() {
             return false;
         }
     }
-    // What acceptors have promised differs: the reads that follow tell what they have accepted.
-    key.keyspace == CONSENSUS || records.len() <= 1
+    records.len() <= 1
 }
 
 /// These nodes on one side, the others on the other.
