@@ -307,6 +307,48 @@ async fn a_tour_without_a_leader_loses_and_doubles_nothing() {
 }
 
 #[tokio::test]
+async fn a_soak_loses_nothing_and_converges() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&SOAK, dir.path());
+    cluster.until("healing").await;
+    let (code, lines, errors) = cluster.end().await;
+    let text = lines.join("\n");
+    assert_eq!(code, Some(0), "{text}\n{errors}");
+    assert!(text.contains("replicas converged") && text.contains("history holds"), "{text}");
+    assert!(figure(&lines, "kills") > 0 && figure(&lines, "halts") > 0, "{text}");
+}
+
+/// What is deleted behind the backs of the clients is lost, for all they know.
+#[tokio::test]
+async fn a_soak_finds_a_planted_loss() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(&SOAK, dir.path());
+    let lines = cluster.until("seed=").await;
+    let run = lines.last().unwrap().split_once("run=").unwrap().1;
+    let keys = (0..32).flat_map(|client| [1, 3].map(|key| format!(" plain:{run}:{client}:{key}")));
+    let request = format!("DEL{}\r\n", keys.collect::<String>());
+    // At every fault and through every node, since some are away. Nothing waits for the answers.
+    let mut open = Vec::new();
+    while let Some(line) = timeout(PATIENCE, cluster.lines.next_line()).await.unwrap().unwrap() {
+        if line.starts_with("second=") || line == "healing" {
+            for port in ports(&lines) {
+                if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)).await {
+                    let _ = stream.write_all(request.as_bytes()).await;
+                    open.push(stream);
+                }
+            }
+        }
+        if line == "healing" {
+            break;
+        }
+    }
+    let (code, lines, errors) = cluster.end().await;
+    let text = lines.join("\n");
+    assert_eq!(code, Some(1), "{text}\n{errors}");
+    assert!(text.contains("history VIOLATED at key \"plain:"), "{text}\n{errors}");
+}
+
+#[tokio::test]
 async fn the_cap_theorem_is_observed_and_drawn() {
     let dir = tempfile::tempdir().unwrap();
     let picture = dir.path().join("cap.svg");
@@ -318,4 +360,5 @@ async fn the_cap_theorem_is_observed_and_drawn() {
     assert!(drawn.starts_with("<svg") && drawn.contains("milk"), "{drawn:.200}");
 }
 
+const SOAK: [&str; 8] = ["--store", "quorum", "--nodes", "5", "--soak", "5s", "--seed", "7"];
 const PATIENCE: Duration = Duration::from_secs(60);

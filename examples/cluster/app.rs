@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::cli::{Cli, Internal, NodeOptions, Options, RestartAfter};
+use crate::cli::{Cli, Internal, NodeOptions, Options, RestartAfter, StoreKind};
 use crate::console::Console;
 use crate::directory::{Directory, DirectoryError, Wanted};
 use crate::node::{self, NodeError};
 use crate::supervisor::{Cluster, ClusterError, Plan, REFUSE_AFTER, Shutdown};
-use crate::tour::{self, Report, TourError};
+use crate::tour::{self, Copies, Findings, Report, TourError};
 
 /// Runs the program with the process's arguments.
 ///
@@ -42,13 +42,15 @@ fn run_cluster(options: Options) -> ExitCode {
     let run = || -> Result<End, AppError> {
         parent_runtime().map_err(ClusterError::Io)?.block_on(supervise(options, &console))
     };
+    let conclude = |table: &dyn Display, is_clean| {
+        console.line(table);
+        if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    };
     match run() {
         Ok(End::Asked) => ExitCode::SUCCESS,
         Ok(End::Interrupted) => ExitCode::from(130),
-        Ok(End::Reported(report)) => {
-            console.line(&report);
-            if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
+        Ok(End::Reported(report)) => conclude(&report, report.is_clean()),
+        Ok(End::Soaked(findings)) => conclude(&findings, findings.is_clean()),
         Err(error) => fail(error),
     }
 }
@@ -60,18 +62,23 @@ enum End {
     /// Somebody asked it to stop before its work was done, or asked twice.
     Interrupted,
     Reported(Report),
+    Soaked(Findings),
 }
 
 async fn supervise(options: Options, console: &Console) -> Result<End, AppError> {
     let mut signals = Signals::new().map_err(ClusterError::Io)?;
 
-    let has_work = options.tour || options.cycles.is_some();
+    let loads = options.tour || options.cycles.is_some();
+    let has_work = loads || options.soak.is_some();
     let items =
-        if has_work { tour::read(options.load.as_deref()).map_err(TourError::Input)? } else { Vec::new() };
+        if loads { tour::read(options.load.as_deref()).map_err(TourError::Input)? } else { Vec::new() };
     let Options { nodes, store, replicas, level, .. } = options;
     let directory = Directory::open(options.dir.as_deref(), Wanted { nodes, store, replicas, level })?;
     if has_work && directory.nodes() < 3 {
         return Err(AppError::TooFew(directory.nodes()));
+    }
+    if options.soak.is_some() && directory.store() != StoreKind::Quorum {
+        return Err(AppError::NoQuorums);
     }
     let seed = match options.seed {
         Some(seed) => seed,
@@ -85,16 +92,17 @@ async fn supervise(options: Options, console: &Console) -> Result<End, AppError>
         refuse_after: REFUSE_AFTER,
         faulty: false,
     };
+    let copies = Copies::of(&directory);
     let cluster = Cluster::start(directory, plan);
 
-    let work = work(&cluster, &options, items, seed, console);
+    let work = work(&cluster, &copies, &options, items, seed, console);
     let end = tokio::select! {
         end = work => end,
         () = signals.next() => Ok(None),
     };
     let shutdown = cluster.shutdown(signals.next()).await;
     Ok(match end? {
-        Some(report) => End::Reported(report),
+        Some(end) => end,
         None if has_work || shutdown == Shutdown::ByForce => End::Interrupted,
         None => End::Asked,
     })
@@ -125,23 +133,27 @@ impl Signals {
     }
 }
 
-/// What the cluster was started for; without a tour or cycles it simply runs, for ever.
+/// What the cluster was started for; without a tour, cycles or a soak it simply runs, for ever.
 async fn work(
     cluster: &Cluster,
+    copies: &Copies,
     options: &Options,
     items: Vec<tour::Item>,
     seed: u64,
     console: &Console,
-) -> Result<Option<Report>, AppError> {
+) -> Result<Option<End>, AppError> {
     // Keys and values of this run are told from those of earlier ones on the same data.
     let run = format!("{:08x}", getrandom::u32().map_err(|error| AppError::Random(error.to_string()))?);
+    if let Some(lasting) = options.soak {
+        return Ok(Some(End::Soaked(tour::soak(cluster, copies, lasting, seed, &run, console).await?)));
+    }
     if let Some(count) = options.cycles {
         console.line(format_args!("seed={seed}"));
-        return Ok(Some(tour::cycles(cluster, items, count, seed, run, console).await?));
+        return Ok(Some(End::Reported(tour::cycles(cluster, items, count, seed, run, console).await?)));
     }
     if options.tour {
         let lasting = if options.short { SHORT } else { LONG };
-        return Ok(Some(tour::tour(cluster, items, lasting, run, console).await?));
+        return Ok(Some(End::Reported(tour::tour(cluster, items, lasting, run, console).await?)));
     }
     let view = cluster.whole().await?;
     if let Some((_, address)) = view.serving().first() {
@@ -153,9 +165,10 @@ async fn work(
     Err(ClusterError::Failed(failed.failure.clone().unwrap_or_default()).into())
 }
 
-/// In cycles the restart is part of the work, and quick unless something else was asked for.
+/// In cycles the restart is part of the work, and quick unless something else was asked for. A soak sees to it itself.
 fn restart_after(options: &Options) -> RestartAfter {
     match (options.cycles, options.restart_after) {
+        _ if options.soak.is_some() => RestartAfter::Never,
         (Some(_), None) => RestartAfter::After(CYCLE_PAUSE),
         (None, None) if options.short => RestartAfter::After(SHORT_PAUSE),
         (None, None) => RestartAfter::After(PAUSE),
@@ -200,8 +213,10 @@ enum AppError {
     Cluster(#[from] ClusterError),
     #[error(transparent)]
     Tour(#[from] TourError),
-    #[error("{0} nodes can't lose one: a tour and cycles need three")]
+    #[error("{0} nodes can't lose one: a tour, cycles and a soak need three")]
     TooFew(u64),
+    #[error("a soak needs --store quorum")]
+    NoQuorums,
     #[error("no random bytes: {0}")]
     Random(String),
 }

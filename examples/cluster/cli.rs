@@ -79,7 +79,12 @@ pub struct Options {
     /// Kill or halt random nodes this many times under load, then look whether anything was lost
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub cycles: Option<u32>,
-    /// What chance does in the cycles [default: drawn]
+    /// With --store quorum: kill and halt random nodes under load for this time, 30m at most, then check the history of
+    /// the clients and compare the replicas
+    #[arg(long, value_name = "TIME", value_parser = soak_time)]
+    #[arg(conflicts_with_all = ["tour", "cycles", "load", "restart_after"])]
+    pub soak: Option<Duration>,
+    /// What chance does in the cycles and the soak [default: drawn]
     #[arg(long)]
     pub seed: Option<u64>,
     /// A tour of a few seconds, for tests
@@ -179,18 +184,25 @@ impl FromStr for RestartAfter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        if text == "never" {
-            return Ok(Self::Never);
-        }
-        let units = [("ms", 1), ("s", 1000), ("m", 60_000)];
-        let split = units.iter().find_map(|(unit, millis)| Some((text.strip_suffix(unit)?, millis)));
-        let (number, millis) = split.ok_or("give a time with its unit, as 500ms, 2s or 1m, or never")?;
-        let number: u64 = number.trim().parse().map_err(|_| format!("{number:?} is not a whole number"))?;
-        let millis = number.checked_mul(*millis).filter(|millis| *millis <= DAY_MILLIS);
-        Ok(Self::After(Duration::from_millis(millis.ok_or("a day is the longest time")?)))
+        if text == "never" { Ok(Self::Never) } else { time(text).map(Self::After) }
     }
 }
 
+fn soak_time(text: &str) -> Result<Duration, String> {
+    let time = time(text)?;
+    if time <= SOAK_MAX { Ok(time) } else { Err("30m is the longest: the history is kept in memory".into()) }
+}
+
+fn time(text: &str) -> Result<Duration, String> {
+    let units = [("ms", 1), ("s", 1000), ("m", 60_000)];
+    let split = units.iter().find_map(|(unit, millis)| Some((text.strip_suffix(unit)?, millis)));
+    let (number, millis) = split.ok_or("give a time with its unit, as 500ms, 2s or 1m")?;
+    let number: u64 = number.trim().parse().map_err(|_| format!("{number:?} is not a whole number"))?;
+    let millis = number.checked_mul(*millis).filter(|millis| *millis <= DAY_MILLIS);
+    Ok(Duration::from_millis(millis.ok_or("a day is the longest time")?))
+}
+
+const SOAK_MAX: Duration = Duration::from_secs(30 * 60);
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use self::quorum::{KEYSPACES, RECORDS_FILE};
 use crate::cli::{NodeOptions, StoreKind};
 use crate::control::{Order, Report};
 use crate::resp::{Backend, Server};

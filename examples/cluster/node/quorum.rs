@@ -12,7 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_replication::{
-    AntiEntropy, Config, HintsOnDisk, Keyspace, Level, Member as Replica, Redb, Start, Store, View,
+    AntiEntropy, Config, HintsOnDisk, Keyspace, KeyspaceId, Level, Member as Replica, Redb, Start, Store,
+    View,
 };
 use quorate_transport::Transport;
 
@@ -66,7 +67,7 @@ fn configure(node: NodeId, view: View) -> Config {
 async fn open(directory: PathBuf) -> Result<(Redb, HintsOnDisk), NodeError> {
     let open = move || {
         std::fs::create_dir_all(&directory)?;
-        Ok((Redb::open(directory.join("records.redb"))?, HintsOnDisk::open(directory.join("hints"))?))
+        Ok((Redb::open(directory.join(RECORDS_FILE))?, HintsOnDisk::open(directory.join("hints"))?))
     };
     tokio::task::spawn_blocking(open).await.map_err(io::Error::other)?
 }
@@ -135,6 +136,10 @@ fn keys_of(op: &Op) -> Vec<Bytes> {
         Op::Clear => Vec::new(),
     }
 }
+
+/// Where in its directory a node keeps its records, and in which keyspaces.
+pub(crate) const RECORDS_FILE: &str = "records.redb";
+pub(crate) const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
 
 #[cfg(test)]
 mod tests {

@@ -6,6 +6,7 @@ mod input;
 mod ledger;
 mod load;
 mod report;
+mod soak;
 mod verify;
 
 use std::net::SocketAddr;
@@ -22,6 +23,7 @@ use crate::supervisor::{Cluster, ClusterError};
 pub use cycles::cycles;
 pub use input::{InputError, Item, read};
 pub use report::Report;
+pub use soak::{Copies, Findings, soak};
 
 use self::load::{Load, Loaded};
 use self::verify::{CatchUpError, Verdict, catch_up, verify};
@@ -134,6 +136,9 @@ pub enum TourError {
     /// A node doesn't answer the reads of the verification.
     #[error("a node does not answer: {0}")]
     Silent(#[from] RedisError),
+    /// The file of a replica can't be read.
+    #[error("the records of a node can't be read: {0}")]
+    Records(#[from] std::io::Error),
     /// For a while no write was acknowledged at all, or none of an item that has none yet.
     #[error("no write, or none of what is still to be loaded, was acknowledged for {} s", STALL_MAX.as_secs())]
     Stalled,

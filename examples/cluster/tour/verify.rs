@@ -110,17 +110,17 @@ pub(super) async fn counters(address: SocketAddr, run: &str, clients: usize) -> 
 }
 
 /// A client that only reads, so it may repeat what was not answered.
-struct Reader {
+pub(super) struct Reader {
     address: SocketAddr,
     connection: Option<MultiplexedConnection>,
 }
 
 impl Reader {
-    const fn new(address: SocketAddr) -> Self {
+    pub(super) const fn new(address: SocketAddr) -> Self {
         Self { address, connection: None }
     }
 
-    async fn ask<T: FromRedisValue>(&mut self, command: &redis::Cmd) -> Result<T, RedisError> {
+    pub(super) async fn ask<T: FromRedisValue>(&mut self, command: &redis::Cmd) -> Result<T, RedisError> {
         let deadline = Instant::now() + ASK_MAX;
         loop {
             let error = match self.try_ask(command).await {
@@ -175,7 +175,7 @@ pub enum CatchUpError {
     NoRaft,
 }
 
-const CHUNK: usize = 64;
+pub(super) const CHUNK: usize = 64;
 const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 const ASK_MAX: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(20);

@@ -1,0 +1,201 @@
+//! A store without a leader under kills and halts for a long time: all that clients see is recorded and checked, and in the
+//! end the replicas' files are compared.
+
+mod clients;
+mod copies;
+
+use std::fmt;
+use std::time::Duration;
+
+use quorate_core::Rng;
+use quorate_sim::check::{Budget, Call, History, Operation, Register, Reply, Verdict, linearizable, minimal};
+use tokio::time::{Instant, sleep};
+
+use self::clients::Clients;
+pub use self::copies::Copies;
+use super::TourError;
+use crate::console::Console;
+use crate::supervisor::{Cluster, ClusterError};
+
+/// What a soak has come to.
+#[derive(Clone, Debug)]
+pub struct Findings {
+    kills: usize,
+    halts: usize,
+    history: History,
+    /// Why the history does not pass, if it doesn't.
+    objection: Option<String>,
+    /// In how many keys owners differed just before the healing, and at the last look.
+    apart: (usize, usize),
+    /// From the healing to the end of that look.
+    healing: Duration,
+}
+
+impl Findings {
+    /// Whether something was acknowledged, the history passes, and the replicas were alike in time.
+    pub fn is_clean(&self) -> bool {
+        self.acknowledged() > 0 && self.objection.is_none() && self.has_converged()
+    }
+
+    fn has_converged(&self) -> bool {
+        self.apart.1 == 0 && self.healing <= HEALING_MAX
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.count(|operation| operation.call != Call::Read && operation.output().is_some())
+    }
+
+    fn count(&self, counts: fn(&&Operation) -> bool) -> usize {
+        self.history.operations().iter().filter(counts).count()
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (name, value) in [
+            ("kills", self.kills),
+            ("halts", self.halts),
+            ("operations checked", self.history.operations().len()),
+            ("writes acknowledged", self.acknowledged()),
+            ("failed", self.count(|operation| operation.reply == Reply::Failed)),
+            ("unknown", self.count(|operation| operation.reply == Reply::Unknown)),
+            ("keys apart at first", self.apart.0),
+            ("keys apart at last", self.apart.1),
+        ] {
+            writeln!(f, "{name:<20} {value:>12}")?;
+        }
+        let converged = if self.has_converged() { "converged" } else { "NOT converged in time," };
+        writeln!(f, "replicas {converged} {:.1} s after the healing", self.healing.as_secs_f64())?;
+        f.write_str(self.objection.as_deref().unwrap_or("history holds: nothing acknowledged was lost"))
+    }
+}
+
+/// Kills and halts random nodes under load for so long, heals the cluster, and waits until the replicas are alike. Only then
+/// is every key read once more, for reads repair; these reads end the history that is checked.
+///
+/// The cluster must not start nodes again by itself.
+///
+/// # Errors
+///
+/// [`TourError`]. What was lost or stays apart is no error but in the findings.
+pub async fn soak(
+    cluster: &Cluster,
+    copies: &Copies,
+    lasting: Duration,
+    seed: u64,
+    run: &str,
+    console: &Console,
+) -> Result<Findings, TourError> {
+    let mut rng = Rng::from_seed(seed);
+    let nodes: Vec<u64> = cluster.whole().await?.nodes.into_keys().collect();
+    console.line(format_args!("seed={seed} run={run}"));
+    let mut clients = Clients::start(cluster, run, &mut rng);
+    let (begun, mut kills, mut halts) = (Instant::now(), 0, 0);
+    let last = loop {
+        sleep(rng.duration(Duration::ZERO..CALM_MAX)).await;
+        let second = begun.elapsed();
+        let is_last = second >= lasting;
+        let fault = if is_last { Fault::last(&nodes, &mut rng) } else { Fault::draw(&nodes, &mut rng) };
+        let Fault { killed, halted, .. } = &fault;
+        console.line(format_args!("second={} killed={killed:?} halted={halted:?}", second.as_secs()));
+        (kills, halts) = (kills + killed.len(), halts + halted.len());
+        fault.strike(cluster).await?;
+        if is_last {
+            break fault;
+        }
+        fault.heal(cluster).await?;
+    };
+    // The load ends before the last fault does, so there is something to make up for, and no client helps with it.
+    clients.stop().await;
+    let at_first = copies.apart().await?;
+    console.line("healing");
+    let healed = Instant::now();
+    last.heal(cluster).await?;
+    let mut at_last = copies.apart().await?;
+    while at_last > 0 && healed.elapsed() < HEALING_MAX {
+        sleep(LOOK_PAUSE).await;
+        at_last = copies.apart().await?;
+    }
+    let healing = healed.elapsed();
+    let history = clients.read_all(&cluster.whole().await?.serving()).await?;
+    let objection = objection(&history);
+    Ok(Findings { kills, halts, history, objection, apart: (at_first, at_last), healing })
+}
+
+/// Nodes that are away at the same time.
+struct Fault {
+    killed: Vec<u64>,
+    halted: Vec<u64>,
+    lasting: Duration,
+}
+
+impl Fault {
+    /// Mostly one node; or two, which leaves some keys without a quorum; or all.
+    fn draw(nodes: &[u64], rng: &mut Rng) -> Self {
+        let count = match rng.index(10) {
+            0 => nodes.len(),
+            1..4 => 2,
+            _ => 1,
+        };
+        let (killed, halted) = choose(nodes, count, rng).into_iter().partition(|_| rng.chance(600_000));
+        Self { killed, halted, lasting: rng.duration(Duration::ZERO..FAULT_MAX) }
+    }
+
+    /// One of each kind, for as long as any.
+    fn last(nodes: &[u64], rng: &mut Rng) -> Self {
+        let mut killed = choose(nodes, 2, rng);
+        Self { halted: killed.split_off(1), killed, lasting: FAULT_MAX }
+    }
+
+    async fn strike(&self, cluster: &Cluster) -> Result<(), ClusterError> {
+        for node in &self.halted {
+            cluster.halt(*node, true).await?;
+        }
+        cluster.kill(self.killed.clone()).await?;
+        let gone = "the killed nodes are gone";
+        cluster.wait(gone, |view| view.serving().iter().all(|(node, _)| !self.killed.contains(node))).await?;
+        sleep(self.lasting).await;
+        Ok(())
+    }
+
+    async fn heal(&self, cluster: &Cluster) -> Result<(), ClusterError> {
+        for node in &self.halted {
+            cluster.halt(*node, false).await?;
+        }
+        for node in &self.killed {
+            cluster.start_again(*node).await?;
+        }
+        cluster.whole().await.map(drop)
+    }
+}
+
+fn choose(nodes: &[u64], count: usize, rng: &mut Rng) -> Vec<u64> {
+    let mut left = nodes.to_vec();
+    (0..count).map(|_| left.swap_remove(rng.index(left.len()))).collect()
+}
+
+/// Why a history is not that of one register a key. One without a verdict does not pass.
+fn objection(history: &History) -> Option<String> {
+    let model = Register::default();
+    match linearizable(&model, history, &Budget::default()) {
+        Verdict::Holds(_) => None,
+        Verdict::Unknown(open) => Some(format!("history UNDECIDED at key {}", open.key)),
+        Verdict::Violated(found) => {
+            let lines = minimal(&model, history, &found, MINIMAL_EFFORT).lines(|id| {
+                let Operation { process, call, invoked, reply, .. } = &history.operations()[id];
+                format!("client {process} at {invoked}: {call}, {reply:?}")
+            });
+            Some(format!("history VIOLATED at key {}:\n  {}", found.key, lines.join("\n  ")))
+        }
+    }
+}
+
+/// How long all nodes are up between two faults.
+const CALM_MAX: Duration = Duration::from_secs(2);
+/// How long a fault lasts. Some halted nodes are taken for dead by then.
+const FAULT_MAX: Duration = Duration::from_secs(4);
+/// How long after the healing all owners must be alike. The start of the killed nodes counts to it.
+const HEALING_MAX: Duration = Duration::from_secs(30);
+const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// About a second.
+const MINIMAL_EFFORT: u64 = 10_000_000;

@@ -1,0 +1,159 @@
+//! Clients that record what they ask and are told.
+//!
+//! Quorums alone are not linearizable, but they differ from it only while a write is under way. So plain and `causal:` keys
+//! have one client each, which leaves a key for good when it doesn't learn what became of a write. Then every read must give
+//! the last acknowledged write, and one check serves for these and for the `strong:` keys, which all clients share.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quorate_core::{Outcome, Rng};
+use quorate_sim::Recorder;
+use quorate_sim::check::{Call, History, Value};
+use redis::RedisResult;
+use redis::aio::MultiplexedConnection;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use crate::supervisor::{Cluster, View};
+use crate::tour::client::{connect, is_broken, outcome};
+use crate::tour::verify::{CHUNK, Reader};
+
+/// The load. Dropping it ends it.
+pub(super) struct Clients {
+    recorder: Recorder,
+    tasks: JoinSet<()>,
+}
+
+impl Clients {
+    pub(super) fn start(cluster: &Cluster, run: &str, rng: &mut Rng) -> Self {
+        // The pauses of the clients and the longest soak bound it.
+        let recorder = Recorder::with_operations_max(usize::MAX);
+        let client = |process| Client {
+            process,
+            run: run.to_owned(),
+            rng: rng.fork(),
+            recorder: recorder.clone(),
+            begun: Instant::now(),
+            own: (0..KEYS).collect(),
+            written: 0,
+        };
+        let tasks = (0..CLIENTS).map(client).map(|client| client.work(cluster.watch())).collect();
+        Self { recorder, tasks }
+    }
+
+    /// Ends the load at once. What is under way stays unknown.
+    pub(super) async fn stop(&mut self) {
+        self.tasks.shutdown().await;
+    }
+
+    /// The history, with a last read of every key in it; the nodes take turns at these.
+    pub(super) async fn read_all(self, nodes: &[(u64, SocketAddr)]) -> RedisResult<History> {
+        let mut history = self.recorder.history();
+        let keys = history.operations().iter().filter_map(|operation| match &operation.key {
+            Value::Text(key) => Some(key.to_string()),
+            _ => None,
+        });
+        let keys = Vec::from_iter(keys.collect::<BTreeSet<_>>());
+        let mut readers: Vec<Reader> = nodes.iter().map(|(_, address)| Reader::new(*address)).collect();
+        for (turn, keys) in keys.chunks(CHUNK).enumerate() {
+            let values: Vec<Option<i64>> =
+                readers[turn % nodes.len()].ask(redis::cmd("MGET").arg(keys)).await?;
+            for (key, value) in keys.iter().zip(values) {
+                let read = history.invoke(CLIENTS, key.as_str().into(), Call::Read);
+                history.returned(read, value.map_or(Value::Nil, Value::Int));
+            }
+        }
+        Ok(history)
+    }
+}
+
+struct Client {
+    process: u64,
+    run: String,
+    rng: Rng,
+    recorder: Recorder,
+    begun: Instant,
+    /// The numbers of the keys that it uses now, and nobody else.
+    own: Vec<u64>,
+    written: u64,
+}
+
+impl Client {
+    async fn work(mut self, view: watch::Receiver<View>) {
+        // Who asks another node each time soon waits for one that is halted; the others keep up the load meanwhile.
+        let moves = if self.process % 2 == 0 { 1_000_000 } else { 10_000 };
+        let (mut connections, mut last) = (BTreeMap::new(), None);
+        loop {
+            sleep(self.rng.duration(Duration::ZERO..PAUSE_MAX)).await;
+            let nodes = view.borrow().serving();
+            let address = match last.take() {
+                Some(address) if !self.rng.chance(moves) => address,
+                _ if nodes.is_empty() => continue,
+                _ => nodes[self.rng.index(nodes.len())].1,
+            };
+            let connection = match connections.entry(address) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => match connect(address, true).await {
+                    Ok(connection) => new.insert(connection),
+                    Err(_) => continue,
+                },
+            };
+            match self.operate(connection).await {
+                Err(error) if is_broken(&error) => drop(connections.remove(&address)),
+                _ => last = Some(address),
+            }
+        }
+    }
+
+    /// Reads or writes some key. Keys are left behind all the time, so that later writes don't cover up every loss.
+    async fn operate(&mut self, connection: &mut MultiplexedConnection) -> RedisResult<()> {
+        self.written += 1;
+        let value = Value::Int((self.written * CLIENTS + self.process) as i64);
+        let call = if self.rng.chance(500_000) { Call::Read } else { Call::Write(value) };
+        if self.rng.chance(250_000) {
+            let number = self.begun.elapsed().as_secs() + self.rng.range(0..SHARED_KEYS);
+            return self.ask(connection, format!("strong:{}:{number}", self.run), call).await;
+        }
+        let call = if self.rng.chance(50_000) { Call::Write(Value::Nil) } else { call };
+        let place = self.rng.index(self.own.len());
+        let kind = if place % 2 == 0 { "causal" } else { "plain" };
+        let key = format!("{kind}:{}:{}:{}", self.run, self.process, self.own[place]);
+        let result = self.ask(connection, key, call).await;
+        if result.as_ref().is_err_and(|error| outcome(error) == Outcome::Unknown) || self.rng.chance(100_000)
+        {
+            self.own[place] += KEYS;
+        }
+        result
+    }
+
+    async fn ask(&self, connection: &mut MultiplexedConnection, key: String, call: Call) -> RedisResult<()> {
+        let ticket = self.recorder.invoke(self.process, key.as_str().into(), call.clone());
+        let answer: RedisResult<Vec<i64>> = match call {
+            Call::Write(Value::Int(value)) => {
+                redis::Cmd::set(key, value).exec_async(connection).await.map(|()| Vec::new())
+            }
+            Call::Write(_) => redis::Cmd::del(key).exec_async(connection).await.map(|()| Vec::new()),
+            // A value that has come back as a sibling belongs in the history; GET would merely fail.
+            _ => redis::cmd("SIBLINGS").arg(key).query_async(connection).await,
+        };
+        match answer.as_deref() {
+            Ok([]) => self.recorder.returned(ticket, Value::Nil),
+            Ok([value]) => self.recorder.returned(ticket, Value::Int(*value)),
+            Ok(values) => self.recorder.returned(ticket, Value::list(values.iter().copied())),
+            Err(error) if outcome(error) == Outcome::NotDone => self.recorder.failed(ticket),
+            Err(_) => {}
+        }
+        answer.map(drop)
+    }
+}
+
+const CLIENTS: u64 = 32;
+/// How many keys of its own a client uses at a time, and how many all share.
+const KEYS: u64 = 4;
+const SHARED_KEYS: u64 = 16;
+/// How long a client waits between two requests: all together ask at most some 3,000 a second.
+const PAUSE_MAX: Duration = Duration::from_millis(20);

@@ -1,0 +1,94 @@
+//! What each replica has in its own file. No node is asked, so looking repairs nothing.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use quorate_replication::{Key, Redb, Storage as _, wire};
+
+use crate::directory::Directory;
+use crate::node::{KEYSPACES, RECORDS_FILE};
+
+/// The files in which the nodes of a store without a leader keep their records.
+#[derive(Clone, Debug)]
+pub struct Copies {
+    files: Vec<PathBuf>,
+    replicas: usize,
+}
+
+/// Which version of each key a replica has.
+type Versions = BTreeMap<Key, u128>;
+
+impl Copies {
+    /// Those of all nodes.
+    pub fn of(directory: &Directory) -> Self {
+        let files: Vec<_> =
+            (1..=directory.nodes()).map(|node| directory.node(node).join(RECORDS_FILE)).collect();
+        Self { replicas: files.len().min(directory.replicas().into()), files }
+    }
+
+    /// How many keys are not the same on as many nodes as should have them.
+    pub(super) async fn apart(&self) -> io::Result<usize> {
+        let Self { files, replicas } = self.clone();
+        let look = move || {
+            let all: io::Result<Vec<Versions>> = files.iter().map(|file| versions(file)).collect();
+            Ok(apart(&all?, replicas))
+        };
+        tokio::task::spawn_blocking(look).await?
+    }
+}
+
+fn apart(all: &[Versions], replicas: usize) -> usize {
+    let mut keys: BTreeMap<&Key, Vec<u128>> = BTreeMap::new();
+    for (key, version) in all.iter().flatten() {
+        keys.entry(key).or_default().push(*version);
+    }
+    keys.values().filter(|copies| **copies != vec![copies[0]; replicas]).count()
+}
+
+/// The file is in use, so a copy is opened: it holds what the node would find after a crash.
+fn versions(file: &Path) -> io::Result<Versions> {
+    let copy = tempfile::NamedTempFile::new()?;
+    fs::write(&copy, at_one_moment(file)?)?;
+    let storage = Redb::open(&copy).map_err(io::Error::other)?;
+    let mut versions = Versions::new();
+    for keyspace in KEYSPACES {
+        for (key, record) in storage.scan(keyspace, &[], usize::MAX).map_err(io::Error::other)?.records {
+            let version = wire::record_version(&record).map_err(io::Error::other)?;
+            versions.extend(version.map(|version| (Key::new(keyspace, key), version)));
+        }
+    }
+    Ok(versions)
+}
+
+/// What two readings in a row agree on was all there between them.
+fn at_one_moment(file: &Path) -> io::Result<Vec<u8>> {
+    let mut before = fs::read(file)?;
+    for _ in 0..READINGS_MAX {
+        let now = fs::read(file)?;
+        if now == before {
+            return Ok(now);
+        }
+        before = now;
+    }
+    Err(io::Error::other(format!("{} never stops changing", file.display())))
+}
+
+const READINGS_MAX: usize = 10_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_is_missing_different_or_too_many_is_apart() {
+        let apart = |copies: [Option<u128>; 4]| {
+            let record = |version| (Key::new(KEYSPACES[0], "key"), version);
+            apart(&copies.map(|copy| copy.map(record).into_iter().collect()), 3)
+        };
+        assert_eq!(apart([Some(1), None, Some(1), Some(1)]), 0);
+        assert_eq!(apart([Some(1), None, Some(1), None]), 1);
+        assert_eq!(apart([Some(1), None, Some(1), Some(2)]), 1);
+        assert_eq!(apart([Some(1); 4]), 1);
+    }
+}
