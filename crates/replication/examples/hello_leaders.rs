@@ -1,6 +1,4 @@
-//! Two sites that both take writes, also while they can't reach each other.
-//!
-//! `cargo run --example hello_leaders`
+//! Two sites that both take writes, also while they can't reach each other: `cargo run --example hello_leaders`
 
 use std::sync::Arc;
 use std::time::Duration;

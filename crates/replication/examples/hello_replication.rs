@@ -1,55 +1,29 @@
-//! Three replicas in one process: quorums, siblings, and a register that is linearizable.
-//!
-//! `cargo run --example hello_replication`
-
-use std::sync::Arc;
-use std::time::Duration;
+//! Three replicas, of which any two are enough: `cargo run --example hello_replication`
 
 use quorate_core::{ClusterId, NodeId};
-use quorate_replication::{
-    Config, Context, Keyspace, KeyspaceId, Level, Member, MemoryStorage, Start, Store, View,
-};
+use quorate_replication::{Config, Context, Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
 use quorate_transport::MemoryNetwork;
-
-const CARTS: KeyspaceId = KeyspaceId::new(1);
-const LEADERS: KeyspaceId = KeyspaceId::new(2);
+use std::sync::Arc;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let network = MemoryNetwork::new(ClusterId::new(1));
-    let view = View::new(3, [1, 2, 3].map(|node| Member::new(NodeId::new(node))));
+    let (nodes, carts) = ([1, 2, 3].map(NodeId::new), KeyspaceId::new(1));
     let mut stores = Vec::new();
-    for node in 1..=3 {
-        let mut config = Config::new(NodeId::new(node), view.clone())
-            .keyspace(CARTS, Keyspace::CAUSAL)
-            .keyspace(LEADERS, Keyspace::CONSENSUS);
-        config.start = Start::Found;
-        // The identity of a storage must be random; one on disk draws it when it is made.
-        let storage = MemoryStorage::drawn()?;
-        stores.push(Store::start(Arc::new(network.join(NodeId::new(node))), storage, config).await?);
+    for node in nodes {
+        let config = Config::new(node, View::new(3, nodes.map(Member::new)));
+        let config = Config { start: Start::Found, ..config.keyspace(carts, Keyspace::CAUSAL) };
+        stores.push(Store::start(Arc::new(network.join(node)), MemoryStorage::drawn()?, config).await?);
     }
-
     for store in &stores {
         store.filled().await?;
     }
 
-    // The network falls apart, and both sides go on taking orders: that is what level ONE allows.
-    network.isolate(NodeId::new(3));
-    let cart = |node: usize| stores[node - 1].causal(CARTS).map(|carts| carts.at(Level::ONE));
-    cart(1)?.put("alice", "a book", &Context::default()).await?;
-    cart(3)?.put("alice", "a pen", &Context::default()).await?;
-
-    // A quorum is another matter: the side with one node of three says so instead of diverging.
-    let refused = stores[2].consensus(LEADERS)?.within(Duration::from_millis(200));
-    if let Err(error) = refused.set("shard-7", "node 3").await {
-        println!("node 3 alone: {error} ({})", error.outcome());
-    }
-
-    // It heals. Nothing was lost: a reader sees both orders, and joins them.
+    network.isolate(nodes[2]); // The first two are a quorum. Neither writer has seen the other's item.
+    stores[0].causal(carts)?.put("alice", "a book", &Context::default()).await?;
+    stores[1].causal(carts)?.put("alice", "a pen", &Context::default()).await?;
     network.mend_all();
-    let read = stores[1].causal(CARTS)?.at(Level::ALL).get("alice").await?;
-    println!("siblings after healing: {:?}", read.values);
-    stores[1].causal(CARTS)?.put("alice", "a book and a pen", &read.context).await?;
-    println!("joined: {:?}", stores[2].causal(CARTS)?.get("alice").await?.single()?);
+    network.isolate(nodes[0]); // The last two are another quorum, which overlaps: both items are there.
+    println!("{:?}", stores[2].causal(carts)?.get("alice").await?.values);
     Ok(())
 }
