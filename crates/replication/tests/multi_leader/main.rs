@@ -24,16 +24,7 @@ use quorate_sim::{Run, Seeds, Violation, World};
 use world::{Book, Effect, Happening, Host, Machine, ask, run_for};
 
 impl Machine for Node {
-    type Config = Config;
-    type Message = Message;
-    type Request = Request;
-    type Reply = Result<Reply, Error>;
-    type Event = Event;
-
-    fn recover(config: &Config, storage: &SimulatedStorage, boot: BootId, now: Time) -> Self {
-        let recovered = Recovered::read(storage).expect("it can be read");
-        Self::new(config.clone(), &recovered, boot, now).expect("a valid configuration")
-    }
+    world::alike_in_both_cores!();
 
     fn input(happening: Happening<Self>) -> Input {
         match happening {
@@ -42,15 +33,6 @@ impl Machine for Node {
             Happening::Request(id, request, _) => Input::Request { id: RequestId(id), request },
             Happening::Wall(wall) => Input::Wall(wall),
             Happening::Passed => Input::Deadline,
-        }
-    }
-
-    fn effect(output: Output) -> Effect<Self> {
-        match output {
-            Output::Send { to, message, .. } => Effect::Send(to, message),
-            Output::Work(work) => Effect::Work(work),
-            Output::Reply { id, result } => Effect::Reply(id.0, result),
-            Output::Event(event) => Effect::Event(event),
         }
     }
 

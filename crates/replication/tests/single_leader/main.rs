@@ -12,8 +12,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Outcome, Time};
 use quorate_replication::single_leader::{
-    Change, Config, Error, Event, Input, Mark, Node, Output, RECORDS, Recovered, Reply, Request, RequestId,
-    Status, wire,
+    Change, Config, Error, Event, Input, Mark, Message, Node, Output, RECORDS, Recovered, Reply, Request,
+    RequestId, Status, wire,
 };
 use quorate_replication::{SimulatedStorage, Storage};
 use quorate_sim::check::{Call, Value};
@@ -22,16 +22,7 @@ use quorate_sim::{Partition, PartitionKind, Run, Seeds, Violation, World};
 use world::{Book, Effect, Happening, Host, Machine};
 
 impl Machine for Node {
-    type Config = Config;
-    type Message = quorate_replication::single_leader::Message;
-    type Request = Request;
-    type Reply = Result<Reply, Error>;
-    type Event = Event;
-
-    fn recover(config: &Config, storage: &SimulatedStorage, boot: BootId, now: Time) -> Self {
-        let recovered = Recovered::read(storage).expect("it can be read");
-        Self::new(config.clone(), &recovered, boot, now).expect("a valid configuration")
-    }
+    world::alike_in_both_cores!();
 
     fn input(happening: Happening<Self>) -> Input {
         match happening {
@@ -41,15 +32,6 @@ impl Machine for Node {
                 Input::Request { id: RequestId(id), request, deadline }
             }
             Happening::Wall(_) | Happening::Passed => Input::Deadline,
-        }
-    }
-
-    fn effect(output: Output) -> Effect<Self> {
-        match output {
-            Output::Send { to, message, .. } => Effect::Send(to, message),
-            Output::Work(work) => Effect::Work(work),
-            Output::Reply { id, result } => Effect::Reply(id.0, result),
-            Output::Event(event) => Effect::Event(event),
         }
     }
 

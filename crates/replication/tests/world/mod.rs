@@ -39,6 +39,32 @@ pub(crate) trait Machine: Core + Sized + 'static {
     }
 }
 
+/// The part of a [`Machine`] that reads the same for both cores, each with its own types of these names.
+macro_rules! alike_in_both_cores {
+    () => {
+        type Config = Config;
+        type Message = Message;
+        type Request = Request;
+        type Reply = Result<Reply, Error>;
+        type Event = Event;
+
+        fn recover(config: &Config, storage: &SimulatedStorage, boot: BootId, now: Time) -> Self {
+            let recovered = Recovered::read(storage).expect("it can be read");
+            Self::new(config.clone(), &recovered, boot, now).expect("a valid configuration")
+        }
+
+        fn effect(output: Output) -> Effect<Self> {
+            match output {
+                Output::Send { to, message, .. } => Effect::Send(to, message),
+                Output::Work(work) => Effect::Work(work),
+                Output::Reply { id, result } => Effect::Reply(id.0, result),
+                Output::Event(event) => Effect::Event(event),
+            }
+        }
+    };
+}
+pub(crate) use alike_in_both_cores;
+
 pub(crate) enum Happening<C: Machine> {
     Message(NodeId, C::Message),
     Finished(Finished),
