@@ -138,17 +138,17 @@ impl Options {
             ask,
             hand_off: if swarm.chance("hints", 500_000) { HandOff::After(ms(200)) } else { HandOff::Never },
             compare_every: ms(swarm.pick("compare_every_ms", &[200, 1_000])),
-            horizon: if is_prompt { ms(3_500) } else { Duration::from_secs(40) },
+            horizon: if is_prompt { HORIZON_SHORT } else { Duration::from_secs(40) },
             resend_after: ms(swarm.pick("resend_ms", &[30, 100, 300])),
             fill_bytes_max: swarm.pick("fill_bytes_max", &[1024, 1 << 18]),
         }
     }
 
     /// Whether sessions may forget what a single owner has before the others have it, too: that owner is away for longer than
-    /// they wait for it, or it loses its disk, and they have too many keys to name this one.
+    /// they wait for it, or it loses its disk, and they have too many keys to name this one or outlive the horizon.
     pub(crate) fn is_forgotten(&self) -> bool {
-        let is_lost = self.losses > 0 && self.keys > Token::ENTRIES_MAX as u64;
-        self.absence > self.horizon || is_lost
+        let forgets = self.keys > Token::ENTRIES_MAX as u64 || self.horizon == HORIZON_SHORT;
+        self.absence > self.horizon || (self.losses > 0 && forgets)
     }
 
     pub(crate) fn config(&self, node: NodeId, view: View) -> Config {
@@ -170,3 +170,6 @@ impl Options {
         config
     }
 }
+
+/// A time for which deletions are remembered that runs outlast.
+const HORIZON_SHORT: Duration = Duration::from_millis(3_500);
