@@ -24,6 +24,8 @@ pub(crate) struct Clients {
     /// How many operations are yet to be asked for at leisure, and in a hurry.
     left: u64,
     hurried: u64,
+    /// The key that all read in this hurry.
+    watched: Option<u64>,
     processes: u64,
     values: i64,
     rng: Rng,
@@ -86,6 +88,7 @@ impl Clients {
             operations: 0,
             left: options.operations,
             hurried: 0,
+            watched: None,
             processes,
             values: 0,
             rng,
@@ -103,7 +106,7 @@ impl Clients {
 
     /// Has some operations follow each other at once, for what is wrong only for a moment.
     pub(crate) fn hurry(&mut self, now: Time) {
-        self.hurried = HURRIED;
+        (self.hurried, self.watched) = (HURRIED, None);
         self.clients.iter_mut().filter(|client| client.asked.is_none()).for_each(|client| client.next = now);
     }
 
@@ -128,7 +131,12 @@ impl Clients {
                 let (node, key) = (nodes[self.rng.index(nodes.len())], self.rng.range(0..options.keys));
                 // Who deletes looks first what there is.
                 let reads = self.rng.chance(500_000) || self.mood == Mood::Reading;
-                self.ask(world, options, place, node, key, reads);
+                let watched = self.watched.filter(|_| self.hurried > 0);
+                self.ask(world, options, place, node, watched.unwrap_or(key), reads || watched.is_some());
+                if options.rushes && !reads && self.hurried == 0 && self.rng.chance(250_000) {
+                    self.hurry(world.now());
+                    self.watched = Some(key);
+                }
             }
         }
     }

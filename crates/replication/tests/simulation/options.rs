@@ -28,6 +28,8 @@ pub(crate) struct Options {
     pub(crate) clients: u64,
     pub(crate) operations: u64,
     pub(crate) think_max: Duration,
+    /// Whether all clients now and then rush to read a key that is being written.
+    pub(crate) rushes: bool,
     pub(crate) chaos: Duration,
     /// How long a sync takes at most.
     pub(crate) sync_max: Duration,
@@ -117,6 +119,7 @@ impl Options {
             clients,
             operations,
             think_max,
+            rushes: swarm.chance("rushes", 500_000),
             // There must be something to delete that the absent node has.
             chaos: if farewell { chaos.max(absence + ms(1_500)) } else { chaos },
             sync_max: Duration::from_micros(swarm.pick("sync_max_us", &[100, 1_000, 20_000])),
