@@ -163,6 +163,10 @@ impl Options {
             (CONSENSUS, Keyspace::CONSENSUS),
         ]);
         (config.repair, config.ask, config.hand_off) = (self.repair, self.ask, self.hand_off);
+        if self.keyspace == LATEST && self.is_forgotten() {
+            // A read at a quorum, too, can find a write under way that a single owner has.
+            config.repair = Repair::Blocking;
+        }
         config.anti_entropy =
             Some(AntiEntropy { every: self.compare_every, sums_bytes: 4096, ..AntiEntropy::default() });
         config.operation_max = Duration::from_secs(1);
