@@ -8,10 +8,12 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Rng;
-use quorate_sim::check::{Budget, Call, History, Operation, Register, Reply, Verdict, linearizable, minimal};
+use quorate_sim::check::{
+    Budget, Call, History, Operation, Register, Reply, Value, Verdict, linearizable, minimal,
+};
 use tokio::time::{Instant, sleep};
 
-use self::clients::Clients;
+use self::clients::{Clients, KINDS, LAST_READER};
 pub use self::copies::Copies;
 use super::TourError;
 use crate::console::Console;
@@ -25,6 +27,8 @@ pub struct Findings {
     history: History,
     /// Why the history does not pass, if it doesn't.
     objection: Option<String>,
+    /// How many keys the files held at the last look.
+    compared: usize,
     /// In how many keys owners differed just before the healing, and at the last look.
     apart: (usize, usize),
     /// From the healing to the end of that look.
@@ -32,9 +36,9 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Whether something was acknowledged, the history passes, and the replicas were alike in time.
+    /// Whether the history passes and the replicas were alike in time.
     pub fn is_clean(&self) -> bool {
-        self.acknowledged() > 0 && self.objection.is_none() && self.has_converged()
+        self.objection.is_none() && self.has_converged()
     }
 
     fn has_converged(&self) -> bool {
@@ -59,6 +63,7 @@ impl fmt::Display for Findings {
             ("writes acknowledged", self.acknowledged()),
             ("failed", self.count(|operation| operation.reply == Reply::Failed)),
             ("unknown", self.count(|operation| operation.reply == Reply::Unknown)),
+            ("keys compared", self.compared),
             ("keys apart at first", self.apart.0),
             ("keys apart at last", self.apart.1),
         ] {
@@ -107,19 +112,27 @@ pub async fn soak(
     };
     // The load ends before the last fault does, so there is something to make up for, and no client helps with it.
     clients.stop().await;
-    let at_first = copies.apart().await?;
+    let at_first = copies.compare().await?;
     console.line("healing");
     let healed = Instant::now();
     last.heal(cluster).await?;
-    let mut at_last = copies.apart().await?;
-    while at_last > 0 && healed.elapsed() < HEALING_MAX {
+    let mut at_last = copies.compare().await?;
+    while at_last.apart > 0 && healed.elapsed() < HEALING_MAX {
         sleep(LOOK_PAUSE).await;
-        at_last = copies.apart().await?;
+        at_last = copies.compare().await?;
     }
     let healing = healed.elapsed();
     let history = clients.read_all(&cluster.whole().await?.serving()).await?;
-    let objection = objection(&history);
-    Ok(Findings { kills, halts, history, objection, apart: (at_first, at_last), healing })
+    let objection = objection(&history).or_else(|| gap(&history, at_last.keys));
+    Ok(Findings {
+        kills,
+        halts,
+        history,
+        objection,
+        compared: at_last.keys,
+        apart: (at_first.apart, at_last.apart),
+        healing,
+    })
 }
 
 /// Nodes that are away at the same time.
@@ -190,6 +203,18 @@ fn objection(history: &History) -> Option<String> {
     }
 }
 
+/// Why a history that holds proves too little: a store that refuses everything loses nothing, and empty files are alike.
+fn gap(history: &History, compared: usize) -> Option<String> {
+    let found = history.operations().iter().filter(|read| matches!(read.output(), Some(Value::Int(_))));
+    let (at_last, under_load): (Vec<_>, Vec<_>) = found.partition(|read| read.process == LAST_READER);
+    for kind in KINDS {
+        if !under_load.iter().any(|read| matches!(&read.key, Value::Text(key) if key.starts_with(kind))) {
+            return Some(format!("history TOO THIN: no value of a {kind} key was read under load"));
+        }
+    }
+    (compared < at_last.len()).then(|| format!("files TOO THIN: {} keys have values", at_last.len()))
+}
+
 /// How long all nodes are up between two faults.
 const CALM_MAX: Duration = Duration::from_secs(2);
 /// How long a fault lasts. Some halted nodes are taken for dead by then.
@@ -199,3 +224,22 @@ const HEALING_MAX: Duration = Duration::from_secs(30);
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// About a second.
 const MINIMAL_EFFORT: u64 = 10_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_soak_must_have_read_each_kind_and_compared_every_value() {
+        let mut history = History::default();
+        for kind in KINDS {
+            for process in [LAST_READER, 0] {
+                assert!(gap(&history, 3).is_some_and(|gap| gap.contains(kind)));
+                let read = history.invoke(process, kind.into(), Call::Read);
+                history.returned(read, Value::Int(1));
+            }
+        }
+        assert_eq!(gap(&history, 3), None);
+        assert!(gap(&history, 2).is_some());
+    }
+}

@@ -63,7 +63,7 @@ impl Clients {
             let values: Vec<Option<i64>> =
                 readers[turn % nodes.len()].ask(redis::cmd("MGET").arg(keys)).await?;
             for (key, value) in keys.iter().zip(values) {
-                let read = history.invoke(CLIENTS, key.as_str().into(), Call::Read);
+                let read = history.invoke(LAST_READER, key.as_str().into(), Call::Read);
                 history.returned(read, value.map_or(Value::Nil, Value::Int));
             }
         }
@@ -152,6 +152,10 @@ impl Client {
 }
 
 const CLIENTS: u64 = 32;
+/// The process in the history that reads every key in the end.
+pub(super) const LAST_READER: u64 = CLIENTS;
+/// How the names of keys begin.
+pub(super) const KINDS: [&str; 3] = ["plain", "causal", "strong"];
 /// How many keys of its own a client uses at a time, and how many all share.
 const KEYS: u64 = 4;
 const SHARED_KEYS: u64 = 16;

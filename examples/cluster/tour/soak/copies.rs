@@ -19,6 +19,14 @@ pub struct Copies {
 /// Which version of each key a replica has.
 type Versions = BTreeMap<Key, u128>;
 
+/// What a look at all files has shown.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Compared {
+    pub(super) keys: usize,
+    /// How many of them are not the same on as many nodes as should have them.
+    pub(super) apart: usize,
+}
+
 impl Copies {
     /// Those of all nodes.
     pub fn of(directory: &Directory) -> Self {
@@ -27,23 +35,23 @@ impl Copies {
         Self { replicas: files.len().min(directory.replicas().into()), files }
     }
 
-    /// How many keys are not the same on as many nodes as should have them.
-    pub(super) async fn apart(&self) -> io::Result<usize> {
+    pub(super) async fn compare(&self) -> io::Result<Compared> {
         let Self { files, replicas } = self.clone();
         let look = move || {
             let all: io::Result<Vec<Versions>> = files.iter().map(|file| versions(file)).collect();
-            Ok(apart(&all?, replicas))
+            Ok(compare(&all?, replicas))
         };
         tokio::task::spawn_blocking(look).await?
     }
 }
 
-fn apart(all: &[Versions], replicas: usize) -> usize {
+fn compare(all: &[Versions], replicas: usize) -> Compared {
     let mut keys: BTreeMap<&Key, Vec<u128>> = BTreeMap::new();
     for (key, version) in all.iter().flatten() {
         keys.entry(key).or_default().push(*version);
     }
-    keys.values().filter(|copies| **copies != vec![copies[0]; replicas]).count()
+    let apart = keys.values().filter(|copies| **copies != vec![copies[0]; replicas]).count();
+    Compared { keys: keys.len(), apart }
 }
 
 /// The file is in use, so a copy is opened: it holds what the node would find after a crash.
@@ -84,7 +92,7 @@ mod tests {
     fn a_copy_that_is_missing_different_or_too_many_is_apart() {
         let apart = |copies: [Option<u128>; 4]| {
             let record = |version| (Key::new(KEYSPACES[0], "key"), version);
-            apart(&copies.map(|copy| copy.map(record).into_iter().collect()), 3)
+            compare(&copies.map(|copy| copy.map(record).into_iter().collect()), 3).apart
         };
         assert_eq!(apart([Some(1), None, Some(1), Some(1)]), 0);
         assert_eq!(apart([Some(1), None, Some(1), None]), 1);
