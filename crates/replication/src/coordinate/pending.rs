@@ -41,7 +41,7 @@ pub(crate) struct Pending {
     pub(super) wants_number: bool,
     /// A change that was proposed, and may or may not have taken effect.
     pub(super) proposed: Option<Proposed>,
-    /// A round of writes was sent before, or a dot was made: an owner may have stored the write though it refuses now.
+    /// A write or a request for a dot was sent before, or a dot was made: an owner may have stored the write though it refuses now.
     pub(super) maybe_written: bool,
     /// Of a last-writer value: who had a later one.
     pub(super) overtaken: Overtaken,
@@ -166,7 +166,7 @@ impl Pending {
             (Phase::Pause { .. }, Some(refusal)) if !self.maybe_written => Error::Refused(refusal),
             (Phase::Waiting | Phase::Pause { .. }, _) if self.maybe_written => indeterminate,
             (Phase::Waiting | Phase::Pause { .. } | Phase::Joined { .. }, _) => unanswered,
-            (Phase::Write { .. }, _) if self.maybe_written => indeterminate,
+            (Phase::Mint | Phase::Write { .. }, _) if self.maybe_written => indeterminate,
             (_, Some(refusal)) if self.round.tally.acknowledged() == 0 => Error::Refused(refusal),
             (Phase::Read { .. } | Phase::Repair { .. } | Phase::Tag | Phase::Prepare { .. }, _) => unanswered,
             (Phase::Accept { applied: false, .. }, _) => unanswered,

@@ -101,6 +101,8 @@ impl Node {
             self.ask_another_for_dot(pending, next);
         }
         for at in sent.into_iter().filter(|_| !is_own) {
+            // It may have stored the write and been restarted: a refusal of this request says nothing of the first.
+            pending.maybe_written = true;
             self.ask(pending, at);
         }
     }
@@ -116,7 +118,7 @@ impl Node {
         self.ask(pending, at);
     }
 
-    /// An owner has refused to make a dot, and so made none: the next one is asked.
+    /// An owner has refused to make a dot: the next one is asked.
     pub(super) fn mint_elsewhere(&mut self, mut pending: Box<Pending>, refusal: Refusal) {
         let entries = &pending.round.entries;
         let next = entries.iter().position(|entry| entry.state == State::Unsent);
@@ -130,7 +132,8 @@ impl Node {
             _ if is_awaited => self.coordinator.put(pending),
             None if !super::is_final(refusal) => {
                 if refusal == Refusal::Behind {
-                    return self.finish(pending, Err(Error::Behind));
+                    let error = if pending.maybe_written { pending.failure() } else { Error::Behind };
+                    return self.finish(pending, Err(error));
                 }
                 // All have refused for a reason that may pass: from the start, after a while.
                 let until = self.now + self.config.resend_after;

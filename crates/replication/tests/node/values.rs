@@ -278,3 +278,29 @@ fn a_refused_write_that_came_twice_while_its_record_was_read_is_not_acknowledged
         cluster.wait(id).expect_err("no owner has room for it");
     }
 }
+
+#[test]
+fn a_stored_write_that_its_restarted_owner_refuses_is_indeterminate() {
+    let mut cluster = Cluster::new(4, 1, |config| {
+        plain(config);
+        config.siblings_max = 1;
+    });
+    cluster.run_for(Duration::from_secs(1));
+    let key = key(CAUSAL, "k");
+    let owners = owners_of(&cluster, &key);
+    let other = (1..=4).find(|node| !owners.contains(node)).expect("three of four own it");
+    cluster.mail.clear();
+    let id = cluster.submit(other, &key, put("v", Level::QUORUM), None);
+    let owner = cluster.mail[0].1.get();
+    cluster.deliver(other, owner);
+    // Its answer is sent once the write is durable, and is lost.
+    while cluster.mail.is_empty() {
+        cluster.step();
+    }
+    cluster.mail.clear();
+    cluster.crash(owner);
+    cluster.start(owner, Start::Found);
+    let error = cluster.wait(id).expect_err("the first copy has taken all the room");
+    assert_eq!(values(cluster.call(other, &key, read(Level::ALL))).0, [bytes("v")]);
+    assert_eq!(error.outcome(), Outcome::Unknown, "{error}");
+}
