@@ -7,6 +7,7 @@ use super::pending::{Pending, Phase, Reply};
 use super::{First, round::State};
 use crate::config::AskFirst;
 use crate::io::Event;
+use crate::key::Key;
 use crate::level::Level;
 use crate::manner::{Manner, merge_all};
 use crate::message::{Answer, Ask};
@@ -43,6 +44,12 @@ impl Found {
             found.digest = crate::record::digest(Some(&found.bytes));
         }
         found
+    }
+
+    /// Whether a sibling follows a version of its own key that is not here: one that was beyond the horizon when it was written.
+    fn lacks_cause(&self, key: &Key) -> bool {
+        let Record::Causal(set) = &self.record else { return false };
+        set.values().filter_map(|sibling| sibling.dependencies.seen(key)).any(|seen| !self.record.has(&seen))
     }
 }
 
@@ -125,11 +132,16 @@ impl Node {
             }
         }
         let found = Found::of(replies, pending.manner);
+        // A digest of a record that is not here may be of just what is looked for.
+        let has_told =
+            |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
+        let is_quorum = || self.settled(&pending.owners, has_told) >= Settled::Quorum;
+        if pending.session.is_some() && found.lacks_cause(&pending.key) && !is_quorum() {
+            return self.look_further(pending);
+        }
         let seen = pending.session.as_ref().and_then(|token| token.dependencies.seen(&pending.key));
         if seen.is_some_and(|seen| !found.record.has(&seen)) {
-            let has_answered = |node: NodeId| replies.iter().any(|(known, _)| *known == node);
-            let is_removed = self.is_past_horizon(&pending)
-                && self.settled(&pending.owners, has_answered) >= Settled::Quorum;
+            let is_removed = self.is_past_horizon(&pending) && is_quorum();
             if !is_removed {
                 return self.look_further(pending);
             }
@@ -143,13 +155,13 @@ impl Node {
     }
 
     /// What was deleted before may have been removed since: in seconds since the start of 1970, if the time is known.
-    pub(super) fn horizon(&self) -> Option<u32> {
+    pub(crate) fn horizon(&self) -> Option<u32> {
         let horizon = u32::try_from(self.config.tombstones_after.as_secs()).unwrap_or(u32::MAX);
         self.clock.seconds(self.now).map(|now| now.saturating_sub(horizon))
     }
 
     /// Whether what the session has seen of the key may have been deleted so long ago that nothing is left of it.
-    pub(super) fn is_past_horizon(&self, pending: &Pending) -> bool {
+    fn is_past_horizon(&self, pending: &Pending) -> bool {
         let Some(before) = self.horizon() else { return false };
         pending.session.as_ref().is_some_and(|token| token.dependencies.is_before(&pending.key, before))
     }
@@ -194,7 +206,10 @@ impl Node {
             return self.finish(pending, Ok(Done::Value(value)));
         }
         if let Some(token) = &mut pending.session {
-            token.dependencies.merge(&merged.dependencies());
+            let mut causes = merged.dependencies();
+            // Those of the key itself are in what was read, or were given up.
+            causes.forget(&pending.key);
+            token.dependencies.merge(&causes);
         }
         let mut values = merged.values();
         let merge = self.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge);

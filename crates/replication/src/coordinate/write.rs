@@ -74,11 +74,8 @@ impl Node {
             Seen::Dots(dots) => dots.clone(),
             Seen::Nothing | Seen::Stamp(_) => Box::new(VersionVector::new()),
         };
-        let mut dependencies: Dependencies =
+        let dependencies: Dependencies =
             pending.session.as_ref().map(|token| token.dependencies.clone()).unwrap_or_default();
-        if self.is_past_horizon(&pending) {
-            dependencies.forget(&pending.key);
-        }
         let ask = Ask::Mint { context, writes, value: value.clone(), dependencies, is_doubled: false };
         let asks: Vec<_> = self.in_order(&pending).into_iter().map(|node| (node, ask.clone())).collect();
         pending.phase = Phase::Mint;

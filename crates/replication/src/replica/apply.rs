@@ -232,7 +232,9 @@ impl Node {
             Some(other) => return Err(Refusal::Manner(other.manner())),
             None => DottedSet::new(),
         };
-        if let Some(seen) = sibling.dependencies.seen(key) {
+        // What was seen long ago may be deleted and removed. The sibling still names it, and its readers look for it.
+        let is_old = self.horizon().is_some_and(|before| sibling.dependencies.is_before(key, before));
+        if let Some(seen) = sibling.dependencies.seen(key).filter(|_| !is_old) {
             if !record.unwrap_or(&Record::empty(manner)).has(&seen) {
                 return Err(Refusal::Behind);
             }

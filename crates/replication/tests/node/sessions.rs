@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_replication::{Action, AskFirst, Error, Hedge, Level, Token};
+use quorate_replication::{Action, AskFirst, Error, HandOff, Hedge, Level, Repair, Token};
 
 use super::{owners_of, put, read, values};
 use crate::cluster::{CAUSAL, Cluster, LATEST, bytes, key, plain};
@@ -157,5 +157,46 @@ fn a_session_in_a_zone_that_is_cut_off_goes_on() {
             let (found, _) = values(cluster.call_in(1, &key, read(Level::LOCAL_QUORUM), &mut session));
             assert_eq!(found, [bytes("value")]);
         }
+    }
+}
+
+/// The first two owners have what the session wrote longer ago than deletions are remembered, and the third has not.
+fn beyond_the_horizon(seed: u64) -> (Cluster, Token) {
+    let mut cluster = Cluster::new(3, seed, |config| {
+        plain(config);
+        (config.repair, config.hand_off) = (Repair::Off, HandOff::Never);
+        (config.operation_max, config.hints.life) = (Duration::from_secs(1), Duration::from_secs(1));
+        config.tombstones_after = Duration::from_secs(5);
+    });
+    let mut session = Token::new();
+    cluster.cut = vec![(1, 3), (2, 3)];
+    cluster.call_in(1, &key(CAUSAL, "k"), put("first", Level::QUORUM), &mut session).expect("two are up");
+    cluster.run_for(Duration::from_secs(2));
+    cluster.now += Duration::from_secs(10);
+    (1..=3).for_each(|node| cluster.tell_wall(NodeId::new(node)));
+    cluster.cut.clear();
+    (cluster, session)
+}
+
+#[test]
+fn a_session_gives_up_nothing_that_a_quorum_has() {
+    for seed in Cluster::seeds(10) {
+        println!("seed {seed}");
+        let (mut cluster, mut session) = beyond_the_horizon(seed);
+        let (found, _) = values(cluster.call_in(3, &key(CAUSAL, "k"), read(Level::ONE), &mut session));
+        assert_eq!(found, [bytes("first")]);
+    }
+}
+
+#[test]
+fn a_sibling_is_not_seen_without_the_one_that_its_session_wrote_long_before() {
+    for seed in Cluster::seeds(10) {
+        println!("seed {seed}");
+        let (mut cluster, mut session) = beyond_the_horizon(seed);
+        let key = key(CAUSAL, "k");
+        cluster.call_in(3, &key, put("second", Level::ALL), &mut session).expect("up");
+        let (mut found, _) = values(cluster.call_in(3, &key, read(Level::ONE), &mut Token::new()));
+        found.sort();
+        assert_eq!(found, [bytes("first"), bytes("second")]);
     }
 }
