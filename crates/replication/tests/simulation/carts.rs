@@ -1,11 +1,17 @@
-//! What causal keys promise: no acknowledged write is lost, and none that was replaced comes back.
+//! What causal keys promise: no acknowledged write is lost, and none that was replaced comes back, and sessions see causes before effects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use quorate_core::Time;
+use quorate_replication::Level;
 use quorate_sim::Violation;
 
 /// The values that a write replaces: all that its context had seen.
 pub(crate) type Cover = BTreeSet<i64>;
+
+/// The causal past of a session: the writes, of all keys, that it has made or read, and all that was in their past.
+pub(crate) type Past = BTreeSet<usize>;
 
 /// All writes and reads of causal keys, each with the moments at which it began and ended.
 #[derive(Debug, Default)]
@@ -13,7 +19,8 @@ pub(crate) struct Carts {
     writes: Vec<Write>,
     reads: Vec<Read>,
     by_value: BTreeMap<i64, usize>,
-    clock: u64,
+    /// The time of each moment.
+    times: Vec<Time>,
 }
 
 #[derive(Debug)]
@@ -22,39 +29,69 @@ struct Write {
     /// `None` for a deletion.
     value: Option<i64>,
     replaces: Cover,
+    level: Level,
+    past: Past,
+    begun: usize,
     /// When it was acknowledged.
-    acked: Option<u64>,
+    acked: Option<usize>,
     has_failed: bool,
 }
 
 #[derive(Debug)]
 struct Read {
     key: u64,
-    begun: u64,
+    level: Level,
+    /// With what it has read. Empty outside of a session.
+    past: Past,
+    begun: usize,
+    ended: usize,
     values: Vec<i64>,
 }
 
 impl Carts {
-    pub(crate) fn begin(&mut self) -> u64 {
-        self.clock += 1;
-        self.clock
+    pub(crate) fn moment(&mut self, now: Time) -> usize {
+        self.times.push(now);
+        self.times.len() - 1
     }
 
-    pub(crate) fn write(&mut self, key: u64, value: Option<i64>, replaces: Cover) -> usize {
-        let place = self.writes.len();
+    pub(crate) fn write(
+        &mut self,
+        now: Time,
+        key: u64,
+        value: Option<i64>,
+        replaces: Cover,
+        level: Level,
+        past: Past,
+    ) -> usize {
+        let (place, begun) = (self.writes.len(), self.moment(now));
         self.by_value.extend(value.map(|value| (value, place)));
-        self.writes.push(Write { key, value, replaces, acked: None, has_failed: false });
+        self.writes.push(Write { key, value, replaces, level, past, begun, acked: None, has_failed: false });
         place
     }
 
-    pub(crate) fn written(&mut self, write: usize, acked: bool) {
-        let now = self.begin();
+    pub(crate) fn written(&mut self, now: Time, write: usize, acked: bool) {
+        let now = self.moment(now);
         let write = &mut self.writes[write];
         (write.acked, write.has_failed) = (acked.then_some(now), !acked);
     }
 
+    /// Adds to the past of a session that it has read these values.
+    pub(crate) fn learn(&self, past: &mut Past, values: &[i64]) {
+        for place in values.iter().filter_map(|value| self.by_value.get(value)) {
+            past.insert(*place);
+            past.extend(&self.writes[*place].past);
+        }
+    }
+
     /// Notes what was read, and tells all that a context from it has seen.
-    pub(crate) fn read(&mut self, key: u64, begun: u64, values: Vec<i64>) -> Cover {
+    pub(crate) fn read(
+        &mut self,
+        key: u64,
+        (begun, ended): (usize, usize),
+        values: Vec<i64>,
+        level: Level,
+        past: Past,
+    ) -> Cover {
         let mut cover = Cover::new();
         let mut new = values.clone();
         while let Some(value) = new.pop() {
@@ -63,12 +100,12 @@ impl Carts {
                 new.extend(write.into_iter().flat_map(|write| write.replaces.iter().copied()));
             }
         }
-        self.reads.push(Read { key, begun, values });
+        self.reads.push(Read { key, level, past, begun, ended, values });
         cover
     }
 
-    /// Judges the whole history, of which `finally` are the last reads.
-    pub(crate) fn check(&self) -> Result<(), Violation> {
+    /// Judges the whole history. After `patience`, a session may give up a write that no quorum has acknowledged.
+    pub(crate) fn check(&self, patience: Duration) -> Result<(), Violation> {
         for read in &self.reads {
             for value in &read.values {
                 let Some(written) = self.by_value.get(value).map(|place| &self.writes[*place]) else {
@@ -78,30 +115,49 @@ impl Carts {
                     let detail = format!("{value} of key {} was read of key {}", written.key, read.key);
                     return Err(Violation::new("what failed is not seen", detail));
                 }
-                let replaced = self.writes.iter().find(|write| {
-                    write.key == read.key
-                        && write.acked.is_some_and(|acked| acked < read.begun)
-                        && write.replaces.contains(value)
-                });
-                if let Some(write) = replaced {
-                    let detail = format!("{value} of key {} was replaced by {:?}", read.key, write.value);
-                    return Err(Violation::new("what was replaced does not come back", detail));
+            }
+            for (place, write) in self.writes.iter().enumerate().filter(|(_, write)| write.key == read.key) {
+                let is_settled =
+                    write.level == Level::QUORUM && write.acked.is_some_and(|acked| acked < read.begun);
+                if is_settled && read.level == Level::QUORUM {
+                    self.check_shown(
+                        write,
+                        read,
+                        "no acknowledged write is lost",
+                        "what was replaced does not come back",
+                    )?;
+                }
+                let is_awaited = self.times[read.ended] < self.times[write.begun] + patience;
+                if read.past.contains(&place) && (is_settled || is_awaited) {
+                    self.check_shown(
+                        write,
+                        read,
+                        "a session sees its causal past",
+                        "a session sees nothing that its past replaced",
+                    )?;
                 }
             }
         }
-        self.check_lost()
+        Ok(())
     }
 
-    /// An acknowledged write must be seen by every later read, unless something has replaced it.
-    fn check_lost(&self) -> Result<(), Violation> {
-        for write in self.writes.iter().filter(|write| write.acked.is_some()) {
-            let (Some(value), Some(acked)) = (write.value, write.acked) else { continue };
-            for read in self.reads.iter().filter(|read| read.key == write.key && read.begun > acked) {
-                if !self.is_there(value, read, &mut BTreeSet::new()) {
-                    let detail = format!("{value} of key {} is not in {:?}", read.key, read.values);
-                    return Err(Violation::new("no acknowledged write is lost", detail));
-                }
-            }
+    /// The read must show the write, unless something has replaced it, and nothing that the write replaced. `lost` and `back` name
+    /// the promises that are broken if not.
+    fn check_shown(
+        &self,
+        write: &Write,
+        read: &Read,
+        lost: &'static str,
+        back: &'static str,
+    ) -> Result<(), Violation> {
+        if let Some(value) = read.values.iter().find(|value| write.replaces.contains(value)) {
+            return Err(Violation::new(
+                back,
+                format!("{value} is in {read:?}\nand was replaced by {write:?}"),
+            ));
+        }
+        if write.value.is_some_and(|value| !self.is_there(value, read, &mut BTreeSet::new())) {
+            return Err(Violation::new(lost, format!("{write:?}\nis not in {read:?}")));
         }
         Ok(())
     }
@@ -113,6 +169,7 @@ impl Carts {
                 && self.writes.iter().any(|write| {
                     write.key == read.key
                         && !write.has_failed
+                        && write.begun < read.ended
                         && write.replaces.contains(&value)
                         && write.value.is_none_or(|value| self.is_there(value, read, tried))
                 }))

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome as Effect, Rng, Time};
 use quorate_replication::{
-    Action, Change, Context, Done, Key, Level, Operation, OperationId, Success, Token,
+    Action, Change, Context, Done, Error, Key, Level, Operation, OperationId, Success, Token,
 };
 use quorate_sim::check::{Call, Value};
 use quorate_sim::{Recorder, Ticket, World};
 
-use super::carts::{Carts, Cover};
+use super::carts::{Carts, Cover, Past};
 use super::host::{Host, Outcome, Task};
 use super::options::{CARTS, CONSENSUS, LATEST, Options, REGISTER};
 
@@ -21,6 +21,8 @@ pub(crate) struct Clients {
     clients: Vec<Client>,
     open: BTreeMap<OperationId, usize>,
     operations: u64,
+    /// Why the operation that was answered last has failed, if it has.
+    pub(crate) error: Option<Error>,
     /// How many operations are yet to be asked for at leisure, and in a hurry.
     left: u64,
     hurried: u64,
@@ -45,6 +47,7 @@ struct Client {
     next: Time,
     asked: Option<Asked>,
     session: Option<Token>,
+    past: Past,
     /// What it has read last of each key.
     known: BTreeMap<u64, Known>,
 }
@@ -65,7 +68,7 @@ enum What {
     /// Judged by the checkers of histories.
     Recorded(Ticket, Call),
     Fill(usize),
-    Look(u64),
+    Look(usize, Level),
 }
 
 impl Clients {
@@ -74,7 +77,8 @@ impl Clients {
             process,
             next: Time::ZERO,
             asked: None,
-            session: (options.keyspace == LATEST).then(Token::new),
+            session: options.sessions.then(Token::new),
+            past: Past::new(),
             known: BTreeMap::new(),
         };
         let clients = (0..options.clients).map(client).collect();
@@ -86,6 +90,7 @@ impl Clients {
             clients,
             open,
             operations: 0,
+            error: None,
             left: options.operations,
             hurried: 0,
             watched: None,
@@ -146,10 +151,10 @@ impl Clients {
         &mut self,
         world: &mut World<Host>,
         options: &Options,
+        place: usize,
         node: NodeId,
         key: u64,
     ) -> bool {
-        let place = (self.operations % options.clients) as usize;
         self.give_up(place);
         self.ask(world, options, place, node, key, true)
     }
@@ -169,7 +174,7 @@ impl Clients {
         self.values += 1;
         let new = (!deletes || options.keyspace == LATEST).then_some(self.values);
         let value = new.map(text);
-        let is_quorum = self.rng.chance(500_000) || options.keyspace == CARTS || options.is_forgotten();
+        let is_quorum = self.rng.chance(500_000) || !options.sessions || options.is_forgotten();
         let level = if is_quorum { Level::QUORUM } else { Level::ONE };
         let (action, call) = match (options.keyspace, reads) {
             (REGISTER, true) => (Action::ReadRegister, Call::Read),
@@ -205,8 +210,10 @@ impl Clients {
             return false;
         }
         let what = match (options.keyspace, reads) {
-            (CARTS, true) => What::Look(self.carts.begin()),
-            (CARTS, false) => What::Fill(self.carts.write(key, new, cover)),
+            (CARTS, true) => What::Look(self.carts.moment(world.now()), level),
+            (CARTS, false) => {
+                What::Fill(self.carts.write(world.now(), key, new, cover, level, client.past.clone()))
+            }
             _ => {
                 let ticket = self.recorder.invoke(client.process, Value::from(key as i64), call.clone());
                 What::Recorded(ticket, call)
@@ -226,18 +233,25 @@ impl Clients {
 
     /// What its node has not answered in time is unknown, and the client is another one from now on.
     fn give_up(&mut self, place: usize) {
-        let client = &mut self.clients[place];
-        if client.asked.take().is_some() {
+        if self.clients[place].asked.take().is_some() {
             self.open.retain(|_, other| *other != place);
-            client.process = self.processes;
-            client.session = client.session.as_ref().map(|_| Token::new());
-            client.known.clear();
-            self.processes += 1;
+            self.renew(place);
         }
+    }
+
+    /// The client is another one from now on, which has seen nothing.
+    pub(crate) fn renew(&mut self, place: usize) {
+        let client = &mut self.clients[place];
+        client.process = self.processes;
+        client.session = client.session.as_ref().map(|_| Token::new());
+        client.known.clear();
+        client.past.clear();
+        self.processes += 1;
     }
 
     pub(crate) fn answer(&mut self, now: Time, options: &Options, id: OperationId, outcome: Outcome) {
         let Some(place) = self.open.remove(&id) else { return };
+        self.error = outcome.as_ref().err().cloned();
         let is_unknown = matches!(&outcome, Err(error) if error.outcome() == Effect::Unknown);
         if is_unknown {
             // It may take effect yet.
@@ -254,12 +268,22 @@ impl Clients {
         }
         let done = success.map(|success| success.done);
         match (what, done) {
-            (What::Fill(write), done) => self.carts.written(write, done.is_some()),
-            (What::Look(begun), Some(Done::Read { values, context })) => {
-                let cover = self.carts.read(key, begun, values.iter().map(parse).collect());
+            (What::Fill(write), done) => {
+                self.carts.written(now, write, done.is_some());
+                if options.sessions && done.is_some() {
+                    client.past.insert(write);
+                }
+            }
+            (What::Look(begun, level), Some(Done::Read { values, context })) => {
+                let values: Vec<i64> = values.iter().map(parse).collect();
+                if options.sessions {
+                    self.carts.learn(&mut client.past, &values);
+                }
+                let ended = self.carts.moment(now);
+                let cover = self.carts.read(key, (begun, ended), values, level, client.past.clone());
                 client.known.insert(key, Known { value: None, context, cover });
             }
-            (What::Look(_), _) => {}
+            (What::Look(..), _) => {}
             (What::Recorded(ticket, _), None) => self.recorder.failed(ticket),
             (What::Recorded(ticket, call), Some(done)) => {
                 let applied = matches!(done, Done::Changed { applied: true, .. });

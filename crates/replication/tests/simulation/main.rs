@@ -12,14 +12,23 @@ mod scenario;
 
 use quorate_sim::Seeds;
 
+use self::options::{CART_SESSIONS, MODES};
+use self::scenario::simulate;
+
 #[test]
 fn a_store_keeps_its_promises_under_faults() {
-    Seeds::from_env(0..150, REPLAY).expect("seeds").check(scenario::simulate);
+    Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));
+}
+
+#[test]
+fn sessions_on_causal_keys_see_causes_first() {
+    let replay = "cargo test --release -p quorate-replication --test simulation sessions";
+    Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
 }
 
 #[test]
 fn seeds_replay_exactly() {
-    Seeds::exactly(0..20, REPLAY).check_twice(scenario::simulate);
+    Seeds::exactly(0..20, REPLAY).check_twice(|run| simulate(run, MODES));
 }
 
 const REPLAY: &str = "cargo test --release -p quorate-replication --test simulation keeps";

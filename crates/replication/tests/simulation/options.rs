@@ -17,12 +17,20 @@ pub(crate) const CARTS: KeyspaceId = KeyspaceId::new(2);
 pub(crate) const REGISTER: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
 
+/// What clients do in a run, each as often as it is to be drawn.
+pub(crate) const MODES: &[&str] =
+    &["latest", "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
+/// Causal keys that sessions read and write.
+pub(crate) const CART_SESSIONS: &str = "cart_sessions";
+
 #[derive(Debug)]
 pub(crate) struct Options {
     /// All nodes there are, members or not.
     pub(crate) nodes: u64,
     /// The view that is founded.
     pub(crate) first: View,
+    /// Whether clients have tokens, and mix levels.
+    pub(crate) sessions: bool,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) keys: u64,
     pub(crate) clients: u64,
@@ -47,6 +55,8 @@ pub(crate) struct Options {
     pub(crate) farewell: bool,
     /// Whether new members are cut off from most old ones just before a change is completed.
     pub(crate) split: bool,
+    /// Whether that cut is mended as the change is completed, or outlasts it.
+    pub(crate) split_mended: bool,
     /// How long the members stay the same; zero for ever.
     pub(crate) change_every: Duration,
     /// Of how many operations one deletes.
@@ -75,15 +85,16 @@ fn promise(is_prompt: bool) -> Promise {
 }
 
 impl Options {
-    pub(crate) fn draw(swarm: &mut Swarm) -> Self {
+    pub(crate) fn draw(swarm: &mut Swarm, modes: &[&str]) -> Self {
         let ms = Duration::from_millis;
         let nodes = swarm.pick("nodes", &[3, 3, 3, 4, 5, 6]);
         let members = swarm.number("members", 3..nodes + 1);
         let first = View::new(3, (1..=members).map(|node| Member::new(NodeId::new(node))));
-        let name = swarm.pick("keyspace", &["latest", "carts", "carts", "register", "register", "consensus"]);
+        let name = swarm.pick("keyspace", modes);
+        let sessions = matches!(name, "latest" | CART_SESSIONS);
         let keyspace = match name {
             "latest" => LATEST,
-            "carts" => CARTS,
+            "carts" | CART_SESSIONS => CARTS,
             "register" => REGISTER,
             _ => CONSENSUS,
         };
@@ -110,8 +121,9 @@ impl Options {
             nodes,
             first,
             keyspace,
+            sessions,
             // More than a session's token can name, in some runs.
-            keys: if keyspace == LATEST {
+            keys: if sessions {
                 swarm.pick("session_keys", &[1, 2, 5, 40])
             } else {
                 swarm.pick("keys", &[1, 2, 5])
@@ -130,6 +142,7 @@ impl Options {
             absence,
             farewell,
             split: changes && swarm.chance("split", 500_000),
+            split_mended: changes && swarm.chance("split_mended", 500_000),
             change_every: if changes {
                 ms(swarm.pick("change_every_ms", &[200, 500, 1_500]))
             } else {
@@ -147,11 +160,23 @@ impl Options {
         }
     }
 
-    /// Whether sessions may forget what a single owner has before the others have it, too: that owner is away for longer than
-    /// they wait for it, or it loses its disk, and they have too many keys to name this one or outlive the horizon.
+    /// Whether what a single owner has may be gone for good: with its disk, or because the members change while it is silent.
+    pub(crate) fn loses_copies(&self) -> bool {
+        self.losses > 0 || !self.change_every.is_zero()
+    }
+
+    /// How long a session waits for a version at the least: the horizon, in whole seconds, by clocks that differ.
+    pub(crate) fn patience(&self) -> Duration {
+        Duration::from_secs(self.horizon.as_secs()) - Duration::from_millis(300)
+    }
+
+    /// Whether sessions may forget what a single owner has before the others have it, too, and the checker can't allow for it: that
+    /// owner is away for longer than they wait for it, or its copy is lost, and they have too many keys to name this one or outlive the
+    /// horizon. The checker of causal keys knows of the horizon.
     pub(crate) fn is_forgotten(&self) -> bool {
-        let forgets = self.keys > Token::ENTRIES_MAX as u64 || self.horizon == HORIZON_SHORT;
-        self.absence > self.horizon || (self.losses > 0 && forgets)
+        let outlives = self.keyspace == LATEST && self.horizon == HORIZON_SHORT;
+        let forgets = self.keys > Token::ENTRIES_MAX as u64 || outlives;
+        forgets && (self.absence > self.horizon || self.loses_copies())
     }
 
     pub(crate) fn config(&self, node: NodeId, view: View) -> Config {
@@ -163,7 +188,7 @@ impl Options {
             (CONSENSUS, Keyspace::CONSENSUS),
         ]);
         (config.repair, config.ask, config.hand_off) = (self.repair, self.ask, self.hand_off);
-        if self.keyspace == LATEST && self.is_forgotten() {
+        if self.sessions && self.is_forgotten() {
             // A read at a quorum, too, can find a write under way that a single owner has.
             config.repair = Repair::Blocking;
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_replication::{Key, Member, Strategy, ZonedRendezvous, wire};
+use quorate_replication::{Error, Key, Member, Strategy, ZonedRendezvous, wire};
 use quorate_sim::check::causal::{Causality, causal};
 use quorate_sim::check::session::{VersionOrder, sessions};
 use quorate_sim::check::{Budget, CasRegister};
@@ -26,17 +26,29 @@ struct Cluster {
     /// Whether new members are cut off from the old ones before they take over, and the cut that does it.
     splits: bool,
     split: Option<u64>,
+    /// Such a cut that has outlasted its change, until the operator looks again.
+    outlasting: Option<u64>,
 }
 
-/// The whole run.
-pub(crate) fn simulate(run: &mut Run) -> Result<(), Violation> {
-    let options = Rc::new(Options::draw(&mut run.swarm));
+/// The whole run, in one of these modes.
+pub(crate) fn simulate(run: &mut Run, modes: &[&str]) -> Result<(), Violation> {
+    let options = Rc::new(Options::draw(&mut run.swarm, modes));
     let board = Board::new(options.first.clone(), options.losses);
     let (shared, drawn) = (board.clone(), Rc::clone(&options));
     let world = World::new(&mut run.swarm, &run.trace, move |start| Host::start(start, &shared, &drawn));
     let (rng, clients) = (run.swarm.rng().fork(), Clients::new(run.swarm.rng().fork(), &options));
     let splits = options.split;
-    let mut cluster = Cluster { world, board, options, clients, rng, change: Time::MAX, splits, split: None };
+    let mut cluster = Cluster {
+        world,
+        board,
+        options,
+        clients,
+        rng,
+        change: Time::MAX,
+        splits,
+        split: None,
+        outlasting: None,
+    };
     cluster.found()?;
     cluster.chaos()?;
     cluster.world.heal()?;
@@ -102,6 +114,9 @@ impl Cluster {
             return;
         }
         self.change = self.world.now() + self.options.change_every.max(Duration::from_millis(200));
+        if let Some(cut) = self.outlasting.take() {
+            self.world.mend(cut);
+        }
         let view = self.board.notes().view.clone();
         let next = match &view.next {
             None => {
@@ -130,7 +145,11 @@ impl Cluster {
                 }
                 if let Some(cut) = self.split.take() {
                     // The new owners are asked before anything has repaired them.
-                    self.world.mend(cut);
+                    if self.options.split_mended {
+                        self.world.mend(cut);
+                    } else {
+                        self.outlasting = Some(cut);
+                    }
                     self.clients.hurry(self.world.now());
                 }
                 view.complete()
@@ -205,27 +224,39 @@ impl Cluster {
 
     /// Every key is read at every node.
     fn read_all(&mut self) -> Result<(), Violation> {
-        let options = Rc::clone(&self.options);
         for node in self.world.nodes().collect::<Vec<_>>() {
-            for key in 0..options.keys {
-                self.clients.read(&mut self.world, &options, node, key);
-                let limit = self.world.now() + Duration::from_secs(2);
-                while self.clients.waiting() > 0 && self.world.now() < limit {
-                    self.run_until(limit)?;
-                }
-                if self.clients.waiting() > 0 {
-                    let detail = format!("key {key} at n{node}");
-                    return Err(Violation::new("a quiet cluster answers", detail));
-                }
-            }
+            (0..self.options.keys).try_for_each(|key| self.read(node, key))?;
         }
         Ok(())
+    }
+
+    /// One client reads a key until it succeeds.
+    fn read(&mut self, node: NodeId, key: u64) -> Result<(), Violation> {
+        let place = ((node.get() + key) % self.options.clients) as usize;
+        for _ in 0..READS_MAX {
+            let is_asked = self.clients.read(&mut self.world, &self.options, place, node, key);
+            let limit = self.world.now() + Duration::from_secs(2);
+            while self.clients.waiting() > 0 && self.world.now() < limit {
+                self.run_until(limit)?;
+            }
+            if !is_asked || self.clients.waiting() > 0 {
+                return Err(Violation::new("a quiet cluster answers", format!("key {key} at n{node}")));
+            }
+            match self.clients.error {
+                None => return Ok(()),
+                // What the session has seen may be gone with its only copy.
+                Some(Error::Behind) if self.options.loses_copies() => self.clients.renew(place),
+                Some(_) => self.run_until(self.world.now() + Duration::from_millis(200))?,
+            }
+        }
+        let detail = format!("key {key} at n{node}: {:?}", self.clients.error);
+        Err(Violation::new("a quiet cluster can be read", detail))
     }
 
     fn judge(&self, run: &mut Run) -> Result<(), Violation> {
         let recorder = &self.clients.recorder;
         match self.options.keyspace {
-            CARTS => self.clients.carts.check(),
+            CARTS => self.clients.carts.check(self.options.patience()),
             LATEST => {
                 let history = recorder.history();
                 let broken = |name, detail: String| Err(Violation::new(name, detail));
@@ -282,5 +313,7 @@ fn apart(some: &BTreeSet<NodeId>, nodes: u64) -> Partition {
 
 /// How long everything is deleted when a node has gone for long.
 const FAREWELL: Duration = Duration::from_millis(700);
+/// How often a key is read at a node of a quiet cluster until that must have succeeded.
+const READS_MAX: usize = 8;
 /// How long it may take until all is alike again.
 const QUIET: Duration = Duration::from_secs(60);
