@@ -25,8 +25,11 @@ use crate::wire::{Reader, WireError};
 /// [`Error::Behind`](crate::Error::Behind). Values carry what their writer's session had seen, and readers take that
 /// over, so that causes are seen before effects across keys (Bailis et al. 2013, "Bolt-on Causal Consistency").
 ///
-/// A version that was seen longer ago than [`Config::tombstones_after`](crate::Config::tombstones_after) and that no quorum of
-/// owners has any more is taken to have been deleted, and the deletion removed.
+/// A version that was seen longer ago than [`Config::tombstones_after`](crate::Config::tombstones_after) is given up if a quorum of
+/// owners answers without it, for it may have been deleted, and the deletion removed. So is one that never reached a quorum, because its
+/// owner is away, has lost its disk, or was silent while the members changed: the session may then read an older value.
+/// That is so at any level, for a quorum read, too, can see
+/// what a single owner has, unless all reads and writes are at quorums, with [`Repair::Blocking`](crate::Repair::Blocking).
 ///
 /// It holds causal and last-writer keys alone: registers are linearizable, and need no token.
 ///
@@ -47,7 +50,8 @@ use crate::wire::{Reader, WireError};
 /// forgotten for as long as [`Config::tombstones_after`](crate::Config::tombstones_after). By then all owners have what was
 /// written, unless the only one that had it was away for longer, or has lost its disk.
 ///
-/// Writes in a session are done at their own level.
+/// Writes in a session are done at their own level. A causal value that follows a version of its key from beyond that time, which the
+/// owners that answer lack, is read by sessions from a quorum.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Token {
     pub(crate) dependencies: Dependencies,
