@@ -43,8 +43,9 @@ use crate::wire::{Reader, WireError};
 /// # What it costs
 ///
 /// When more keys are needed, one is forgotten, if possible one that a quorum is known to have. What is left of forgotten keys is a
-/// mark of 68 bytes for all of them. A read in the session of a key that was forgotten, or that the mark can't tell from
-/// one (one in a hundred, if 20 were forgotten; most, if 200), asks a [quorum](crate::Level::Quorum), whatever its level; or
+/// mark of 68 bytes for all of them. A read in the session of a key that was forgotten, even if it is named again by now,
+/// or that the mark can't tell from one (one in a hundred, if 20 were forgotten; most, if 200), asks a
+/// [quorum](crate::Level::Quorum), whatever its level; or
 /// [all owners](crate::Level::All), if no quorum was known to have the key. While too few of them can be reached, such reads fail. That
 /// is passed on: who reads in a session what was written in one takes its keys over, and its mark. The mark is dropped when nothing was
 /// forgotten for as long as [`Config::tombstones_after`](crate::Config::tombstones_after). By then all owners have what was
@@ -117,7 +118,7 @@ struct Entry {
     version: VersionOf,
 }
 
-/// How a key that a session doesn't name must be read.
+/// How a key that a session may have forgotten must be read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(crate) enum Floor {
     /// As it likes.
@@ -130,7 +131,7 @@ pub(crate) enum Floor {
 }
 
 impl Dependencies {
-    /// How a key that is not named must be read.
+    /// How a key must be read to find what was forgotten of it.
     pub(crate) fn floor(&self, key: &Key) -> Floor {
         self.forgotten.as_ref().map_or(Floor::Any, |forgotten| forgotten.floor(hash(key)))
     }

@@ -206,9 +206,8 @@ impl Node {
 /// The level at which a session reads a key, if it is to be read at this one.
 fn session_level(dependencies: &Dependencies, key: &Key, mut level: Level, owners: &Owners) -> Level {
     let majority = owners.sets().map(|set| set.len() / 2 + 1).max().unwrap_or(1) as u8;
-    if dependencies.seen(key).is_none() {
-        level = at_least(level, dependencies.floor(key), majority);
-    }
+    // Also for a key that is named: that may be by an older version, or by a sibling, of the one that was forgotten.
+    level = at_least(level, dependencies.floor(key), majority);
     if dependencies.is_full() && !level.is_local() {
         // What a quorum has is forgotten at a lower price. Who keeps to a zone may have no other within reach.
         level = at_least(level, Floor::Quorum, majority);

@@ -114,6 +114,27 @@ fn a_session_finds_again_what_its_token_has_no_room_for() {
     }
 }
 
+#[test]
+fn a_key_that_is_named_again_still_has_what_was_forgotten_of_it() {
+    for seed in Cluster::seeds(10) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(3, seed, plain);
+        let mut session = Token::new();
+        cluster.cut = vec![(1, 3), (2, 3)];
+        let keys: Vec<_> = (0..40).map(|at| key(CAUSAL, &format!("k{at}"))).collect();
+        for key in &keys {
+            cluster.call_in(1, key, put("first", Level::QUORUM), &mut session).expect("two are enough");
+        }
+        cluster.run_for(Duration::from_secs(30));
+        cluster.cut.clear();
+        for key in &keys {
+            cluster.call_in(3, key, put("second", Level::ONE), &mut session).expect("up");
+            let (found, _) = values(cluster.call_in(3, key, read(Level::ONE), &mut session));
+            assert!(found.contains(&bytes("first")) && found.contains(&bytes("second")), "{found:?}");
+        }
+    }
+}
+
 /// Both have written more than a token can name, and one has read what the other wrote.
 #[test]
 fn sessions_go_on_at_weak_levels_when_an_owner_is_down() {
