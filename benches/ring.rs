@@ -75,12 +75,13 @@ fn keys(count: usize) -> Vec<Key> {
 /// Times a lookup over all keys, after one round that brings the contender back into the caches.
 #[inline(never)]
 fn lap<T>(keys: &[Key], mut lookup: impl FnMut(&Key) -> T) -> f64 {
-    for key in keys {
-        black_box(lookup(black_box(key)));
-    }
-    let start = ThreadTime::now();
-    for key in keys {
-        black_box(lookup(black_box(key)));
+    let mut start = ThreadTime::now();
+    // One place of call for both rounds: with two, the hash alone is inlined and the longer lookups are not.
+    for _ in 0..black_box(2) {
+        start = ThreadTime::now();
+        for key in keys {
+            black_box(lookup(black_box(key)));
+        }
     }
     start.elapsed().as_nanos() as f64 / keys.len() as f64
 }
