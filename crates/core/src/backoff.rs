@@ -2,25 +2,25 @@ use core::time::Duration;
 
 use crate::Rng;
 
-/// How chance enters a pause, so that callers that failed together don't return together.
+/// How backoff delays are randomized, so that clients that failed together do not retry together.
 ///
-/// The kinds, and why there must be one, are those of "Exponential Backoff and Jitter" (Brooker, 2015).
+/// The strategies are from "Exponential Backoff and Jitter" (Brooker, 2015).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Jitter {
-    /// Not at all.
+    /// No randomization.
     None,
-    /// Anything from zero to the whole pause. It spreads best, and may not pause at all.
+    /// Uniform between zero and the full delay. Spreads retries best, but may not wait at all.
     Full,
-    /// Between half the pause and the whole.
+    /// Uniform between half the delay and the full delay.
     Equal,
-    /// Between the first pause and three times the one that was drawn before. It grows by chance too.
+    /// Uniform between the first delay and three times the previous one, then capped.
     Decorrelated,
 }
 
-/// The pauses between attempts: doubling from the first to the longest, with jitter, and never above the longest.
+/// Capped exponential backoff with jitter. The delay doubles after each attempt.
 ///
-/// Each call, or peer, has one of its own: a shared sequence would be the same chance for all.
+/// Give each call or peer its own `Backoff` and seed. Equal seeds produce equal delays.
 ///
 /// ```
 /// use core::time::Duration;
@@ -36,36 +36,39 @@ pub enum Jitter {
 /// backoff.reset();
 /// assert!(backoff.next_pause() <= first);
 /// ```
+#[doc(alias("exponential backoff"))]
 #[derive(Clone, Debug)]
 pub struct Backoff {
     first: u64,
     longest: u64,
     jitter: Jitter,
-    /// What the next pause is drawn from: its ceiling, or, decorrelated, the pause before.
+    /// Upper bound of the next delay, or the previous delay for decorrelated jitter.
     last: u64,
     rng: Rng,
 }
 
 impl Backoff {
-    /// Pauses from `first` to `longest`; a `longest` below `first` counts as `first`. Both are cut to 584 years.
+    /// Creates a backoff that grows from `first` to `longest`.
+    ///
+    /// `longest` is raised to `first` if it is smaller. Both are capped at 584 years.
     pub fn new(first: Duration, longest: Duration, jitter: Jitter, rng: Rng) -> Self {
         let (first, longest) = (nanos(first), nanos(longest).max(nanos(first)));
         Self { first, longest, jitter, last: first, rng }
     }
 
-    /// The same pause each time.
+    /// Creates a backoff with a constant delay.
     pub fn constant(pause: Duration) -> Self {
         Self::new(pause, pause, Jitter::None, Rng::from_seed(0))
     }
 
-    /// How long to wait before the next attempt.
+    /// Returns the delay before the next attempt and advances the backoff.
+    #[doc(alias("next_delay"))]
     pub fn next_pause(&mut self) -> Duration {
         let share = self.rng.next_u64();
         self.next_at(share)
     }
 
-    /// The next pause for a chance that is given, of [`u64::MAX`]: for tests, and for callers with a generator of their
-    /// own.
+    /// Like [`next_pause`](Self::next_pause), but uses `share / u64::MAX` as the random fraction.
     pub fn next_at(&mut self, share: u64) -> Duration {
         let last = self.last;
         if self.jitter == Jitter::Decorrelated {
@@ -81,13 +84,13 @@ impl Backoff {
         })
     }
 
-    /// A pause of between half of `ceiling` and all of it, which changes nothing for the next.
+    /// Returns a random delay between half of `ceiling` and `ceiling`, without growing the backoff.
     pub fn jittered(&mut self, ceiling: Duration) -> Duration {
         let whole = nanos(ceiling);
         Duration::from_nanos(whole / 2 + part(whole - whole / 2, self.rng.next_u64()))
     }
 
-    /// Starts again from the first pause, after a success.
+    /// Restarts from the first delay. Call this after a success.
     pub fn reset(&mut self) {
         self.last = self.first;
     }
@@ -97,7 +100,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// `whole * share / u64::MAX`, so that the largest share is the whole.
+/// `whole * share / u64::MAX`, so the largest share yields `whole`.
 fn part(whole: u64, share: u64) -> u64 {
     (u128::from(whole) * u128::from(share) / u128::from(u64::MAX)) as u64
 }

@@ -1,14 +1,14 @@
 use core::hash::Hasher;
 
-/// A hasher whose result is the same in every run and in every version, for
-/// [`Core::fingerprint`](crate::Core::fingerprint) and for hashing traces.
+/// A hasher that is stable across runs and versions, for [`Core::fingerprint`](crate::Core::fingerprint) and trace
+/// hashes.
 ///
-/// Bytes go through FNV-1a, words of 64 bits through one folded multiplication each; a last mix spreads the
-/// result. Not for placement and not against adversaries: whoever chooses the input can make two collide.
+/// It hashes bytes with FNV-1a and 64-bit words with one folded multiplication, then mixes the result. It is not
+/// collision resistant: do not use it for untrusted input or key placement.
 ///
-/// Single integers give the same result on every machine, `usize` and `isize` as 64 bits. A slice or array of
-/// integers wider than a byte does not: std hands its memory over as it lies there, in the machine's own
-/// byte order and width. Hash the elements one by one where big-endian or 32-bit machines must agree.
+/// Single integers hash the same on all platforms; `usize` and `isize` are hashed as 64 bits. Slices and arrays of
+/// multi-byte integers do not, because std hashes their raw memory. Hash the elements one by one if big-endian or
+/// 32-bit machines must agree.
 ///
 /// ```
 /// use core::hash::{Hash, Hasher};
@@ -21,6 +21,7 @@ use core::hash::Hasher;
 ///     again.finish()
 /// });
 /// ```
+#[doc(alias("stable hash"))]
 #[derive(Clone, Debug)]
 pub struct Fingerprint(u64);
 
@@ -50,9 +51,8 @@ impl Hasher for Fingerprint {
         self.write(&number.to_le_bytes());
     }
 
-    // A whole word in one step, because fingerprints are taken millions of times in an exploration. Both halves
-    // of the product are kept: in the lower one alone the top bits of a word reach few others, and a change
-    // there could be undone by a change in the next word, so that two states would pass for one.
+    // One step per word, because model checking takes millions of fingerprints. Both halves of the product are folded
+    // in: with only the low half, a change in the top bits could be cancelled by the next word.
     fn write_u64(&mut self, number: u64) {
         let product = u128::from(self.0 ^ number) * u128::from(FOLD);
         self.0 = product as u64 ^ (product >> 64) as u64;

@@ -1,4 +1,4 @@
-//! Two identities are kept apart everywhere: the process ([`BootId`]) and the disk ([`StoreId`]).
+//! Identifiers. A process incarnation ([`BootId`]) is distinct from its durable state ([`StoreId`]).
 
 use core::fmt;
 
@@ -9,12 +9,12 @@ macro_rules! identity {
         pub struct $name($int);
 
         impl $name {
-            /// Wraps a number.
+            /// Creates an ID from its numeric value.
             pub const fn new(id: $int) -> Self {
                 Self(id)
             }
 
-            /// The number.
+            /// Returns the numeric value.
             pub const fn get(self) -> $int {
                 self.0
             }
@@ -41,24 +41,35 @@ macro_rules! identity {
 }
 
 identity! {
-    /// A member of the cluster, named by the people who run it. Stable across restarts and machines.
+    /// The operator-assigned ID of a cluster member. It stays the same across restarts and machines.
+    ///
+    /// ```
+    /// use quorate_core::NodeId;
+    ///
+    /// let node = NodeId::new(3);
+    /// assert_eq!(node.get(), 3);
+    /// assert_eq!(node.to_string(), "3");
+    /// ```
     NodeId(u64), "{}"
 }
 identity! {
-    /// The cluster a node belongs to. Nodes of different clusters refuse to talk.
+    /// The operator-assigned ID of a cluster. The network handshake rejects peers with a different ID.
+    ///
+    /// Give each deployment, such as staging and production, its own ID.
     ClusterId(u64), "{:016x}"
 }
 identity! {
-    /// One run of a process: new at each start. It fences connections, calls and late completions.
+    /// A process incarnation ID, new at each start. It fences stale connections, calls and completions.
     ///
-    /// Draw it from the operating system's generator. It says nothing of what the node remembers: that is
-    /// [`StoreId`].
+    /// Generate it with the operating system's RNG. To identify a node's durable state, use [`StoreId`].
+    #[doc(alias("incarnation"))]
     BootId(u64), "{:016x}"
 }
 identity! {
-    /// A node's durable state: drawn at random when that state is made, and gone only when it is wiped.
+    /// The ID of a node's durable state. It is generated at random with that state and lasts until it is wiped.
     ///
-    /// Promises that outlive a process (a vote, a replica's acknowledgement, a clock's actor) are bound to
-    /// it, so that a restarted node is the same voter and a node with a wiped disk is not.
+    /// Votes, replica acknowledgements and logical-clock actors are bound to it. A restarted node is therefore the same
+    /// voter, and a node with a wiped disk is not.
+    #[doc(alias("disk id", "storage id"))]
     StoreId(u128), "{:032x}"
 }

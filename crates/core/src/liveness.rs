@@ -1,10 +1,9 @@
 use crate::NodeId;
 
-/// Whether a node is suspected of having failed: what crates that prefer live nodes take, instead of a failure
-/// detector.
+/// Reports which nodes are suspected of having failed. Failure detectors and health checkers implement it.
 ///
-/// The answer is an opinion and may be wrong in both directions, now or by the time it is used: order nodes by it,
-/// leave them out of a round by it, but never build safety on it. It costs no more than a look-up.
+/// The answer can be wrong in either direction, or stale. Use it to order or skip nodes, not to ensure safety.
+/// Implementations should cost no more than a lookup.
 ///
 /// ```
 /// use quorate_core::{Liveness, NodeId, Trusting};
@@ -14,7 +13,7 @@ use crate::NodeId;
 /// assert_eq!(first_choice(&[NodeId::new(1)], &Trusting), Some(NodeId::new(1)));
 /// ```
 pub trait Liveness {
-    /// Whether the node is suspected. A node that nobody watches, and one not yet judged, is not.
+    /// Returns whether `node` is suspected. Nodes that are unmonitored or not yet assessed are not suspected.
     fn is_suspected(&self, node: NodeId) -> bool;
 }
 
@@ -32,7 +31,8 @@ impl<L: Liveness + ?Sized> Liveness for alloc::sync::Arc<L> {
     }
 }
 
-/// Suspects nobody: for programs without a failure detector, and for tests.
+/// A [`Liveness`] that suspects no node, for tests and programs without a failure detector.
+#[doc(alias("always alive"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Trusting;
 

@@ -1,17 +1,31 @@
 use core::fmt;
 
-/// What is known of a request that did not simply succeed.
+/// Whether a failed request took effect.
 ///
-/// Every error of every crate answers `outcome()` with one of these three. Only [`Outcome::NotDone`] may be
-/// retried blindly; after [`Outcome::Unknown`], a retry can do the work twice unless the request is
-/// idempotent.
+/// Errors of calls, proposals and replicated operations report it through an `outcome()` method. Only
+/// [`Outcome::NotDone`] is safe to retry unconditionally. After [`Outcome::Unknown`], a retry may apply the request
+/// twice unless it is idempotent.
+///
+/// ```
+/// use quorate_core::Outcome;
+///
+/// fn may_retry(outcome: Outcome, idempotent: bool) -> bool {
+///     match outcome {
+///         Outcome::Done => false,
+///         Outcome::NotDone => true,
+///         Outcome::Unknown => idempotent,
+///     }
+/// }
+/// assert!(!may_retry(Outcome::Unknown, false));
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Outcome {
-    /// It took effect.
+    /// The request took effect.
     Done,
-    /// It had no effect and never will.
+    /// The request did not take effect and will not do so later.
     NotDone,
-    /// It may have taken effect, or may yet.
+    /// The request may have taken effect, or may still do so.
+    #[doc(alias("indeterminate"))]
     Unknown,
 }
 

@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 
 use crate::NodeId;
 
-/// Says which nodes a key belongs to.
+/// Maps a key to the ordered list of nodes that store it (its owners, or replicas).
 ///
-/// A ring, slots and the other algorithms of `quorate-ring` are such, and whatever needs owners takes any.
+/// The hash ring, slot table and other algorithms in `quorate-ring` implement this trait.
 ///
 /// ```
 /// use quorate_core::{NodeId, Placement};
@@ -28,31 +28,31 @@ use crate::NodeId;
 /// assert_eq!(placement.owners(&[4], 2), [NodeId::new(2), NodeId::new(3)]);
 /// ```
 ///
-/// What holds for every implementation:
+/// Implementations must meet these rules:
 ///
-/// 1. The same key has the same owners in every process that holds the same placement.
-/// 2. `owners_into` appends distinct nodes, the owner first, and as many as asked for unless there are fewer.
-/// 3. A longer list extends a shorter one: `owners(key, k)` is a prefix of `owners(key, k + 1)`.
-/// 4. `owner` is `None` exactly if no node can own anything. Tables whose slots are assigned one by one are the exception:
-///    a slot that nobody was given has no owner.
+/// 1. Equal placements give a key the same owners in every process.
+/// 2. `owners_into` appends `count` distinct nodes, primary first, or all of them if there are fewer.
+/// 3. `owners(key, k)` is a prefix of `owners(key, k + 1)`.
+/// 4. `owner` returns `None` only if no node can own keys, or if the key's slot in a slot table is unassigned.
+#[doc(alias("partitioner", "preference list"))]
 pub trait Placement: Send + Sync {
-    /// The node that owns the key; `None` if there is no node with a weight above 0.
+    /// Returns the key's primary owner, or `None` if no node has a weight above zero.
     fn owner(&self, key: &[u8]) -> Option<NodeId>;
 
-    /// Appends to `owners` the first `count` nodes for the key, the owner first.
+    /// Appends up to `count` owners of the key to `owners`, primary first.
     fn owners_into(&self, key: &[u8], count: usize, owners: &mut Vec<NodeId>);
 
-    /// How many nodes can own keys.
+    /// Returns the number of nodes that can own keys.
     fn len(&self) -> usize;
 
-    /// The first `count` nodes for the key, the owner first. Fewer if there are fewer.
+    /// Returns up to `count` owners of the key, primary first.
     fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         let mut owners = Vec::with_capacity(count.min(self.len()));
         self.owners_into(key, count, &mut owners);
         owners
     }
 
-    /// Whether no node can own a key.
+    /// Returns whether there is no node that can own keys.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,17 +1,26 @@
 use core::ops::Range;
 use core::time::Duration;
 
-/// A seeded generator (xoshiro256++ 1.0, Blackman and Vigna 2018, seeded by splitmix64).
+/// A seeded pseudorandom number generator: xoshiro256++ 1.0 (Blackman and Vigna, 2018), seeded by splitmix64.
 ///
-/// The same seed gives the same draws on every machine and in every version: simulations replay by it. It is
-/// not for secrets. A draw costs about a nanosecond; a clone continues the same sequence.
+/// A seed produces the same sequence across platforms and versions, so simulations can be replayed. A clone produces
+/// the same sequence as the original. It is not cryptographically secure.
+///
+/// ```
+/// use quorate_core::Rng;
+///
+/// let (mut first, mut replay) = (Rng::from_seed(7), Rng::from_seed(7));
+/// assert_eq!(first.next_u64(), replay.next_u64());
+/// assert!((1..7).contains(&first.range(1..7)));
+/// ```
+#[doc(alias("random", "prng", "xoshiro"))]
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: [u64; 4],
 }
 
 impl Rng {
-    /// A generator that is determined by `seed` alone.
+    /// Creates a generator from a seed.
     pub const fn from_seed(seed: u64) -> Self {
         let mut mixed = seed;
         let mut state = [0; 4];
@@ -24,12 +33,14 @@ impl Rng {
         Self { state }
     }
 
-    /// A generator for a part of the program, independent of this one's later draws.
+    /// Creates a child generator, seeded with the next value of this one.
+    ///
+    /// Give each component its own fork, so that extra calls in one do not shift another's sequence.
     pub fn fork(&mut self) -> Self {
         Self::from_seed(self.next_u64())
     }
 
-    /// 64 uniform bits.
+    /// Returns 64 uniformly random bits.
     pub fn next_u64(&mut self) -> u64 {
         let [s0, s1, s2, s3] = &mut self.state;
         let drawn = s0.wrapping_add(*s3).rotate_left(23).wrapping_add(*s0);
@@ -43,27 +54,30 @@ impl Rng {
         drawn
     }
 
-    /// A number in `range`, uniform up to a bias of 2⁻⁶⁴ times its width; the start if the range is empty.
+    /// Returns a random number in `range`, or its start if it is empty. The bias is at most 2⁻⁶⁴ times its width.
     pub fn range(&mut self, range: Range<u64>) -> u64 {
         let width = u128::from(range.end.saturating_sub(range.start));
         let scaled = (u128::from(self.next_u64()) * width) >> 64;
         range.start + scaled as u64
     }
 
-    /// An index below `len`; zero if `len` is zero.
+    /// Returns a random index below `len`, or zero if `len` is zero.
     pub fn index(&mut self, len: usize) -> usize {
         self.range(0..len as u64) as usize
     }
 
-    /// A duration in `range`, to the nanosecond; the start if the range is empty. Both ends are cut to 584
-    /// years, the most that 64 bits of nanoseconds hold.
+    /// Returns a random duration in `range`, or its start if it is empty.
+    ///
+    /// The resolution is one nanosecond. Both bounds are capped at `u64::MAX` nanoseconds (584 years).
     pub fn duration(&mut self, range: Range<Duration>) -> Duration {
         let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         Duration::from_nanos(self.range(nanos(range.start)..nanos(range.end)))
     }
 
-    /// True with a probability of `millionths` in a million: never for zero, always from a million on. Integer,
-    /// so that all platforms agree.
+    /// Returns `true` with probability `millionths / 1_000_000`, capped at one.
+    ///
+    /// The argument is an integer so that all platforms agree.
+    #[doc(alias("bernoulli", "gen_bool"))]
     pub fn chance(&mut self, millionths: u32) -> bool {
         self.range(0..1_000_000) < u64::from(millionths)
     }

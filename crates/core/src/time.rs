@@ -2,38 +2,47 @@ use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
-/// A moment, in nanoseconds since an arbitrary start that all moments of one process share.
+/// A monotonic instant, in nanoseconds since an arbitrary per-process origin.
 ///
-/// A std `Instant` can only come from the operating system, so a protocol that takes one can't be run under
-/// a simulated clock. `Time` can come from anywhere. It spans 584 years; arithmetic saturates at both ends,
-/// so that no deadline, however far, can wrap around into the past.
+/// Unlike `std::time::Instant`, it can be built from a number, so a simulated clock can supply it. It spans 584 years.
+/// Arithmetic saturates, so a distant deadline cannot wrap into the past.
 ///
-/// Moments of two processes must not be compared: their starts differ.
+/// Do not compare times from different processes: their origins differ.
+///
+/// ```
+/// use core::time::Duration;
+/// use quorate_core::Time;
+///
+/// let deadline = Time::ZERO + Duration::from_millis(150);
+/// assert_eq!(deadline, Time::from_millis(150));
+/// assert_eq!(deadline + Duration::MAX, Time::MAX);
+/// ```
+#[doc(alias("Instant"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Time(u64);
 
 impl Time {
-    /// The start.
+    /// The origin.
     pub const ZERO: Self = Self(0);
-    /// The end of time: a deadline that never comes.
+    /// The latest representable time, used to mean "no deadline".
     pub const MAX: Self = Self(u64::MAX);
 
-    /// The moment `nanos` nanoseconds after the start.
+    /// Returns the time `nanos` nanoseconds after the origin.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// The moment `millis` milliseconds after the start (saturating).
+    /// Returns the time `millis` milliseconds after the origin, saturating at [`Time::MAX`].
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis.saturating_mul(1_000_000))
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the origin.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// How long after `earlier` this moment is; zero if it is not after it.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     ///
     /// ```
     /// use core::time::Duration;
@@ -42,6 +51,7 @@ impl Time {
     /// assert_eq!(b.since(a), Duration::from_millis(2));
     /// assert_eq!(a.since(b), Duration::ZERO);
     /// ```
+    #[doc(alias("duration_since"))]
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
