@@ -1,6 +1,6 @@
 //! Raft under faults: every promise checked after every event, and progress demanded once the faults end.
 //!
-//! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test raft_simulation` runs many more seeds;
+//! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test integration raft_simulation::` runs many more seeds;
 //! `QUORATE_SEED=17 cargo test …` replays one.
 
 use quorate_sim::{Run, Seeds, Violation};
@@ -56,5 +56,6 @@ fn golden_hashes_hold() {
 }
 
 const GOLDEN: [&str; 4] = ["6176ce273d1f5dbd", "bee224f0573d512f", "5dee7797aa5fc259", "1f350903313522e3"];
-const REPLAY: &str = "cargo test --release -p quorate-tests --test raft_simulation raft_keeps";
-const REPLAY_TWICE: &str = "cargo test --release -p quorate-tests --test raft_simulation a_thousand";
+const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
+const REPLAY_TWICE: &str =
+    "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -1,16 +1,14 @@
 //! The comparison of stamps is true causality, on random executions.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{Action, Event, Set, execution};
 use proptest::prelude::*;
 use quorate_clocks::{
     Causality, HybridClock, HybridConfig, HybridStamp, IntervalTreeClock, LamportClock, LamportStamp,
     ManualSource, SharedLamportClock, VectorClock, VersionVector,
 };
 use quorate_core::{NodeId, Rng, StoreId, Time};
-use support::{Action, Event, Set, execution};
 
 fn config(cases: u32) -> ProptestConfig {
     ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(cases) }

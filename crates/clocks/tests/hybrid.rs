@@ -1,5 +1,4 @@
 //! Hybrid clocks: against the paper's algorithm, and at their edges.
-#![cfg(feature = "std")]
 
 use std::time::{Duration, SystemTime};
 

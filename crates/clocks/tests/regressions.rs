@@ -1,5 +1,4 @@
 //! What went wrong in other clocks, and does not here. Each test is named for the mistake.
-#![cfg(feature = "std")]
 
 use std::time::Duration;
 

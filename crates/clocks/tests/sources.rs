@@ -1,5 +1,4 @@
 //! Time sources, bounded clocks, and their waiting.
-#![cfg(feature = "std")]
 
 use std::cell::Cell;
 use std::future::{Future, pending, ready};

@@ -1,6 +1,6 @@
 //! Fifty nodes that watch each other through losses, pauses and a partition, amid which one of them crashes.
 //!
-//! `QUORATE_SEEDS=0..1000 cargo test --release -p quorate-failure-detector --test simulation -- --nocapture`
+//! `QUORATE_SEEDS=0..1000 cargo test --release -p quorate-failure-detector --test integration simulation:: -- --nocapture`
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -277,8 +277,9 @@ fn nor_where_messages_take_the_place_of_heartbeats_whose_rhythm_is_learned() {
 
 /// Runs the seeds, and gives how many heartbeats were sent beforehand of those that were due.
 fn check(cluster: Cluster) -> (u64, u64) {
-    let seeds = Seeds::from_env(0..3, "cargo test -p quorate-failure-detector --test simulation")
-        .expect("the environment names seeds");
+    let seeds =
+        Seeds::from_env(0..3, "cargo test -p quorate-failure-detector --test integration simulation::")
+            .expect("the environment names seeds");
     let outcome = Mutex::default();
     let summary =
         seeds.run(|run| scenario(run, cluster, &outcome)).unwrap_or_else(|failure| panic!("{failure}"));
@@ -337,8 +338,9 @@ fn pauses(run: &mut Run) -> Result<(), Violation> {
 
 #[test]
 fn a_paused_node_suspects_nobody_for_its_own_pause() {
-    let seeds = Seeds::from_env(0..20, "cargo test -p quorate-failure-detector --test simulation")
-        .expect("the environment names seeds");
+    let seeds =
+        Seeds::from_env(0..20, "cargo test -p quorate-failure-detector --test integration simulation::")
+            .expect("the environment names seeds");
     seeds.run(pauses).unwrap_or_else(|failure| panic!("{failure}"));
 }
 

@@ -1,17 +1,17 @@
 //! Who is let in: a boot that was replaced is not, nor who finds no place free, and a failure to accept keeps nobody
 //! out who is there already. In paused time.
 
-mod roads;
-
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use crate::roads::{
+    CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, echoed, refusal, soon,
+};
 use async_trait::async_trait;
 use quorate_core::{BootId, NodeId, Outcome};
 use quorate_net::{Accepted, Acceptor, Endpoint};
 use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Reason, Refusal, Transport};
-use roads::{CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, echoed, refusal, soon};
 use tokio::time::{Instant, sleep, timeout};
 
 fn start(lines: &Lines, boot: u64, address: &str) -> Endpoint {

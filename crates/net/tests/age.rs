@@ -1,12 +1,10 @@
 //! Connections that have become old are replaced, and nothing is lost by it. In paused time.
 
-mod roads;
-
 use std::time::Duration;
 
+use crate::roads::{Authority, Echo, Lines, ONE, PROTOCOL, TWO, builder_with, config, refusal, soon};
 use quorate_net::{Endpoint, EndpointConfig, Tls};
 use quorate_transport::{CallError, Message, Mistrust, PeerEvent, Reason, Refusal, Transport};
-use roads::{Authority, Echo, Lines, ONE, PROTOCOL, TWO, builder_with, config, refusal, soon};
 use tokio::time::{Instant, sleep};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -165,7 +163,7 @@ async fn what_is_restarted_at_the_time_of_a_renewal_is_another_boot() {
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
     // Another process takes the address over, while the old one keeps its connections.
     let acceptor = pair.two_tls.acceptor(pair.lines.listen("two"));
-    let builder = Endpoint::builder(roads::CLUSTER, TWO).config(aging(MINUTE));
+    let builder = Endpoint::builder(crate::roads::CLUSTER, TWO).config(aging(MINUTE));
     let again = builder.start(pair.two_tls.connector(pair.lines.clone()), acceptor).expect("it is valid");
     let (_echo, _registered) = Echo::register(&again);
     let down = tokio::time::timeout(2 * MINUTE, events.next()).await.expect("the connection gets old");

@@ -1,17 +1,15 @@
 //! Bulk streams, over in-memory streams with the clock paused.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use crate::support::{Answers, PROTOCOL, Wires, config};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_net::{BulkError, BulkHandler, BulkOffer, BulkOpen, Endpoint, EndpointConfig};
 use quorate_transport::{Lane, Message, ProtocolId, Reason, Status, StatusCode, Transport};
-use support::{Answers, PROTOCOL, Wires, config};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 

@@ -1,7 +1,5 @@
 //! The transport kit, run over endpoints on every kind of road. Those that need a feature run when it is on.
 
-mod roads;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +15,9 @@ enum Road {
     #[cfg(unix)]
     Unix(Arc<tempfile::TempDir>),
     #[cfg(feature = "tls")]
-    Tls(Arc<roads::Authority>),
+    Tls(Arc<crate::roads::Authority>),
     #[cfg(feature = "quic")]
-    Quic(Arc<roads::Authority>),
+    Quic(Arc<crate::roads::Authority>),
 }
 
 impl Road {
@@ -162,20 +160,20 @@ async fn unix_sockets_keep_the_contract() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn tls_keeps_the_contract() {
-    let authority = Arc::new(roads::Authority::new());
+    let authority = Arc::new(crate::roads::Authority::new());
     kept(|| Road::Tls(authority.clone())).await;
 }
 
 #[cfg(feature = "quic")]
 #[tokio::test]
 async fn quic_keeps_the_contract() {
-    let authority = Arc::new(roads::Authority::new());
+    let authority = Arc::new(crate::roads::Authority::new());
     kept(|| Road::Quic(authority.clone())).await;
 }
 
 #[cfg(feature = "quic")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quic_keeps_the_contract_on_threads() {
-    let authority = Arc::new(roads::Authority::new());
+    let authority = Arc::new(crate::roads::Authority::new());
     kept(|| Road::Quic(authority.clone())).await;
 }

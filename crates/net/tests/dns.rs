@@ -1,19 +1,17 @@
 //! Names: which address is dialled, and when it is asked for again. In paused time, without a network but for the
 //! resolver's own test.
 
-mod roads;
-
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::roads::{Echo, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, refusal};
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_net::{Answer, Connector, Endpoint, Names, Resolve, Stream, SystemResolver, Target, Tcp};
 use quorate_transport::{Message, Refusal, Transport};
-use roads::{Echo, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, refusal};
 use tokio::time::{Instant, sleep};
 
 /// Answers what it was last told to. Clones share it.
@@ -316,7 +314,7 @@ async fn the_system_knows_this_machine() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn an_address_where_tls_fails_counts_as_failed() {
-    let authority = roads::Authority::new();
+    let authority = crate::roads::Authority::new();
     let serve = async |node: u64, as_node: NodeId| {
         let acceptor = Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
         let tls = authority.tls(node);
@@ -332,7 +330,7 @@ async fn an_address_where_tls_fails_counts_as_failed() {
     let one = builder(ONE).start(names, acceptor).expect("the configuration is valid");
     one.set_peer(TWO, "two.example:1");
     // The first attempt gets through: one call, and not one that is repeated until it does.
-    let answer = roads::soon(one.call(TWO, Message::new(PROTOCOL, "hi"))).await;
+    let answer = crate::roads::soon(one.call(TWO, Message::new(PROTOCOL, "hi"))).await;
     assert_eq!(answer.expect("the second address is good"), "hi");
 }
 

@@ -1,16 +1,14 @@
 //! What endpoints do beyond the contract of every transport, over loopback TCP.
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{Answers, PROTOCOL, bind, identity, patient, soon};
 use quorate_core::{ClusterId, NodeId, Outcome};
 use quorate_net::{Endpoint, EndpointConfig, StartError};
 use quorate_transport::{
     CallError, Lane, Message, PeerEvent, Reason, Refusal, SendError, StatusCode, Transport,
 };
-use support::{Answers, PROTOCOL, bind, identity, patient, soon};
 use tokio::net::{TcpListener, TcpSocket};
 
 const TWO: NodeId = NodeId::new(2);
@@ -299,11 +297,11 @@ async fn a_shutdown_lets_handlers_go_that_hold_the_endpoint() {
 async fn a_config_out_of_range_names_its_field() {
     let mut wrong = EndpointConfig::default();
     wrong.queue_bytes = 5;
-    let started = support::builder(1, 1).config(wrong).bind("127.0.0.1:0").await;
+    let started = crate::support::builder(1, 1).config(wrong).bind("127.0.0.1:0").await;
     assert!(matches!(started, Err(StartError::Config { field: "queue_bytes", .. })));
-    let started = support::builder(1, 1).peer(NodeId::new(1), "x").bind("127.0.0.1:0").await;
+    let started = crate::support::builder(1, 1).peer(NodeId::new(1), "x").bind("127.0.0.1:0").await;
     assert!(matches!(started, Err(StartError::OwnPeer(_))));
-    let started = support::builder(1, 1).bind("not an address").await;
+    let started = crate::support::builder(1, 1).bind("not an address").await;
     assert!(matches!(started, Err(StartError::Bind { .. })));
 }
 

@@ -1,11 +1,10 @@
 //! Peers that send what no honest peer sends, or nothing at all. Honest peers must not notice.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use crate::support::{Answers, LONG, PROTOCOL, Wires, bind, config, frame, hello, patient, soon};
 use async_trait::async_trait;
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -16,7 +15,6 @@ use quorate_net::Endpoint;
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, Refusal, Status, Transport,
 };
-use support::{Answers, LONG, PROTOCOL, Wires, bind, config, frame, hello, patient, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -152,6 +150,8 @@ impl tracing::Subscriber for Warnings {
 #[tokio::test(start_paused = true)]
 async fn a_peer_of_later_versions_is_told_and_logged_once_and_dialled_slowly() {
     let warnings = Arc::new(AtomicUsize::new(0));
+    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(Warnings(warnings.clone()));
     let wires = Wires::default();
     let mut dialled = wires.by_hand("9");
@@ -181,6 +181,8 @@ async fn a_peer_of_later_versions_is_told_and_logged_once_and_dialled_slowly() {
 #[tokio::test(start_paused = true)]
 async fn strangers_do_not_fill_the_log() {
     let warnings = Arc::new(AtomicUsize::new(0));
+    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(Warnings(warnings.clone()));
     let wires = Wires::default();
     let _two = wires.start(2, 2, config());

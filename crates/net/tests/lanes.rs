@@ -1,7 +1,6 @@
 //! Heartbeats never wait behind a snapshot: round trips over a link of 400 Mbit/s with 5 ms of latency each way, while
 //! 64 MiB cross it. The clock is paused, so the figures are the same on every machine.
 
-#[path = "lanes/link.rs"]
 mod link;
 
 use std::sync::Arc;

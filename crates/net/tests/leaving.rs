@@ -1,15 +1,13 @@
 //! Ends in order and out of it, at awkward moments. In paused time.
 
-mod roads;
-
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use crate::roads::{CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
 use quorate_core::{BootId, NodeId};
 use quorate_net::Endpoint;
 use quorate_transport::{CallError, Message, NodeIdentity, PeerEvent, Reason, StatusCode, Transport};
-use roads::{CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
 use tokio::time::sleep;
 
 fn identity(node: NodeId, boot: u64) -> NodeIdentity {

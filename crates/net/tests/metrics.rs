@@ -1,15 +1,13 @@
 //! What is counted, under the names of the README.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::support::{Answers, PROTOCOL, Wires, config};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use quorate_core::NodeId;
 use quorate_transport::{CallError, Lane, Message, Reason, Transport};
-use support::{Answers, PROTOCOL, Wires, config};
 use tokio::time::sleep;
 
 /// Notes which names and labels are used.

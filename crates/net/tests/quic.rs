@@ -1,16 +1,14 @@
 //! QUIC, as proof that a connector is all it takes.
 
-mod roads;
-
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::roads::{Authority, Echo, ONE, PROTOCOL, TWO, builder, echoed, refusal, soon, tls};
 use quorate_net::{Connector, Endpoint, Quic, QuicConfig, QuicError, Tls};
 use quorate_transport::{CallError, Lane, Message, Mistrust, Refusal, Transport};
-use roads::{Authority, Echo, ONE, PROTOCOL, TWO, builder, echoed, refusal, soon, tls};
 use tokio::io::AsyncWrite;
 use tokio::net::UdpSocket;
 
@@ -58,7 +56,7 @@ async fn both_ends_are_sealed() {
     let two = start(TWO, &authority.tls(2), QuicConfig::default()).await;
     let bound = Quic::bind("127.0.0.1:0", &authority.tls(1), QuicConfig::default()).await;
     let (connector, _acceptor) = bound.expect("loopback is free");
-    roads::assert_sealed(connector, &two).await;
+    crate::roads::assert_sealed(connector, &two).await;
 }
 
 #[tokio::test]

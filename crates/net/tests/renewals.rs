@@ -1,19 +1,17 @@
 //! Renewals of connections under difficulties: a lost answer, a slow way, a peer that is leaving. In paused time.
 
-mod roads;
-
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
+use crate::roads::{Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_net::{Connector, Endpoint, EndpointConfig, Stream};
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, PeerEvents, Reason, Status, Transport,
 };
-use roads::{Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};

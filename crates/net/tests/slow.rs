@@ -1,19 +1,17 @@
 //! Links that carry little, but do: in the clear and over TLS, which hides for how long a record is on its way. In paused
 //! time.
 
-mod roads;
-
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "tls")]
+use crate::roads::Authority;
+use crate::roads::{Lines, ONE, PROTOCOL, TWO, builder_with, config};
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_net::{Connector, Endpoint, Stream};
 use quorate_transport::{Body, Handler, Incoming, Lane, Message, NodeIdentity, Status, Transport};
-#[cfg(feature = "tls")]
-use roads::Authority;
-use roads::{Lines, ONE, PROTOCOL, TWO, builder_with, config};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::time::{Instant, sleep};
 

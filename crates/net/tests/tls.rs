@@ -1,10 +1,12 @@
 //! TLS: who is let in, who isn't, and what people are told.
 
-mod roads;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::roads::{
+    Authority, CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, patient,
+    refusal, soon, tls,
+};
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_net::{
@@ -12,10 +14,6 @@ use quorate_net::{
     TlsMaterial, TlsPart,
 };
 use quorate_transport::{CallError, Lane, Message, Mistrust, PeerEvent, Refusal, Transport};
-use roads::{
-    Authority, CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, patient,
-    refusal, soon, tls,
-};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -69,7 +67,7 @@ async fn nodes_with_certificates_talk_both_ways() {
 async fn both_ends_are_sealed() {
     let authority = Authority::new();
     let two = listening(&authority.tls(2), patient()).await;
-    roads::assert_sealed(authority.tls(1).connector(Tcp), &two).await;
+    crate::roads::assert_sealed(authority.tls(1).connector(Tcp), &two).await;
 }
 
 #[tokio::test]

@@ -1,14 +1,11 @@
 //! Unix sockets: what is replaced, what is left alone, and who may connect.
-#![cfg(unix)]
-
-mod roads;
 
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
+use crate::roads::{Echo, ONE, TWO, builder, echoed};
 use quorate_net::{Endpoint, Unix, UnixConfig, UnixError};
-use roads::{Echo, ONE, TWO, builder, echoed};
 use tempfile::TempDir;
 
 fn directory() -> TempDir {

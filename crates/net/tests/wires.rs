@@ -1,12 +1,11 @@
 //! What endpoints do in the course of time: over in-memory streams, with the clock paused.
 
-mod support;
-
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use crate::support::{Answers, PROTOCOL, Wires, checksummed, config, frame, hello, identity, soon};
 use async_trait::async_trait;
 use quorate_core::{NodeId, Outcome};
 use quorate_net::{Connector, Endpoint, EndpointConfig, Stream, Tcp};
@@ -14,7 +13,6 @@ use quorate_transport::{
     Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, Reason, Status, StatusCode,
     Transport,
 };
-use support::{Answers, PROTOCOL, Wires, checksummed, config, frame, hello, identity, soon};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -506,7 +504,7 @@ impl Connector for Faulty {
 #[tokio::test(start_paused = true)]
 async fn a_connector_that_panics_leaves_no_caller_waiting() {
     let acceptor = Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
-    let one = support::builder(1, 1).start(Faulty, acceptor).expect("the configuration is valid");
+    let one = crate::support::builder(1, 1).start(Faulty, acceptor).expect("the configuration is valid");
     one.set_peer(TWO, "2");
     let ended = timeout(Duration::from_secs(60), one.call(TWO, message(""))).await.expect("it ends");
     assert_eq!(ended.expect_err("there is no connection").outcome(), Outcome::NotDone);

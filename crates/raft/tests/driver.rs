@@ -1,8 +1,6 @@
 //! The driver on tokio's paused clock: memory links, memory storage, no wall clock.
 
-#[path = "driver/cluster.rs"]
 mod cluster;
-#[path = "driver/storages.rs"]
 mod storages;
 
 use std::sync::Arc;

@@ -6,7 +6,7 @@
 //! (figure 3) are checked. The simulation goes deeper, along fewer paths.
 //!
 //! `cargo test` goes through small scopes completely. `QUORATE_MODEL=full cargo test --release -p quorate-raft
-//! --test model full -- --nocapture` goes through three nodes, two terms, two proposals and one crash, and
+//! --test integration model::the_full -- --nocapture` goes through three nodes, two terms, two proposals and one crash, and
 //! prints how far it has come. There heartbeats are never delivered: what they do beside an append is to
 //! confirm a reign to its readers and to have lost appends sent again, and here nobody reads and no append is
 //! lost for good. A smaller scope has them. Pre-vote and check-quorum are off in all scopes: both only ever keep a node from

@@ -20,7 +20,6 @@
 //!
 //! The time without a leader is 300 ms for node 1, 400 for node 2, 500 for node 3. Entries are applied, loaded and snapshotted as soon as a core asks for it.
 
-#[path = "scripts/script.rs"]
 mod script;
 
 use script::run;

@@ -33,7 +33,7 @@
 //! That is about writes that are acknowledged by the configured rule. One for which a weaker rule was
 //! [chosen](Replica::acknowledged) can be lost as that rule says, in a lossless promotion too.
 //!
-//! `cargo test -p quorate-replication --test single_leader what_a_failover -- --nocapture` measures it: sixty times
+//! `cargo test -p quorate-replication --test integration single_leader::failovers::what_a_failover -- --nocapture` measures it: sixty times
 //! each, a leader that gets a write a millisecond dies, or is cut off from all but its clients, which go on; 100 ms
 //! later one of two replicas takes over, the near one (half a millisecond away) or the far one (some 4 to 10 ms).
 //!

@@ -1,11 +1,9 @@
 //! How replicas become alike again: anti-entropy, tombstones, repair that is done once, and hints on their shelf.
 
-mod cluster;
-
 use std::time::Duration;
 
+use crate::cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, MERGED, REGISTER, bytes, key, plain};
 use bytes::Bytes;
-use cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, MERGED, REGISTER, bytes, key, plain};
 use quorate_core::{BootId, NodeId, Time};
 use quorate_replication::{
     Action, AntiEntropy, Body, Change, Config, Context, Delivery, Done, Event, HandOff, HintLimits, HintLog,

@@ -1,12 +1,10 @@
 //! What clients see under faults, judged by the checkers of `quorate-sim`.
 
-mod cluster;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cluster::{CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
 use bytes::Bytes;
-use cluster::{CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
 use quorate_core::Outcome;
 use quorate_replication::{Action, Change, Context, Done, Event, Key, KeyspaceId, Level, Start};
 use quorate_sim::check::{

@@ -345,6 +345,8 @@ impl tracing::Subscriber for Warnings {
 #[tokio::test(start_paused = true)]
 async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {
     let warnings = Warnings::default();
+    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;

@@ -1,10 +1,8 @@
 //! Members that come and go, and what their old records may and may not do.
 
-mod cluster;
-
 use std::time::Duration;
 
-use cluster::{CONSENSUS, Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{CONSENSUS, Cluster, LATEST, bytes, key, plain};
 use quorate_core::{NodeId, StoreId};
 use quorate_replication::{
     Action, Body, Change, Context, Done, Epoch, Event, Input, Level, Member, Message, Start, View,

@@ -1,10 +1,8 @@
 //! Keys placed by a ring of `quorate-ring`.
 
-mod cluster;
-
 use std::time::Duration;
 
-use cluster::{Cluster, LATEST, bytes, key, plain};
+use crate::cluster::{Cluster, LATEST, bytes, key, plain};
 use quorate_core::NodeId;
 use quorate_replication::{Action, Config, Context, Input, Key, Level, Member, Placed, Start};
 use quorate_ring::Ring;

@@ -1,13 +1,11 @@
 //! Budgets of all kinds, pauses, fallbacks and builders, as policies and pipelines use them.
 
-mod fixture;
-
 use std::future::ready;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fixture::{SECOND, clock, millis, not_done, pipeline, poll, retries as retry, run};
+use crate::fixture::{SECOND, clock, millis, not_done, pipeline, poll, retries as retry, run};
 use quorate_core::{Jitter, Outcome, Rng, Time};
 use quorate_resilience::{
     Breaker, BreakerConfig, BudgetConfig, ByCallError, CallError, CallErrorKind, Clock, Event, EventKind,

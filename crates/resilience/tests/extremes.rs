@@ -1,7 +1,5 @@
 //! Any moment after any other, up to the end of time: nothing panics, overflows or gets stuck, limits are kept, and time goes on.
 
-mod fixture;
-
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
@@ -234,7 +232,7 @@ proptest! {
             };
             let deadline = Deadline::after(clock.now(), Duration::from_nanos(pauses[0]));
             let _ = policy.call_blocking_with((Caller::default(), deadline), op, judge, |_| {});
-            let _ = fixture::poll(std::pin::pin!(policy.call(|_| ready(Err::<(), _>("no")))));
+            let _ = crate::fixture::poll(std::pin::pin!(policy.call(|_| ready(Err::<(), _>("no")))));
             prop_assert_eq!((bulkhead.in_use(), bulkhead.queued(), line.running(), line.queued()), (0, 0, 0, 0));
         }
     }

@@ -1,7 +1,5 @@
 //! Health that asks by itself, and what a load balancer makes of it.
 
-mod fixture;
-
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -11,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use fixture::{SECOND, clock, millis};
+use crate::fixture::{SECOND, clock, millis};
 use quorate_core::{Liveness, NodeId};
 use quorate_resilience::{
     Clock, EndpointChange, EndpointChanges, Health, HealthConfig, ManualClock, OutlierConfig, Rate,

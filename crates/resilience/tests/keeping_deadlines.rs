@@ -1,12 +1,10 @@
 //! Operations that keep to the deadline they are given: what follows is the same as if they were cut off.
 
-mod fixture;
-
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fixture::{clock, millis, pipeline, retries, run, taking};
+use crate::fixture::{clock, millis, pipeline, retries, run, taking};
 use quorate_resilience::{
     AdaptiveLimiter, AdaptiveTimeout, Admission, AdmissionConfig, Aimd, AimdConfig, Breaker, BreakerConfig,
     BreakerState, ByCallError, ByResult, CallContext, Caller, Clock, Deadline, EventKind, Failure,

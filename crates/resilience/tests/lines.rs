@@ -1,8 +1,6 @@
 //! Stages in which calls wait for their turn: who comes first, who is told that it is too late, and what is left when
 //! whoever waits goes away.
 
-mod fixture;
-
 use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -10,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, retries, run, taking};
+use crate::fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, retries, run, taking};
 use quorate_core::Outcome;
 use quorate_resilience::{
     Breaker, BreakerConfig, Bulkhead, BulkheadConfig, Caller, Clock, CubicLimiter, Deadline, Failure,

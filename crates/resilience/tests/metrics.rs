@@ -1,5 +1,4 @@
 //! What a pipeline and a breaker show through the `metrics` facade.
-#![cfg(feature = "metrics")]
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

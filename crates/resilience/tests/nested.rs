@@ -1,12 +1,10 @@
 //! A pipeline inside another, which judges by what it says: what follows is the same as if all stages stood in one.
 
-mod fixture;
-
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fixture::{budget, clock, millis, pipeline, retries};
+use crate::fixture::{budget, clock, millis, pipeline, retries};
 use quorate_core::Outcome;
 use quorate_resilience::{
     AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, BreakerState, ByCallError, CallContext,

@@ -1,14 +1,12 @@
 //! Pipelines: what they refuse to be made of, what they do, and what is left when their futures are dropped.
 
-mod fixture;
-
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, run};
+use crate::fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, run};
 use quorate_core::{Outcome, Time};
 use quorate_resilience::{
     AdaptiveTimeout, Breaker, BreakerConfig, BreakerState, CallErrorKind, Clock, Deadline, EventKind, Gate,
@@ -18,7 +16,7 @@ use quorate_resilience::{
 };
 
 fn retry(attempts: u32) -> RetryPolicy {
-    fixture::retries(attempts, budget(100, 100))
+    crate::fixture::retries(attempts, budget(100, 100))
 }
 
 fn hedge() -> Arc<HedgePolicy> {
@@ -110,7 +108,7 @@ fn what_may_have_been_done_is_not_tried_again_unless_idempotent() {
 #[test]
 fn calls_that_are_said_to_be_idempotent_need_no_judge_to_be_tried_again() {
     let clock = clock();
-    let stages = || Stages::new().timeout(9 * SECOND).retry(fixture::retries(3, budget(100, 100)));
+    let stages = || Stages::new().timeout(9 * SECOND).retry(crate::fixture::retries(3, budget(100, 100)));
     for (stages, attempts) in [(stages(), 1), (stages().idempotent(), 3)] {
         let policy = pipeline(&clock, stages);
         let error = run(&clock, policy.call(|_| ready(Err::<(), _>("no")))).expect_err("it fails");

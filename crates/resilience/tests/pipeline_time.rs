@@ -1,7 +1,5 @@
 //! What time does to pipelines: what is held back, cut off, late, or dropped while it waits, and who learns of it.
 
-mod fixture;
-
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, retries as retry, run, taking};
+use crate::fixture::{
+    SECOND, budget, clock, millis, not_done, pipeline, poll, retries as retry, run, taking,
+};
 use quorate_core::Time;
 use quorate_resilience::{
     AdaptiveTimeout, Breaker, BreakerConfig, BreakerState, Bulkhead, BulkheadConfig, Clock, Deadline,

@@ -1,12 +1,10 @@
 //! What hedges learn from each other, and what callees say to all who race.
 
-mod fixture;
-
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fixture::{SECOND, budget, clock, millis, pipeline, retries, run, taking};
+use crate::fixture::{SECOND, budget, clock, millis, pipeline, retries, run, taking};
 use quorate_core::Outcome;
 use quorate_resilience::{
     Clock, EventKind, Failure, HedgeConfig, HedgePolicy, Hint, ManualClock, NoRetry, Recorder, ShedLine,
@@ -51,14 +49,19 @@ fn a_hedge_pushes_nobody_out_of_a_queue() {
     let slow = || taking(&clock, millis(50));
     // Two run, one of no importance waits, and the hedge of one that matters comes.
     let (mut first, mut second) = (Box::pin(hedged.call(|_| slow())), Box::pin(plain.call(|_| slow())));
-    assert!(fixture::poll(first.as_mut()).is_pending() && fixture::poll(second.as_mut()).is_pending());
+    assert!(
+        crate::fixture::poll(first.as_mut()).is_pending()
+            && crate::fixture::poll(second.as_mut()).is_pending()
+    );
     let mut waits = Box::pin(plain.call(|_| slow()).on_behalf_of(batch));
-    assert!(fixture::poll(waits.as_mut()).is_pending());
+    assert!(crate::fixture::poll(waits.as_mut()).is_pending());
     clock.advance(millis(10));
-    assert!(fixture::poll(first.as_mut()).is_pending());
-    assert!(fixture::poll(waits.as_mut()).is_pending() && line.queued() == 1, "it still waits");
+    assert!(crate::fixture::poll(first.as_mut()).is_pending());
+    assert!(crate::fixture::poll(waits.as_mut()).is_pending() && line.queued() == 1, "it still waits");
     clock.advance(millis(40));
-    assert!(fixture::poll(first.as_mut()).is_ready() && fixture::poll(second.as_mut()).is_ready());
+    assert!(
+        crate::fixture::poll(first.as_mut()).is_ready() && crate::fixture::poll(second.as_mut()).is_ready()
+    );
     assert_eq!(run(&clock, waits), Ok(()));
 }
 

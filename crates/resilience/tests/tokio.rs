@@ -1,5 +1,4 @@
 //! Pipelines under tokio's paused clock.
-#![cfg(feature = "tokio")]
 
 use std::future::{pending, ready};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Pipelines as layers: readiness, errors, and what happens when futures are dropped.
-#![cfg(feature = "tower")]
 
 use std::future::{Future, Ready, ready};
 use std::pin::pin;

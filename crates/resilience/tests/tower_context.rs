@@ -1,7 +1,4 @@
 //! What services behind pipelines know of a request, and what they keep for one that waits.
-#![cfg(feature = "tower")]
-
-mod fixture;
 
 use std::future::{Future, pending, ready};
 use std::pin::pin;
@@ -95,7 +92,7 @@ fn a_service_that_keeps_to_the_deadline_of_its_request_is_not_to_blame() {
     let mut state_after = |millis| {
         for _ in 0..5 {
             assert!(Service::<Request>::poll_ready(&mut service, &mut context()).is_ready());
-            assert!(fixture::run(&clock, service.call(Request { tenant: 1, millis })).is_err());
+            assert!(crate::fixture::run(&clock, service.call(Request { tenant: 1, millis })).is_err());
         }
         breaker.state(clock.now())
     };

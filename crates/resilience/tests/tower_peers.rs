@@ -1,5 +1,4 @@
 //! Pipelines among tower's own layers, before the mocked services of tower's own tests.
-#![cfg(feature = "tower")]
 
 use std::error::Error;
 use std::future::ready;

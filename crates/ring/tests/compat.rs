@@ -1,6 +1,5 @@
 //! The rings that agree with other systems, held to the vectors of the originals' own tests. What the originals themselves
 //! answered is in `originals.rs`.
-#![cfg(feature = "compat")]
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, Location, NodeId, Placement, jump};

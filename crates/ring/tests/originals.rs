@@ -1,6 +1,5 @@
 //! The compatible rings beside answers that the originals themselves gave, recorded in `tests/vectors`: keys of all lengths and
 //! bytes, odd ports, weights and hash tags.
-#![cfg(feature = "compat")]
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, NodeId, Placement};

@@ -1,9 +1,7 @@
 //! Drivers on a paused clock: raft's own, and a service with a bug that lies between its cores.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
-#[path = "driver/raft.rs"]
 mod raft;
-#[path = "driver/register.rs"]
 mod register;
 
 use std::time::Duration;

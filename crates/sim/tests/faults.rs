@@ -1,7 +1,5 @@
 //! Each fault by its name: what it does where it is sure, and that nothing of it happens where it is not there.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -11,7 +9,7 @@ use quorate_sim::{
     Victim, World,
 };
 
-use support::{Order, Scribe, id, ms, order, run_for, texts, world};
+use crate::support::{Order, Scribe, id, ms, order, run_for, texts, world};
 
 /// Sends a, b, c and d from one node to the other over such links, and tells what arrives.
 fn over(link: Link) -> Vec<String> {
@@ -92,8 +90,8 @@ fn a_damaged_copy_may_be_followed_by_a_clean_one() {
     assert!(mixed && both);
 }
 
-fn seeded(seed: u64, nodes: u64) -> (World<Scribe>, support::Heard) {
-    let heard = support::Heard::default();
+fn seeded(seed: u64, nodes: u64) -> (World<Scribe>, crate::support::Heard) {
+    let heard = crate::support::Heard::default();
     let shared = heard.clone();
     let mut world = World::new(&mut Swarm::from_seed(seed), &quorate_sim::Trace::new(0), move |start| {
         Ok(Scribe::new(start, shared.clone()))

@@ -1,7 +1,5 @@
 //! What the simulator promises, with nodes so small that every step can be foretold.
 
-mod support;
-
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
@@ -9,7 +7,7 @@ use quorate_sim::{
     Coup, Faults, Node, Partition, PartitionKind, Promise, Run, Seeds, Swarm, Victim, Violation, World,
 };
 
-use support::{Heard, Order, Scribe, order, run_for, texts, world};
+use crate::support::{Heard, Order, Scribe, order, run_for, texts, world};
 
 #[test]
 fn one_moment_keeps_the_order_of_scheduling() {

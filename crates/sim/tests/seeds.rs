@@ -1,7 +1,5 @@
 //! What running seeds promises: that a difference is found, that shrinking keeps the promise that broke, that a run ends.
 
-mod support;
-
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -102,7 +100,7 @@ fn of_a_long_history_the_report_tells_what_was_held_before() {
 /// A core that panics when it hears of a large number, and a test that panics when it was given nothing to do.
 fn panics(run: &mut Run) -> Result<(), Violation> {
     let faults = Faults::draw(&mut run.swarm);
-    let (mut world, _) = support::world(2);
+    let (mut world, _) = crate::support::world(2);
     let mut inner = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));
     inner.add(1)?;
     inner.unleash(faults);
@@ -112,7 +110,7 @@ fn panics(run: &mut Run) -> Result<(), Violation> {
         inner.run_until(inner.now() + Duration::from_millis(1))?;
     }
     assert!(asked > 0, "the client was never asked");
-    support::run_for(&mut world, 1);
+    crate::support::run_for(&mut world, 1);
     Ok(())
 }
 
@@ -182,7 +180,7 @@ fn a_promise_that_the_scenario_finds_broken_is_called_out() {
 #[test]
 fn a_run_that_never_ends_is_a_failure() {
     let busy = |run: &mut Run| {
-        let (mut world, _) = support::world(1);
+        let (mut world, _) = crate::support::world(1);
         let _ = &mut world;
         let mut inner = World::new(&mut run.swarm, &run.trace, |_| Ok(Busy(Time::ZERO)));
         inner.add(1)?;

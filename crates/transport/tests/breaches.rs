@@ -1,14 +1,12 @@
 //! The kit itself is tested: every planted breach is found by a case of the clause that it breaks, and by no
 //! case of another.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use crate::support::broken::{CALLS_MAX, Cluster, Sound};
+use crate::support::plants::{self, Plant};
 use quorate_transport::conformance;
-use support::broken::{CALLS_MAX, Cluster, Sound};
-use support::plants::{self, Plant};
 
 /// Runs the kit over transports with the plants of some clauses, each on a paused clock of its own.
 fn are_found(clauses: std::ops::RangeInclusive<u8>) {

@@ -1,8 +1,6 @@
 //! What survives a crash: everything that was synced, and a prefix of the rest.
 
-mod oracle;
-
-use oracle::{Change, Model, contents};
+use crate::oracle::{Change, Model, contents};
 use quorate_core::Rng;
 use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId, Tear};
 

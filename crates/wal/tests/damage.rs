@@ -1,9 +1,7 @@
 //! What a damaged, foreign, full or failing disk leads to: a typed error, and never a wrong answer.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
-mod oracle;
-
-use oracle::{Change, Model, contents};
+use crate::oracle::{Change, Model, contents};
 use proptest::prelude::*;
 use quorate_core::{Outcome, Rng, StoreId};
 use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId};

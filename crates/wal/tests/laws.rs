@@ -1,8 +1,6 @@
 //! The log does what a vector per stream does, however it is written, maintained and reopened.
 
-mod oracle;
-
-use oracle::{Change, Model, contents};
+use crate::oracle::{Change, Model, contents};
 use proptest::prelude::*;
 use quorate_core::Rng;
 use quorate_wal::{Config, Log, SimulatedDisk};

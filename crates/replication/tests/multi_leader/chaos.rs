@@ -8,8 +8,8 @@ use quorate_core::NodeId;
 use quorate_replication::multi_leader::{Conflicts, Context, Error, Event, Message, Node, Reply, Request};
 use quorate_sim::{ClockPromise, DiskPromise, Faults, Promise, Run, Seeds, Violation};
 
-use super::world::{Book, ask, book, run_for};
 use super::{Sites, Topology, converge, delete, put, rot, seeds, sites, view, written};
+use crate::world::{Book, ask, book, run_for};
 
 /// A merge: of two values, the greater.
 fn greatest(one: &[u8], other: &[u8]) -> Bytes {

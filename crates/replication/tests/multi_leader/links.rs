@@ -9,8 +9,8 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_replication::multi_leader::{Config, Conflicts, Event, Message, Node, Scope, Seen, wire};
 
-use super::world::{Book, ask, book, run_for};
 use super::{Sites, Topology, converge, delete, put, seeds, sites, stored, view};
+use crate::world::{Book, ask, book, run_for};
 
 /// Each change crosses each link once, and none goes round for ever.
 #[test]

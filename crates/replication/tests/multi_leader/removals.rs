@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_replication::multi_leader::Request;
 
-use super::world::{ask, book, run_for};
 use super::{Topology, converge, delete, put, seeds, sites, stored, written};
+use crate::world::{ask, book, run_for};
 
 const PAUSE: Duration = Duration::from_secs(6);
 

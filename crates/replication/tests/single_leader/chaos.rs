@@ -9,8 +9,8 @@ use quorate_replication::single_leader::{
 use quorate_sim::check::{Budget, Register};
 use quorate_sim::{DiskPromise, Faults, Promise, Run, Seeds, Violation};
 
-use super::world::{Book, ask, book, run_for};
 use super::{REGISTER, acknowledged, cluster, has_leader, is_even, lost, put, records, seeds, status};
+use crate::world::{Book, ask, book, run_for};
 
 /// Writes, reads that build on them, promotions, crashes, lost disks and everything that a network does.
 fn chaos(run: &mut Run, promotion: Promotion, plant: impl Fn(&Book<Node>)) -> Result<(), Violation> {
@@ -145,14 +145,16 @@ fn nothing_acknowledged_is_lost_among_more_nodes() {
 /// A node came back with a new disk, another was started again, and none of them could ever lead.
 #[test]
 fn a_leader_is_found_after_a_lost_disk() {
-    let seeds = Seeds::exactly(637..638, "cargo test -p quorate-replication --test single_leader");
+    let seeds =
+        Seeds::exactly(637..638, "cargo test -p quorate-replication --test integration single_leader::");
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
 /// A node was stopped while it got what it lacked to lead, and the old leader was started again meanwhile.
 #[test]
 fn a_leader_is_found_though_both_the_old_and_the_new_one_were_stopped() {
-    let seeds = Seeds::exactly(385..386, "cargo test -p quorate-replication --test single_leader");
+    let seeds =
+        Seeds::exactly(385..386, "cargo test -p quorate-replication --test integration single_leader::");
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_replication::single_leader::{Acknowledge, Change, Config, Event, Promotion, Request, Start};
 
-use super::world::{ask, book, run_for};
 use super::{Cluster, acknowledged, apart, cluster, is_even, lost, put, records, seeds, status};
+use crate::world::{ask, book, run_for};
 
 #[test]
 fn asynchronous_mode_loses_exactly_what_the_lag_said() {

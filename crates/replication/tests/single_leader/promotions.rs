@@ -6,8 +6,8 @@ use quorate_core::NodeId;
 use quorate_replication::single_leader::{Acknowledge, Error, Node, Promotion, Reply, Request};
 use quorate_sim::Violation;
 
-use super::world::{Book, ask, book, run_for};
 use super::{Cluster, acknowledged, apart, cluster, has_leader, is_even, lost, put, seeds, status};
+use crate::world::{Book, ask, book, run_for};
 
 const LOSSLESS: Request = Request::Promote(Promotion::Lossless);
 

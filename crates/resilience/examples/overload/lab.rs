@@ -15,7 +15,7 @@ use quorate_resilience::{
     ShedQueueConfig, Vegas, VegasConfig,
 };
 
-use crate::chart::Chart;
+use super::chart::Chart;
 
 const WORKERS: usize = 10;
 const SERVICE_MILLIS: u64 = 10;

@@ -6,7 +6,7 @@ use quorate_sim::check::{
     linearizable,
 };
 
-use crate::specs::Spec;
+use super::specs::Spec;
 
 /// What processes do that never rest: each asks, is served at some moment, and is answered some time later.
 pub(crate) fn made(

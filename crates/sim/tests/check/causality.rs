@@ -5,7 +5,7 @@ use quorate_sim::check::causal::{BadPatternKind, Causality, causal};
 use quorate_sim::check::session::{Guarantee, SessionError, VersionOrder, sessions};
 use quorate_sim::check::{Call, History, Operation, Reply, Value};
 
-use crate::weaker::{history, r, w};
+use super::weaker::{history, r, w};
 
 /// The causal order, by its definition: each process' own, and from each write to those that read it. Unknown writes
 /// come after what their process did before, and before nothing that it did next.
@@ -139,7 +139,7 @@ fn random(rng: &mut Rng) -> History {
 #[test]
 fn causal_consistency_agrees_with_its_definitions() {
     let (mut held, mut broken) = ([0; 3], [0; 3]);
-    for seed in 0..crate::transactions::cases() {
+    for seed in 0..super::transactions::cases() {
         let history = random(&mut Rng::from_seed(seed));
         let kinds = [Causality::Weak, Causality::Convergent, Causality::Memory];
         for (index, causality) in kinds.into_iter().enumerate() {
@@ -149,8 +149,8 @@ fn causal_consistency_agrees_with_its_definitions() {
             (if expected { &mut held } else { &mut broken })[index] += 1;
         }
     }
-    assert!(broken.iter().all(|count| count * 20 > crate::transactions::cases()), "{broken:?}");
-    assert!(held.iter().all(|count| count * 20 > crate::transactions::cases()), "{held:?}");
+    assert!(broken.iter().all(|count| count * 20 > super::transactions::cases()), "{broken:?}");
+    assert!(held.iter().all(|count| count * 20 > super::transactions::cases()), "{held:?}");
 }
 
 #[test]

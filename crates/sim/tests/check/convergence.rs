@@ -6,8 +6,8 @@ use quorate_core::Rng;
 use quorate_sim::check::convergence::{Additions, Divergence, additions, converged};
 use quorate_sim::check::{Call, History, Reply, Value};
 
-use crate::oracle::any_order;
-use crate::transactions::cases;
+use super::oracle::any_order;
+use super::transactions::cases;
 
 #[test]
 fn replicas_have_converged_where_no_two_differ() {

@@ -8,7 +8,7 @@ use quorate_sim::check::{
 };
 use quorate_sim::{Recorder, Trace};
 
-use crate::program::{run, scratch};
+use super::program::{run, scratch};
 
 /// Operations that come one at a time, or such that the next always begins before the last is over.
 struct Story {

@@ -6,7 +6,7 @@ use quorate_sim::check::txn::{
     Access, AnomalyKind, Isolation, Ordering, Status, Transaction, Workload, list_append, rw_register,
 };
 
-use crate::transactions::{a, cases, g, history, kinds, r, random, w};
+use super::transactions::{a, cases, g, history, kinds, r, random, w};
 
 /// What both objects hold.
 type State = [Vec<i64>; 2];

@@ -1,8 +1,8 @@
 //! Random small histories of every model, held against a search that tries all orders.
 
-use crate::oracle::{Order, has_order};
-use crate::random::{self, Shape};
-use crate::specs::Spec;
+use super::oracle::{Order, has_order};
+use super::random::{self, Shape};
+use super::specs::Spec;
 use quorate_core::Rng;
 use quorate_sim::check::{
     AppendList, Budget, Call, CasRegister, Counter, Decision, Effect, History, Kv, Lock, Minimal, Model,

@@ -5,10 +5,10 @@ use quorate_sim::check::causal::{Causality, causal};
 use quorate_sim::check::session::{Guarantee, VersionOrder, sessions};
 use quorate_sim::check::{Call, History, Operation, Reply, Value};
 
-use crate::causality::is_causal;
-use crate::oracle::any_order;
-use crate::transactions::cases;
-use crate::weaker::{history, r, w};
+use super::causality::is_causal;
+use super::oracle::any_order;
+use super::transactions::cases;
+use super::weaker::{history, r, w};
 
 /// Reads see any write, be it later, failed or unknown, or none; now and then a value is written twice.
 fn odd(rng: &mut Rng) -> History {

@@ -4,8 +4,8 @@ use quorate_core::Rng;
 use quorate_sim::check::txn::{Access, Isolation, Ordering, Status, Transaction, Workload, serial};
 use quorate_sim::check::{Budget, Value};
 
-use crate::oracle::any_order;
-use crate::transactions::{cases, random};
+use super::oracle::any_order;
+use super::transactions::{cases, random};
 
 #[test]
 fn no_level_of_odd_lists_is_proved_or_refuted_wrongly() {

@@ -1,6 +1,6 @@
 use quorate_sim::check::{Operation, Reply, Value};
 
-use crate::specs::Spec;
+use super::specs::Spec;
 
 /// What an order of operations must keep.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::program::{ours, run, scratch};
+use super::program::{ours, run, scratch};
 
 /// Transactions one after the other: what was asked and what was answered.
 fn transactions(name: &str, all: &[(&str, &str)]) -> String {

@@ -11,7 +11,7 @@ use quorate_sim::check::{
     minimal_sequential, sequential,
 };
 
-use crate::random;
+use super::random;
 
 /// Each process' operations, one after the other; all processes run at once.
 pub(crate) fn history(processes: &[&[(&str, Call, i64)]]) -> History {

@@ -6,8 +6,8 @@ use quorate_sim::check::{
     Verdict, linearizable, minimal, sequential,
 };
 
-use crate::oracle::{Order, has_order_from};
-use crate::specs::Spec;
+use super::oracle::{Order, has_order_from};
+use super::specs::Spec;
 
 /// Operations that happen at moments 1000 apart and last up to `width` around these; some never return.
 fn made(

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::program::{run, scratch};
+use super::program::{run, scratch};
 
 /// What the program says of `steps`, its exit status, and its picture. A step is a process with `i` for the invocation, `o`
 /// for its answer or `n` for none, a call and a value: `0i write 1`.

@@ -139,7 +139,7 @@ async fn work(cluster: Cluster<Rafts>, recorder: Recorder, client: u64) {
 
 #[test]
 fn rafts_driver_keeps_its_promises() {
-    let replay = "cargo test -p quorate-sim --features tokio --test driver rafts_driver";
+    let replay = "cargo test -p quorate-sim --features tokio --test integration driver::raft::rafts_driver";
     Seeds::from_env(0..12, replay).unwrap().check(scenario);
 }
 

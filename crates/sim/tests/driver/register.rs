@@ -177,8 +177,10 @@ const LAST: u64 = 1 << 40;
 
 #[test]
 fn a_register_that_replicates_first_is_linearizable() {
-    let seeds =
-        Seeds::from_env(0..15, "cargo test -p quorate-sim --features tokio --test driver a_register_that");
+    let seeds = Seeds::from_env(
+        0..15,
+        "cargo test -p quorate-sim --features tokio --test integration driver::register::a_register_that",
+    );
     seeds.unwrap().check(|run| scenario(run, Acknowledges::Replicated));
 }
 

@@ -6,8 +6,6 @@ mod faults;
 mod links;
 mod questions;
 mod removals;
-#[path = "../world/mod.rs"]
-mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -21,10 +19,10 @@ use quorate_replication::multi_leader::{
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
 use quorate_sim::{Run, Seeds, Violation, World};
 
-use world::{Book, Effect, Happening, Host, Machine, ask, run_for};
+use crate::world::{Book, Effect, Happening, Host, Machine, ask, run_for};
 
 impl Machine for Node {
-    world::alike_in_both_cores!();
+    crate::world::alike_in_both_cores!();
 
     fn input(happening: Happening<Self>) -> Input {
         match happening {
@@ -170,7 +168,7 @@ fn converge(world: &mut Sites, book: &Book<Node>, count: u64) -> Result<BTreeMap
 }
 
 fn seeds(default: std::ops::Range<u64>) -> Seeds {
-    Seeds::from_env(default, "cargo test -p quorate-replication --test multi_leader")
+    Seeds::from_env(default, "cargo test -p quorate-replication --test integration multi_leader::")
         .expect("readable variables")
 }
 

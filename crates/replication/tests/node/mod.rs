@@ -1,8 +1,6 @@
 //! Nodes on a small network: each manner of keyspace, membership, and what failures may and may not do.
 
 mod clocks;
-#[path = "../cluster/mod.rs"]
-mod cluster;
 mod damaged;
 mod hints;
 mod members;
@@ -14,7 +12,7 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_replication::{Action, Context, Done, Error, Level, Success};
 
-use self::cluster::{Cluster, bytes};
+use crate::cluster::{Cluster, bytes};
 
 fn put(value: &str, level: Level) -> Action {
     Action::Put { level, value: Some(bytes(value)), context: Context::default() }

@@ -3,8 +3,6 @@
 mod chaos;
 mod failovers;
 mod promotions;
-#[path = "../world/mod.rs"]
-mod world;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,10 +17,10 @@ use quorate_replication::{SimulatedStorage, Storage};
 use quorate_sim::check::{Call, Value};
 use quorate_sim::{Partition, PartitionKind, Run, Seeds, Violation, World};
 
-use world::{Book, Effect, Happening, Host, Machine};
+use crate::world::{Book, Effect, Happening, Host, Machine};
 
 impl Machine for Node {
-    world::alike_in_both_cores!();
+    crate::world::alike_in_both_cores!();
 
     fn input(happening: Happening<Self>) -> Input {
         match happening {
@@ -149,6 +147,6 @@ fn lost(world: &Cluster, node: u64, acknowledged: &BTreeMap<Bytes, Mark>) -> usi
 }
 
 fn seeds(default: std::ops::Range<u64>) -> Seeds {
-    Seeds::from_env(default, "cargo test -p quorate-replication --test single_leader")
+    Seeds::from_env(default, "cargo test -p quorate-replication --test integration single_leader::")
         .expect("readable variables")
 }

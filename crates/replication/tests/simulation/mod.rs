@@ -1,7 +1,7 @@
 //! A replicated store under all faults: lost, doubled and late messages, partitions, crashes, disks that are lost, pauses,
 //! clocks that differ, and members that change. Every run is judged by the checkers of `quorate-sim`.
 //!
-//! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-replication --test simulation keeps -- --nocapture` runs many more
+//! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-replication --test integration simulation::a_store_keeps -- --nocapture` runs many more
 //! seeds; `QUORATE_SEED=17 cargo test …` replays one.
 
 mod carts;
@@ -22,7 +22,7 @@ fn a_store_keeps_its_promises_under_faults() {
 
 #[test]
 fn sessions_on_causal_keys_see_causes_first() {
-    let replay = "cargo test --release -p quorate-replication --test simulation sessions";
+    let replay = "cargo test --release -p quorate-replication --test integration simulation::sessions";
     Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
 }
 
@@ -31,4 +31,5 @@ fn seeds_replay_exactly() {
     Seeds::exactly(0..20, REPLAY).check_twice(|run| simulate(run, MODES));
 }
 
-const REPLAY: &str = "cargo test --release -p quorate-replication --test simulation keeps";
+const REPLAY: &str =
+    "cargo test --release -p quorate-replication --test integration simulation::a_store_keeps";

@@ -1,0 +1,5 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod backoff;
+mod frozen;
+mod laws;

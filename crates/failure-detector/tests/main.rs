@@ -1,0 +1,14 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod detectors;
+#[cfg(feature = "tokio")]
+mod driver;
+mod monitor;
+mod pauses;
+mod simulation;
+mod stalls;
+mod tail;
+#[cfg(feature = "trace")]
+mod traces;
+mod traffic;
+mod watcher;

@@ -1,0 +1,26 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod roads;
+mod support;
+
+mod accepting;
+#[cfg(feature = "tls")]
+mod age;
+mod bulk;
+mod conformance;
+mod dns;
+mod endpoint;
+mod hostile;
+mod lanes;
+mod leaving;
+#[cfg(feature = "metrics")]
+mod metrics;
+#[cfg(feature = "quic")]
+mod quic;
+mod renewals;
+mod slow;
+#[cfg(feature = "tls")]
+mod tls;
+#[cfg(unix)]
+mod unix;
+mod wires;

@@ -1,0 +1,25 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod cluster;
+mod world;
+
+mod conformance;
+mod converge;
+#[cfg(feature = "driver")]
+mod driver;
+mod history;
+mod laws;
+#[cfg(feature = "driver")]
+mod leaders_driver;
+mod leaders_laws;
+mod leaders_turns;
+mod leaders_wire;
+mod membership;
+mod multi_leader;
+mod node;
+mod reconcile;
+mod ring;
+mod simulation;
+mod single_leader;
+mod tail;
+mod wire;

@@ -1,0 +1,42 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod fixture;
+
+mod adaptive;
+mod breaker;
+mod breaker_oracle;
+mod budget;
+mod budgets_in_use;
+mod bulkhead;
+mod clocks;
+mod extremes;
+mod health;
+mod health_driver;
+mod keeping_deadlines;
+mod known_faults;
+mod limit;
+mod lines;
+#[cfg(feature = "metrics")]
+mod metrics;
+mod nested;
+mod overload;
+mod pipeline;
+mod pipeline_time;
+mod probing;
+mod quantile;
+mod racing;
+mod readiness;
+mod retry;
+mod serving;
+mod shedding;
+mod sliding;
+mod tokens;
+mod tokens_oracle;
+#[cfg(feature = "tokio")]
+mod tokio;
+#[cfg(feature = "tower")]
+mod tower;
+#[cfg(feature = "tower")]
+mod tower_context;
+#[cfg(feature = "tower")]
+mod tower_peers;

@@ -1,0 +1,16 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+#[cfg(feature = "conformance")]
+mod support;
+
+#[cfg(feature = "conformance")]
+mod breaches;
+#[cfg(feature = "conformance")]
+mod conformance;
+#[cfg(all(feature = "conformance", feature = "faulty"))]
+mod faulty;
+mod laws;
+#[cfg(feature = "memory")]
+mod memory;
+#[cfg(all(feature = "conformance", feature = "faulty", feature = "metrics", feature = "tracing"))]
+mod observed;

@@ -1,0 +1,13 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod oracle;
+
+mod crash;
+mod damage;
+mod directory;
+mod hostile;
+mod laws;
+mod log;
+mod restart;
+mod simulated;
+mod space;

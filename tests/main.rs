@@ -1,0 +1,5 @@
+//! The cross-crate tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod pictures;
+#[path = "sim/raft.rs"]
+mod raft_simulation;
