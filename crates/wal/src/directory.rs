@@ -1,18 +1,27 @@
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use rustix::fs::FlockOperation;
-
 use crate::{Claim, Disk, File, Open};
 
-/// A directory of the file system, held under an exclusive lock while any clone of it lives.
+#[cfg_attr(unix, path = "directory/unix.rs")]
+#[cfg_attr(windows, path = "directory/windows.rs")]
+mod platform;
+
+/// A [`Disk`] backed by a file system directory, which stays locked until the last clone is dropped.
 ///
-/// Syncs are `fdatasync` for files and `fsync` for the directory. The lock is an advisory `flock` on the
-/// file `lock`; the kernel drops it with the process, so a killed process leaves nothing to clean up.
+/// | Platform | File sync | Directory sync | Lock on the file `lock` |
+/// |---|---|---|---|
+/// | Linux | `fdatasync` | `fsync` | advisory `flock` |
+/// | macOS | `F_FULLFSYNC` | `F_FULLFSYNC` | advisory `flock` |
+/// | Windows | `FlushFileBuffers` | `FlushFileBuffers` | opened without write sharing |
+///
+/// The operating system releases the lock when the process dies, so a crash needs no cleanup.
+///
+/// Use a local file system (NTFS on Windows). A log does not open on one that refuses to sync directories.
+/// Linux is tested; macOS and Windows are only compiled.
 #[derive(Clone, Debug)]
 pub struct Directory {
     inner: Arc<Inner>,
@@ -22,7 +31,7 @@ pub struct Directory {
 struct Inner {
     path: PathBuf,
     directory: fs::File,
-    _lock: fs::File,
+    _lock: platform::Lock,
     /// Whether a log of this process is open here: the lock can't tell clones apart.
     claimed: Arc<AtomicBool>,
 }
@@ -36,9 +45,8 @@ impl Directory {
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
         create_durably(&path)?;
-        let directory = fs::File::open(&path)?;
-        let lock = fs::File::options().create(true).truncate(false).write(true).open(path.join(LOCK))?;
-        rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive)?;
+        let directory = platform::open_directory(&path)?;
+        let lock = platform::Lock::acquire(&path.join(LOCK))?;
         Ok(Self { inner: Arc::new(Inner { path, directory, _lock: lock, claimed: Arc::default() }) })
     }
 
@@ -98,11 +106,11 @@ impl Disk for Directory {
 
 impl File for fs::File {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        FileExt::read_at(self, buffer, offset)
+        platform::read_at(self, buffer, offset)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        FileExt::write_all_at(self, bytes, offset)
+        platform::write_all_at(self, bytes, offset)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -127,21 +135,17 @@ fn create_durably(path: &Path) -> io::Result<()> {
     }
     match fs::create_dir(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => fs::File::open(parent)?.sync_all(),
+        _ => platform::open_directory(parent)?.sync_all(),
     }
 }
 
-/// Makes the name of a directory durable, as far as its parent may be opened. A mount point's name is not
-/// the parent's to lose.
+/// Makes a directory's entry in its parent durable, unless it is a mount point or the parent is inaccessible.
 fn sync_name(path: &Path) -> io::Result<()> {
-    let parent = match fs::File::open(parent(path)) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(()),
-        parent => parent?,
-    };
-    if parent.metadata()?.dev() != fs::metadata(path)?.dev() {
-        return Ok(());
+    match platform::open_directory(parent(path)) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        _ if platform::is_mount_point(path, parent(path))? => Ok(()),
+        parent => parent?.sync_all(),
     }
-    parent.sync_all()
 }
 
 fn parent(path: &Path) -> &Path {

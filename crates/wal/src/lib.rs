@@ -5,7 +5,7 @@
 mod claim;
 mod clean;
 mod config;
-#[cfg(unix)]
+#[cfg(any(unix, windows))]
 mod directory;
 mod disk;
 mod error;
@@ -21,13 +21,16 @@ mod stage;
 mod stream;
 mod write;
 
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use claim::Claim;
 pub use config::Config;
-#[cfg(unix)]
+#[cfg(any(unix, windows))]
 pub use directory::Directory;
 pub use disk::{Disk, File, Open};
 pub use error::Error;
 pub use log::Log;
+pub use quorate_core::{Outcome, StoreId};
 pub use sealed::Sealed;
 pub use simulated::{Chances, CrashFates, SimulatedDisk, SimulatedFile, Tear};
 pub use stream::StreamId;

@@ -7,7 +7,7 @@ use quorate_core::StoreId;
 
 use crate::claim::Ended;
 use crate::clean::Cleaner;
-#[cfg(unix)]
+#[cfg(any(unix, windows))]
 use crate::directory::Directory;
 use crate::disk::read_full;
 use crate::format::{GROUP_HEADER, Kind, Record};
@@ -29,7 +29,7 @@ use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
 ///
 /// A write or sync that fails ends the log: see [`Error::Write`].
 #[derive(Debug)]
-pub struct Log<#[cfg(unix)] D: Disk = Directory, #[cfg(not(unix))] D: Disk> {
+pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(unix, windows)))] D: Disk> {
     pub(crate) disk: D,
     pub(crate) config: Config,
     pub(crate) store: StoreId,
@@ -73,7 +73,7 @@ pub(crate) struct Segment<F> {
     pub(crate) file: Option<(String, F)>,
 }
 
-#[cfg(unix)]
+#[cfg(any(unix, windows))]
 impl Log<Directory> {
     /// Opens the log in a directory, made new if it is missing, with the default [`Config`].
     ///
