@@ -1,4 +1,16 @@
-//! Checkers that say which consistency a recorded history really had. They need no simulator.
+//! Consistency checkers for recorded histories. They work with or without the simulator.
+//!
+//! | Property | Checker |
+//! |---|---|
+//! | Linearizability | [`linearizable`], then [`minimal`] for a counterexample |
+//! | Sequential consistency | [`sequential`], then [`minimal_sequential`] |
+//! | Causal consistency | [`causal::causal`] |
+//! | Session guarantees | [`session::sessions`] |
+//! | Eventual consistency | [`convergence::converged`], [`convergence::additions`] |
+//! | Transaction isolation | [`txn`] |
+//!
+//! Build a [`History`] in code or [`read`] one from a file. The built-in models are [`Register`], [`Kv`], [`Counter`],
+//! [`Queue`], [`Set`], [`Lock`] and [`AppendList`]. Implement [`Model`] for other objects.
 pub mod causal;
 pub mod convergence;
 mod history;

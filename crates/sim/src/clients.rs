@@ -13,13 +13,12 @@ use crate::swarm::Swarm;
 use crate::violation::Violation;
 use crate::world::World;
 
-/// Clients in a simulated world: each asks a node, waits for the answer and asks again, and all that they ask and are told
-/// is recorded for the [checkers](crate::check).
+/// Simulated clients that send requests to nodes and record a history for the [checkers](crate::check).
 ///
-/// A request that gets no answer in time is *unknown*, never failed: its node may have crashed with it, or may still be at
-/// work. Its client then goes on as another process, as a user would who tries again.
+/// Each client has one request in flight. A request that times out is recorded as *unknown*, because it may still take
+/// effect. The client then continues under a new process ID, and a late response is ignored.
 ///
-/// A node answers through [`Answers`], of which whoever starts it gives it a clone.
+/// Give each node a clone of [`answers`](Self::answers) to respond through.
 ///
 /// ```
 /// use quorate_core::Time;
@@ -56,38 +55,41 @@ use crate::world::World;
 /// });
 /// # Ok::<(), quorate_sim::SeedsError>(())
 /// ```
+#[doc(alias("workload", "load generator"))]
 #[derive(Debug)]
 pub struct Clients<I = Call, O = Value> {
     recorder: Recorder<I, O>,
     answers: Answers<O>,
     clients: Vec<Client>,
-    /// What is asked and has no answer yet: by whom.
+    /// The client index of each request in flight.
     open: BTreeMap<RequestId, usize>,
     processes: u64,
     requests: u64,
     rng: Rng,
-    /// How long a client waits before it asks again.
+    /// Think time between a response and the client's next request. Default: 1 to 50 ms.
     pub think: Range<Duration>,
-    /// How long a client waits for an answer; the request is unknown then.
+    /// How long a client waits before it records the outcome as unknown. Default: 1 s.
     pub timeout: Duration,
 }
 
-/// Names a request, uniquely in a run: from 1 on, in the order of asking.
+/// A request ID, unique within one [`Clients`]. IDs count up from 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// What a client asks.
+/// A client request: the operation to record and the task to deliver.
+#[doc(alias = "request")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Asked<I, T> {
-    /// The object, [`Value::Nil`] where there is but one.
+    /// The object's key, or [`Value::Nil`] if there is only one object.
     pub key: Value,
-    /// The call, as it is recorded.
+    /// The operation to record in the history.
     pub call: I,
-    /// The task that a node is given for it.
+    /// The task to deliver to the node.
     pub task: T,
 }
 
-/// Where nodes answer. A clone is another handle of the same.
+/// The channel through which nodes respond to [`Clients`]. Clones share the channel.
+#[doc(alias = "responses")]
 #[derive(Debug)]
 pub struct Answers<O = Value>(Rc<RefCell<Vec<Answered<O>>>>);
 
@@ -96,13 +98,13 @@ type Answered<O> = (RequestId, Option<O>);
 #[derive(Debug)]
 struct Client {
     process: u64,
-    /// When it asks next, or gives up waiting.
+    /// When the client next sends a request or times out.
     next: Time,
     asked: Option<(RequestId, Ticket)>,
 }
 
 impl<I, O> Clients<I, O> {
-    /// So many clients, with a history of their own. They think for 1 to 50 ms and wait for a second.
+    /// Creates `clients` clients with an empty history.
     pub fn new(swarm: &mut Swarm, clients: usize) -> Self {
         let client = |process| Client { process, next: Time::ZERO, asked: None };
         Self {
@@ -118,31 +120,32 @@ impl<I, O> Clients<I, O> {
         }
     }
 
-    /// A handle for the nodes.
+    /// Returns the response channel to give to the nodes.
     pub fn answers(&self) -> Answers<O> {
         self.answers.clone()
     }
 
-    /// What was asked and told so far.
+    /// Returns the recorder that holds the history.
     pub fn recorder(&self) -> &Recorder<I, O> {
         &self.recorder
     }
 
-    /// How many requests there were.
+    /// Returns the number of requests generated so far.
     pub fn requests(&self) -> u64 {
         self.requests
     }
 
-    /// How many requests wait for an answer.
+    /// Returns the number of requests in flight.
     pub fn waiting(&self) -> usize {
         self.open.len()
     }
 
-    /// Runs the world until `limit`, with the clients at work. Each asks any node that is up; `ask` says what.
+    /// Runs the world under client load until `limit`. `ask` generates each request, which goes to a random running
+    /// node.
     ///
     /// # Errors
     ///
-    /// As [`World::run_until`].
+    /// See [`World::run_until`].
     pub fn run<N: Node>(
         &mut self,
         world: &mut World<N>,
@@ -168,11 +171,11 @@ impl<I, O> Clients<I, O> {
         Ok(())
     }
 
-    /// Runs the world until every request has an answer or its time is over, and asks nothing new.
+    /// Runs the world, without new requests, until each request in flight completes or times out.
     ///
     /// # Errors
     ///
-    /// As [`World::run_until`].
+    /// See [`World::run_until`].
     pub fn finish<N: Node>(&mut self, world: &mut World<N>) -> Result<(), Violation> {
         while let Some(next) = self.clients.iter().filter(|c| c.asked.is_some()).map(|c| c.next).min() {
             let answers = self.answers.clone();
@@ -231,7 +234,7 @@ impl<I, O> Clients<I, O> {
         }
     }
 
-    /// Whatever the client still waits for is unknown from now on, and the client another.
+    /// Leaves the pending request unknown and gives the client a new process ID.
     fn give_up(&mut self, place: usize) {
         let client = &mut self.clients[place];
         if let Some((request, ticket)) = client.asked.take() {
@@ -244,12 +247,12 @@ impl<I, O> Clients<I, O> {
 }
 
 impl<O> Answers<O> {
-    /// A request was carried out, with this result.
+    /// Reports that a request succeeded with `output`.
     pub fn done(&self, request: RequestId, output: O) {
         self.0.borrow_mut().push((request, Some(output)));
     }
 
-    /// A request was not carried out and never will be. What merely may not have been must be given no answer at all.
+    /// Reports that a request did not and will not take effect. If the outcome is uncertain, do not respond.
     pub fn failed(&self, request: RequestId) {
         self.0.borrow_mut().push((request, None));
     }
@@ -261,10 +264,10 @@ impl<O> Clone for Answers<O> {
     }
 }
 
-/// Time must pass, whatever the durations are.
+/// Enforces a minimum delay so that simulated time advances.
 fn soon(duration: Duration) -> Duration {
     duration.max(Duration::from_micros(1))
 }
 
-/// How long clients wait where no node is up.
+/// Retry delay while all nodes are down.
 const NOBODY: Duration = Duration::from_millis(1);

@@ -4,16 +4,15 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// A node's wall clock: what the people there would set, and what may jump in either direction.
+/// A node's simulated wall clock, which can jump in either direction.
 ///
-/// The time in [`Node::handle`](crate::Node::handle) is that of the monotonic clock, which drifts and may leap
-/// forward but never goes back; protocols belong on it. This one is for code that stamps data. A clone is
-/// another handle of the same clock.
+/// Use it to timestamp data. For timeouts, use the monotonic time passed to [`Node::handle`](crate::Node::handle),
+/// which can drift and jump forward but not backward. Clones share the clock.
 #[derive(Clone, Debug, Default)]
 pub struct WallClock(Rc<Cell<Time>>);
 
 impl WallClock {
-    /// What it showed when the event began that the node is handling.
+    /// Returns the wall time at the start of the event that the node is handling.
     pub fn now(&self) -> Time {
         self.0.get()
     }
@@ -23,7 +22,7 @@ impl WallClock {
     }
 }
 
-/// How a node's clocks run, seen from the world's.
+/// The mapping from global time to a node's clocks.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
     // At this moment of the world the node's monotonic clock showed that.
@@ -55,7 +54,7 @@ impl Clock {
         self.wall.clone()
     }
 
-    /// The node's time at a moment of the world; its wall clock shows that moment from now on.
+    /// Returns the node's monotonic time at global time `now`, and updates its wall clock.
     pub(crate) fn read(&self, now: Time) -> Time {
         let local = self.local(now);
         let mut wall = i128::from(local.as_nanos()) + i128::from(self.wall_ahead);
@@ -76,7 +75,7 @@ impl Clock {
         self.local + Duration::from_nanos(run.clamp(0, i128::from(u64::MAX)) as u64)
     }
 
-    /// The moment of the world at which the node's clock will show `local`, or has.
+    /// Converts the node's monotonic time to global time.
     pub(crate) fn world(&self, local: Time) -> Time {
         if self.is_true || local == Time::MAX {
             return local;
@@ -89,7 +88,7 @@ impl Clock {
         if self.local(at) < local { at + Duration::from_nanos(1) } else { at }
     }
 
-    /// From `now` on the clock gains so many millionths, or loses them.
+    /// Sets the drift from `now` on, in parts per million.
     pub(crate) fn set_drift(&mut self, now: Time, drift_ppm: i64) {
         self.local = self.local(now);
         self.world = now;
@@ -105,12 +104,12 @@ impl Clock {
         self.is_true = false;
     }
 
-    /// The wall clock is never wrong by more than this from now on.
+    /// Bounds the wall clock's error.
     pub(crate) fn bound(&mut self, nanos: i64) {
         self.wall_error_max = Some(nanos);
     }
 
-    /// The wall clock may be wrong by so much more.
+    /// Raises the bound on the wall clock's error.
     pub(crate) fn widen(&mut self, nanos: i64) {
         self.wall_error_max = self.wall_error_max.map(|most| most.saturating_add(nanos));
     }
@@ -120,14 +119,14 @@ impl Clock {
         self.wall_error_max = None;
     }
 
-    /// The wall clock is wrong by so much from now on.
+    /// Sets the wall clock's offset from the true time.
     pub(crate) fn set_wall_error(&mut self, now: Time, nanos: i64) {
         let monotonic_error = i128::from(self.local(now).as_nanos()) - i128::from(now.as_nanos());
         let ahead = WALL_START.as_nanos() as i128 + i128::from(nanos) - monotonic_error;
         self.wall_ahead = ahead.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
     }
 
-    /// The wall clock is set, in either direction.
+    /// Steps the wall clock forward or backward.
     pub(crate) fn set_wall(&mut self, by_nanos: i64) {
         self.wall_ahead = self.wall_ahead.saturating_add(by_nanos);
     }

@@ -1,10 +1,9 @@
-//! Async nodes on tokio's paused clock, over a faulty transport: for code that awaits, spawns and sleeps, and so
-//! can't be a [`Node`](crate::Node) of a [`World`](crate::World).
+//! Simulation of async code on Tokio's paused clock, over a fault-injecting transport.
 //!
-//! A [`Program`] says how a node is started over the [`Transport`](quorate_transport::Transport) it is given, and
-//! keeps what survives its crashes. [`simulate`] makes a cluster of them in one thread and runs a scenario, with
-//! the same three steps as in a world: [`Cluster::unleash`] lets [`Faults`](crate::Faults) loose that were drawn
-//! from the seed, [`Cluster::heal`] ends them, and [`Cluster::demand`] asks for progress within a bound.
+//! Use this module for code that awaits, spawns or sleeps and so cannot be a [`Node`](crate::Node). Implement
+//! [`Program`] and pass a scenario to [`simulate`]. A typical scenario starts fault injection ([`Cluster::unleash`]),
+//! stops it ([`Cluster::heal`]) and checks liveness ([`Cluster::demand`]). [`Seeds`](crate::Seeds) reports, shrinks and
+//! replays failures.
 //!
 //! ```
 //! # use std::time::Duration;
@@ -28,25 +27,26 @@
 //! # Ok::<(), quorate_sim::SeedsError>(())
 //! ```
 //!
-//! # What is simulated
+//! # Faults
 //!
-//! The nodes' transports are a [`MemoryNetwork`](quorate_transport::MemoryNetwork) behind
-//! [`Faulty`](quorate_transport::Faulty): messages are lost, doubled, delayed and reordered; links are cut, slow or
-//! clogged. Nodes crash and start again. Pauses, wrong clocks and faults of disks are not: tokio's clock is one for
-//! all, and disks are the program's. [`promise`] is a promise of what there is; narrow it to what your protocol
-//! survives, or widen it by what it survives beyond the contract of a transport.
+//! Nodes communicate over a [`MemoryNetwork`](quorate_transport::MemoryNetwork) wrapped in
+//! [`Faulty`](quorate_transport::Faulty). Messages can be lost, duplicated, delayed and reordered. Links can be cut,
+//! slowed or clogged. Nodes can crash and restart.
+//!
+//! Corruption, process pauses and clock faults are not supported; all nodes share Tokio's clock. The program must
+//! inject any disk faults itself. Start from the fault model that [`promise`] returns.
 //!
 //! # Determinism
 //!
-//! The runtime has one thread and its clock stands still while anything can run, so the same seed takes the same
-//! course as long as the nodes do: `tokio::select!` must be `biased`, because tokio draws the order of its
-//! branches; no other threads but those of `spawn_blocking`, for which the clock waits; no clock but tokio's, and no
-//! randomness but that from [`Boot::seed`]. A report says so when a failing seed went differently the second time.
+//! The runtime has one thread, and time advances only when all tasks are idle. For a seed to replay, the program must
+//! use `biased` in `tokio::select!`, read only Tokio's clock, and derive randomness from [`Boot::seed`]. It must use no
+//! threads except through `spawn_blocking`, for which the clock waits. A failure report warns if its seed did not
+//! replay.
 //!
-//! # Costs
+//! # Cost
 //!
-//! Far slower than a [`World`](crate::World), because each message is tasks, timers and locks: what can be a core
-//! should be tried as one. A task that spins without ever waiting keeps the clock from going on, and the run from ending.
+//! Each message involves tasks, timers and locks, so prefer the much faster [`World`](crate::World) for sans-IO code. A
+//! task that never waits stops the clock and hangs the run.
 
 mod boot;
 mod cluster;

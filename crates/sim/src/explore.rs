@@ -15,24 +15,10 @@ use self::catalogue::Catalogue;
 use crate::node::{Node, Start};
 use crate::violation::Violation;
 
-/// Goes through every order of events in a small scope, breadth-first, over the same [`Node`] that the
-/// [`World`](crate::World) runs. The first violation it comes to has a shortest path.
+/// A bounded model checker that explores all event interleavings of a small cluster.
 ///
-/// From each state, every message under way may be delivered, every task may be done, every pending deadline
-/// may pass, whatever the time, a node may crash and start again, and the test's offers may be taken up. A
-/// message that is delivered may be delivered once more for each duplicate allowed; one that is never
-/// delivered was lost, so losing needs no step of its own, and neither does delay. Equal messages under way
-/// from one node to another are counted, and so are equal tasks of a node; beyond 30 deliveries of one the
-/// exploration goes on with 30, is not complete, and [says so](Explored::complete). A node that sends the same again
-/// and again wants [`any_duplicates`](Explorer::any_duplicates), which counts nothing.
-///
-/// Nodes are told apart by [`Node::fingerprint`], which must cover all that decides what they do but times
-/// and generators, and a node that has none breaks the promise that `nodes have fingerprints`; messages and
-/// tasks by what `Debug` says of them. What a node does with an event is computed once and looked up from then on, which is what makes tens of millions of states affordable: a state is a
-/// handful of numbers. States themselves are told apart by 64 bits: among a hundred million of them the chance
-/// that any two are taken for one is about one in four thousand.
-///
-/// `H` is what is remembered along a path beyond the nodes themselves, such as what was ever committed.
+/// It runs the same [`Node`] as a [`World`](crate::World). The search is breadth-first, so a counterexample is a
+/// shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
 ///
 /// ```
 /// use quorate_core::{NodeId, Time};
@@ -66,6 +52,24 @@ use crate::violation::Violation;
 /// .unwrap_err();
 /// assert_eq!(found.steps, ["n1 deadline", "n2 deadline"]);
 /// ```
+///
+/// # Transitions
+///
+/// A step delivers a message, runs a task, fires a pending deadline regardless of its time, crashes and restarts a
+/// node, or injects an [`offer`](Explorer::offer). Loss and delay need no step: the message stays undelivered.
+///
+/// Identical messages on a link, and identical tasks of a node, are counted up to 30 deliveries. Beyond that,
+/// [`Explored::complete`] is false. For nodes that retransmit, use [`any_duplicates`](Explorer::any_duplicates).
+///
+/// # State identity
+///
+/// Nodes are compared by [`Node::fingerprint`], which must cover everything that affects behaviour except times and
+/// RNGs. A node without one fails as `nodes have fingerprints`. Messages and tasks are compared by their `Debug`
+/// output. Each node transition is computed once and cached.
+///
+/// Global states are compared by a 64-bit hash. With 100 million states, the probability of any collision is about 1 in
+/// 4,000.
+#[doc(alias("model checker", "model checking"))]
 pub struct Explorer<N: Node, H = ()> {
     ids: Vec<NodeId>,
     start: Box<StartFn<N>>,
@@ -93,34 +97,37 @@ type RememberFn<N, H> = dyn Fn(&mut H, NodeId, &N) -> Result<(), Violation>;
 type PropertyFn<N, H> = dyn Fn(&Scene<'_, N, H>) -> Result<(), String>;
 type GoalFn<N, H> = dyn Fn(&Scene<'_, N, H>) -> bool;
 
-/// Something that the test asks of a node, once in a path.
+/// An external input, injected at most once per path.
 struct Offer<N: Node> {
     name: &'static str,
     task: Box<dyn Fn() -> N::Task>,
     fits: Box<dyn Fn(&N) -> bool>,
 }
 
-/// A state, as properties see it.
+/// A global state, as passed to an [`Explorer`]'s properties and goals.
+#[doc(alias = "global state")]
 pub struct Scene<'a, N, H> {
     nodes: Vec<(NodeId, &'a N)>,
     history: &'a H,
 }
 
 impl<'a, N, H> Scene<'a, N, H> {
-    /// All nodes, in the order in which the explorer was given them.
+    /// Returns the nodes in the order given to [`Explorer::new`].
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &'a N)> + '_ {
         self.nodes.iter().copied()
     }
 
-    /// What is remembered of the path.
+    /// Returns the history variable; see [`Explorer::remember`].
     pub fn history(&self) -> &'a H {
         self.history
     }
 }
 
 impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
-    /// An exploration of these nodes. `start` makes a node, at first and after each crash; like the node, it
-    /// must be deterministic, and it must give its generator no part in what the fingerprint covers.
+    /// Creates an explorer for the given nodes.
+    ///
+    /// `start` builds a node initially and after each crash. It must be deterministic, and the RNG must not affect the
+    /// fingerprinted state.
     pub fn new<I: Into<NodeId>>(
         ids: impl IntoIterator<Item = I>,
         start: impl Fn(Start<N>) -> Result<N, Violation> + 'static,
@@ -144,12 +151,14 @@ impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
         }
     }
 
-    /// Remembers something along each path: called with the node that an event happened to, after it. It is a
-    /// part of the state, so remember as little as the properties need; and since one node stands for all that
-    /// have its fingerprint, look only at what the fingerprint covers.
+    /// Adds a history variable, such as the set of entries ever committed.
     ///
-    /// Call it before [`property`](Explorer::property), [`goal`](Explorer::goal) and
-    /// [`deadlines`](Explorer::deadlines): what they see depends on it.
+    /// After each event, `remember` updates it from the node that handled the event. Read only fingerprinted state.
+    /// Keep the variable small, because it is part of the global state.
+    ///
+    /// **Call this first.** It discards earlier calls to [`property`](Explorer::property), [`goal`](Explorer::goal) and
+    /// [`deadlines`](Explorer::deadlines).
+    #[doc(alias("history variable", "ghost state"))]
     pub fn remember<H: Clone + Eq + Hash>(
         self,
         history: H,
@@ -176,7 +185,8 @@ impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
 }
 
 impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
-    /// What must hold in every state.
+    /// Adds an invariant that must hold in every state.
+    #[doc(alias = "invariant")]
     #[must_use]
     pub fn property(
         mut self,
@@ -187,15 +197,18 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// What should come about in some state, so that the test can assert that the exploration was about
-    /// something: see [`Explored::reached`].
+    /// Adds a reachability goal. Assert on [`Explored::reached`] to show that the search was not vacuous.
     #[must_use]
     pub fn goal(mut self, name: &'static str, reached: impl Fn(&Scene<'_, N, H>) -> bool + 'static) -> Self {
         self.goals.push((name, Box::new(reached)));
         self
     }
 
-    /// A task that the test gives to any one node that it fits, at any time, once or never. At most 32.
+    /// Adds an external input: a task delivered at most once per path, at any step, to a node that `fits` accepts.
+    ///
+    /// # Panics
+    ///
+    /// If there are already 32 offers.
     #[must_use]
     pub fn offer(
         mut self,
@@ -208,46 +221,44 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Bounds time: a node's deadline passes only while this says so, of the node and of what is remembered.
-    /// All may pass unless told.
+    /// Bounds the search by firing a node's deadline only if `may_pass` returns true. By default any deadline can fire.
     #[must_use]
     pub fn deadlines(mut self, may_pass: impl Fn(&N, &H) -> bool + 'static) -> Self {
         self.may_pass = Box::new(may_pass);
         self
     }
 
-    /// Says that the nodes are all alike at the start, but for their names: whatever begins with another node is then
-    /// the same with the names exchanged, so only what begins with the first is looked at. It divides the states by up to
-    /// the number of nodes.
+    /// Enables symmetry reduction: only paths whose first step is on the first node are explored.
     ///
-    /// Sound if the nodes make no difference between names, by order or otherwise, and neither do offers, bounds,
-    /// properties and what is remembered. Beyond the first step names have been told apart by what happened, and no
-    /// symmetry is sought.
+    /// This divides the state count by up to the number of nodes. It is sound only if nodes start identical except for
+    /// their IDs, and no node, offer, bound, property or history variable favours or orders IDs.
+    #[doc(alias = "symmetry reduction")]
     #[must_use]
     pub fn alike(mut self) -> Self {
         self.alike = true;
         self
     }
 
-    /// Tasks that are done at once, before anything else happens to the node, unless a crash comes first: a
-    /// disk whose writes the node waits for. Fewer orders, where the delay of such a task is no more than a
-    /// delay of what it sends. Those that an urgent task leads to come before its siblings, and those of a life that
-    /// ends are not done.
+    /// Marks tasks that run before the node's next event, unless it crashes first, such as blocking disk writes.
+    ///
+    /// Use this to prune interleavings when delaying a task only delays the messages it sends. Urgent tasks run
+    /// depth-first, and a crash discards those that remain.
     #[must_use]
     pub fn urgent(mut self, is_urgent: impl Fn(&N::Task) -> bool + 'static) -> Self {
         self.is_urgent = Box::new(is_urgent);
         self
     }
 
-    /// How many crashes there are at most, of all nodes together. None unless told. A node that crashes starts
-    /// again at once: being down for a while is not being delivered anything.
+    /// Sets the maximum number of crashes per path, across all nodes. Default: 0.
+    ///
+    /// A crashed node restarts immediately. Paths that deliver nothing to it cover downtime.
     #[must_use]
     pub fn crashes(mut self, most: u32) -> Self {
         self.crashes = most;
         self
     }
 
-    /// How often a message may be delivered beyond the first time. Never unless told; more than 29 is
+    /// Sets the maximum number of redeliveries per message. Default: 0. More than 29 means
     /// [`any_duplicates`](Explorer::any_duplicates).
     #[must_use]
     pub fn duplicates(mut self, most: u32) -> Self {
@@ -255,44 +266,45 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Lets a message be delivered any number of times. That is more than any bound, and yet takes fewer states:
-    /// nothing need be counted.
+    /// Allows unlimited redelivery. This can need fewer states than a bound, because deliveries are not counted.
     #[must_use]
     pub fn any_duplicates(mut self) -> Self {
         self.duplicates = state::ANY - 1;
         self
     }
 
-    /// Forgets messages that can't do anything any more. `lasts` says of a node and a message to it: if the
-    /// message does nothing now, it never will, on any path from here. Whether it does nothing now, the
-    /// explorer finds out itself: the node stays as it is, and all that it sends is under way already. States
-    /// that differ in such messages only are then one.
+    /// Prunes obsolete messages, merging states that differ only in them.
+    ///
+    /// `lasts` must return true only if a message that has no effect on the node now can never have one later. "No
+    /// effect" means that the node is unchanged and everything it sends is already in flight; the explorer tests that
+    /// itself.
     #[must_use]
     pub fn spent(mut self, lasts: impl Fn(&N, &N::Message) -> bool + 'static) -> Self {
         self.lasts = Some(Box::new(lasts));
         self
     }
 
-    /// Ends the exploration, incomplete, at so many states. 100 million unless told; each costs some 20 bytes,
-    /// and some hundred while it waits to be looked at.
+    /// Stops the search, as incomplete, at this many states. Default: 100 million.
+    ///
+    /// A state takes about 20 bytes, and on the order of 100 while it is queued.
     #[must_use]
     pub fn states_max(mut self, most: u64) -> Self {
         self.states_max = most.min(u64::from(u32::MAX) - 1);
         self
     }
 
-    /// Is told of each depth when it is done.
+    /// Sets a progress callback, called after each search depth.
     #[must_use]
     pub fn watch(mut self, watch: impl FnMut(&Level) + 'static) -> Self {
         self.watch = Some(Box::new(watch));
         self
     }
 
-    /// Explores.
+    /// Runs the search. Check [`Explored::complete`] before treating success as exhaustive.
     ///
     /// # Errors
     ///
-    /// The first violation found, with a shortest path to it.
+    /// Returns the first violation found, with a shortest path to it.
     pub fn run(mut self) -> Result<Explored, Box<CounterExample>> {
         let watch = self.watch.take();
         let history = self.history.clone();

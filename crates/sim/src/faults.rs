@@ -10,112 +10,133 @@ use crate::network::Link;
 use crate::partition::PartitionKind;
 use crate::promise::DiskPromise;
 
-/// Which faults a run has, and how strong they are.
+/// The fault injection settings of one run.
+///
+/// Generate them from the seed with [`draw`](Self::draw) or [`draw_within`](Self::draw_within), or set them directly.
+/// Apply them with [`World::unleash`](crate::World::unleash). A schedule of `None` disables that fault.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_sim::{Faults, Rhythm, Victim};
+///
+/// // Crash the leader about once a second, and lose 1% of messages.
+/// let ms = Duration::from_millis;
+/// let mut faults = Faults::none();
+/// faults.crashes = Some(Rhythm { every: ms(1_000), lasting: ms(50)..ms(500) });
+/// faults.victims = vec![Victim::Prominent];
+/// faults.link.loss = 10_000;
+/// ```
+#[doc(alias("fault injection", "nemesis", "chaos"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Faults {
-    /// How the links behave.
+    /// Latency and per-message faults on all links.
     pub link: Link,
-    /// When links are cut, if ever.
+    /// The schedule of network partitions. Requires at least one of `partition_kinds`.
     pub partitions: Option<Rhythm>,
-    /// Which shapes of partitions there are. Slow and clogged links come in these shapes too.
+    /// The partition shapes to choose from. They also select which links are slowed or clogged.
     pub partition_kinds: Vec<PartitionKind>,
-    /// When links are slow, if ever.
+    /// The schedule of link slowdowns.
     pub slowness: Option<Rhythm>,
-    /// How many times longer a message then takes, at most.
+    /// The maximum latency multiplier of a slow link.
     pub slow_factor_max: u32,
-    /// When links are clogged, if ever: what is sent waits until the clog is gone, and then arrives at once.
+    /// The schedule of clogs. A clogged link buffers messages and then delivers them in a burst.
     pub clogs: Option<Rhythm>,
-    /// When nodes crash, if ever, and how long they stay down.
+    /// The schedule of crashes and their downtime. Requires at least one of `victims`.
     pub crashes: Option<Rhythm>,
-    /// Whom it hits.
+    /// The crash targets to choose from.
     pub victims: Vec<Victim>,
-    /// Crash a node that has just become prominent, at times: the rarest bugs lie in the first moments of a
-    /// reign that end it.
+    /// Crashes of newly elected leaders, which expose bugs at the start of a term.
     pub coups: Option<Coup>,
-    /// At most so many nodes are down at once: a crash beyond that does not happen. `None` for no limit. A node that
-    /// ends itself is not held back, and asks [`Allowance`](crate::Allowance) before it lets its disk fail.
+    /// The maximum number of nodes down at once, or `None` for no limit. Scheduled crashes beyond it are skipped. Nodes
+    /// that crash themselves should consult [`Allowance`](crate::Allowance).
     pub down_max: Option<usize>,
-    /// When a node stands still, if ever, as if its process had been stopped: its clock goes on.
+    /// The schedule of process pauses. A paused node's clock keeps running.
     pub pauses: Option<Rhythm>,
-    /// What the clocks do.
+    /// Clock faults.
     pub clocks: Clocks,
-    /// What the disks do.
+    /// Disk faults.
     pub disks: Disks,
 }
 
-/// How wrong clocks are.
+/// Clock faults: skew, drift and jumps. The default has none.
+#[doc(alias("clock skew", "clock drift"))]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Clocks {
-    /// A wall clock is wrong by up to this, either way, from the moment the faults begin. However much the clocks drift,
-    /// it stays within this and [`jump_max`](Self::jump_max) together, as if somebody set it now and then.
+    /// The maximum initial wall-clock offset, in either direction. Despite drift, the total error stays within this
+    /// plus [`jump_max`](Self::jump_max).
     pub skew_max: Duration,
-    /// A node's clocks gain or lose up to so many millionths.
+    /// The maximum drift in either direction, in parts per million.
     pub drift_ppm_max: u32,
-    /// When a clock jumps, if ever: the monotonic one ahead, the wall clock either way.
+    /// The schedule of jumps. Monotonic clocks jump forward; wall clocks jump either way.
     pub jumps: Option<Rhythm>,
-    /// How far it jumps at most, each time.
+    /// The maximum size of one jump.
     pub jump_max: Duration,
 }
 
-/// What disks do. Stalls are carried out by the world, for tasks that [`Node::is_disk_task`] names; the rest is
-/// the node's to carry out on its own simulated disk: `quorate_wal::SimulatedDisk::set_chances` takes these numbers, and
-/// `examples/hello_disk.rs` shows the whole of it. [`Node::disk_faults`] declares what of it all there is.
+/// Disk faults. The default has none.
 ///
-/// [`Node::is_disk_task`]: crate::Node::is_disk_task
-/// [`Node::disk_faults`]: crate::Node::disk_faults
+/// The world implements stalls, for the tasks that [`Node::is_disk_task`](crate::Node::is_disk_task) selects. The node
+/// must inject the other faults itself, for example through `set_chances`, `rot` and `crash` of
+/// `quorate_wal::SimulatedDisk`; see `examples/hello_disk.rs`. Declare the supported faults in
+/// [`Node::disk_faults`](crate::Node::disk_faults).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Disks {
-    /// When a disk answers nothing for a while, if ever.
+    /// The schedule of disk stalls.
     pub stalls: Option<Rhythm>,
-    /// How late a completion is told, at most; two of them may change places.
+    /// The maximum delay of an I/O completion. Delays can reorder completions.
     pub completion_delay_max: Duration,
-    /// How likely an operation finds the disk full, in millionths.
+    /// The probability that an operation finds the disk full, in parts per million.
     pub full: u32,
-    /// How likely an operation fails, in millionths.
+    /// The probability of an I/O error, in parts per million.
     pub failures: u32,
-    /// How likely a crash leaves a flipped bit behind, in millionths.
+    /// The probability that a crash leaves a flipped bit, in parts per million.
     pub rot: u32,
-    /// How likely a write lands in the wrong place, in millionths.
+    /// The probability that a write lands at the wrong offset, in parts per million.
     pub misdirected_writes: u32,
-    /// How likely a sync does nothing and says it did, in millionths.
+    /// The probability that a sync reports success without persisting data, in parts per million.
     pub lying_syncs: u32,
-    /// Of how many nodes the disk may be lost for good.
+    /// The maximum number of nodes that permanently lose their disk.
     pub lost_max: usize,
 }
 
-/// How often something happens, and how long it lasts.
+/// The schedule of a recurring fault.
+#[doc(alias = "schedule")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rhythm {
-    /// From one to the next: half of this to half more.
+    /// The mean interval between faults. Each interval is 0.5 to 1.5 times this.
     pub every: Duration,
-    /// How long each lasts.
+    /// The range of each fault's duration.
     pub lasting: Range<Duration>,
 }
 
-/// How a node that has just become prominent is brought down.
+/// Settings for crashing a newly elected leader.
+///
+/// The fault triggers when [`Node::prominent`](crate::Node::prominent) becomes true. It has no effect unless the node
+/// overrides that method.
+#[doc(alias = "leader crash")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coup {
-    /// How likely, in millionths.
+    /// The probability of a crash, in parts per million.
     pub chance: u32,
-    /// How soon after.
+    /// The delay between the election and the crash.
     pub after: Range<Duration>,
-    /// How long it stays down.
+    /// The downtime.
     pub lasting: Range<Duration>,
 }
 
-/// Whom a crash hits.
+/// The target of a scheduled crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Victim {
-    /// Any one.
+    /// One random running node.
     One,
-    /// One that [`Node::prominent`](crate::Node::prominent) singles out, or any.
+    /// A node for which [`Node::prominent`](crate::Node::prominent) is true, or a random node if there is none.
     Prominent,
-    /// All at once, as if the power had failed.
+    /// All nodes at once, as in a power failure.
     All,
 }
 
 impl Faults {
-    /// None at all.
+    /// Returns settings with no faults.
     pub fn none() -> Self {
         Self {
             link: Link::quiet(),
@@ -136,7 +157,7 @@ impl Faults {
 }
 
 impl Clocks {
-    /// Whether every clock is right, always.
+    /// Whether there are no clock faults.
     #[cfg(feature = "tokio")]
     pub(crate) fn are_true(&self) -> bool {
         self.skew_max.is_zero() && self.drift_ppm_max == 0 && self.jumps.is_none()
@@ -144,7 +165,7 @@ impl Clocks {
 }
 
 impl Disks {
-    /// Says which fault is not among those that `method` declares to be carried out, if there is one.
+    /// Describes the first enabled fault that `method` does not declare.
     pub(crate) fn beyond(&self, declared: &DiskPromise, method: &str) -> Option<String> {
         let all = [
             (self.stalls.is_some() && !declared.stalls, "stalls"),

@@ -6,28 +6,28 @@ use quorate_core::{NodeId, Rng, Time};
 
 use crate::partition::Partition;
 
-/// How the links behave. The chances are in millionths: 10,000 is one in a hundred.
+/// Link latency and per-message faults. Probabilities are in parts per million: 10,000 is 1%.
+#[doc(alias = "packet loss")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Link {
-    /// How long a message takes.
+    /// The range of one-way latency.
     pub latency: Range<Duration>,
-    /// How likely a message is lost.
+    /// The probability that a message is lost.
     pub loss: u32,
-    /// How likely it arrives twice.
+    /// The probability that a message is delivered twice.
     pub duplication: u32,
-    /// How likely it may be overtaken, and overtake: otherwise a link keeps the order.
+    /// The probability that a message is exempt from the link's FIFO order.
     pub reordering: u32,
-    /// How likely it is held up, for up to `straggle_max`.
+    /// The probability that a message is delayed by up to `straggle_max`. Later messages can overtake it.
     pub straggling: u32,
-    /// The longest that a message is held up beyond the latency.
+    /// The maximum extra delay of a straggler.
     pub straggle_max: Duration,
-    /// How likely its bytes are damaged on the way. What then arrives is up to
-    /// [`Node::corrupt`](crate::Node::corrupt): nothing at all, where a checksum guards it.
+    /// The probability that a message is corrupted. [`Node::corrupt`](crate::Node::corrupt) decides what is delivered.
     pub corruption: u32,
 }
 
 impl Link {
-    /// A good local network: a fifth to half a millisecond, in order, nothing lost.
+    /// Returns a fault-free FIFO link with a latency of 0.2 to 0.5 ms.
     pub const fn quiet() -> Self {
         Self {
             latency: Duration::from_micros(200)..Duration::from_micros(500),
@@ -41,11 +41,10 @@ impl Link {
     }
 }
 
-/// The network between the nodes.
+/// The simulated network of a [`World`](crate::World).
 ///
-/// A message is lost if its link is cut when it is sent or when it would arrive. Its fate is drawn from the
-/// network's seed, the link, and how many messages that link has carried: a message more on one link changes
-/// nothing on another.
+/// A message is lost if its link is cut when it is sent or when it would arrive. Its random faults depend only on the
+/// seed, the link and its sequence number on that link, so traffic on one link does not affect another.
 #[derive(Clone, Debug)]
 pub struct Network {
     link: Link,
@@ -82,7 +81,7 @@ pub(crate) struct Arrival {
 }
 
 impl Network {
-    /// A network with links of this kind; `rng` decides each message's fate.
+    /// Creates a network whose links behave as `link`, seeded from `rng`.
     pub fn new(link: Link, mut rng: Rng) -> Self {
         Self {
             link,
@@ -95,28 +94,28 @@ impl Network {
         }
     }
 
-    /// Changes how the links behave. Messages under way keep their times.
+    /// Changes the settings of all links. Messages in flight keep their arrival times.
     pub fn set_link(&mut self, link: Link) {
         self.link = link;
     }
 
-    /// Cuts links, until the partition of this number is mended or replaced. Several can be in force at once. Numbers
-    /// from 2⁶³ on are the world's.
+    /// Adds or replaces the partition with ID `number`. Partitions can overlap. IDs from 2⁶³ up are reserved for the
+    /// world.
     pub fn cut(&mut self, number: u64, partition: Partition) {
         self.partitions.insert(number, partition);
         self.recount();
     }
 
-    /// The most that slowness adds to a message's time, however slow its link.
+    /// The maximum delay that a slow link adds to a message.
     pub const SLOWNESS_MAX: Duration = Duration::from_secs(2);
 
-    /// Makes links slower by this factor, until the number is mended. Where several are in force, the slowest
-    /// counts.
+    /// Multiplies the latency of `links` by `factor` until fault `number` is healed. Where slowdowns overlap, the
+    /// largest applies.
     pub fn slow(&mut self, number: u64, links: Partition, factor: u32) {
         self.slow.insert(number, (links, factor.max(1)));
     }
 
-    /// Clogs links: what is sent before `until` arrives then at the earliest, all at once and in order.
+    /// Holds messages sent on `links` until `until`, then delivers them in a burst.
     pub fn clog(&mut self, number: u64, links: Partition, until: Time) {
         self.clogs.insert(number, (links, until));
     }
@@ -128,7 +127,7 @@ impl Network {
             || self.clogs.contains_key(&number)
     }
 
-    /// Mends the partition, the slowness and the clog of this number; the others stay.
+    /// Heals the partition, slowdown and clog with ID `number`.
     pub fn mend(&mut self, number: u64) {
         self.partitions.remove(&number);
         self.slow.remove(&number);
@@ -136,7 +135,7 @@ impl Network {
         self.recount();
     }
 
-    /// Mends all. What is under way keeps its times.
+    /// Heals all partitions, slowdowns and clogs. Messages in flight keep their arrival times.
     pub fn heal(&mut self) {
         self.partitions.clear();
         self.slow.clear();
@@ -144,7 +143,7 @@ impl Network {
         self.recount();
     }
 
-    /// Whether messages pass from one node to another.
+    /// Returns whether the link from `from` to `to` is uncut.
     pub fn passes(&self, from: NodeId, to: NodeId) -> bool {
         self.cuts.is_empty() || !self.cuts.contains(&(from, to))
     }

@@ -8,150 +8,154 @@ use crate::promise::DiskPromise;
 use crate::violation::Violation;
 use crate::world::Allowance;
 
-/// What a [`World`](crate::World) runs: a core, and around it whatever the core needs to live.
+/// A simulated process: a sans-IO state machine, with any simulated disk or application around it.
 ///
-/// The three required methods are those of [`quorate_core::Core`], with the outside world as their
-/// vocabulary: the world delivers messages and passed deadlines, and carries out what is polled. A disk, a
-/// state machine or a client is simulated by the node itself, with tasks that it schedules for later.
+/// The required methods mirror [`quorate_core::Core`]. A [`World`](crate::World) passes an event to `handle` and then
+/// executes the actions from `poll`. Model I/O with [`Action::After`], so that a crash can fall between a write and its
+/// completion. See [`World`](crate::World) for an example, or [`Wiring`](crate::Wiring) to adapt an existing core.
 ///
-/// A node must be deterministic: no clock, no thread, no iteration in hash order, no randomness but that
-/// from [`Start::rng`].
+/// A node must be deterministic: no system clock, threads or hash-order iteration, and no randomness except
+/// [`Start::rng`].
+#[doc(alias("sans-IO", "actor"))]
 pub trait Node {
-    /// What nodes send each other.
+    /// A message between nodes.
     type Message: Clone + fmt::Debug;
-    /// What a node does later, or is asked to do by the test: a finished write, a client's command.
+    /// A local event, such as an I/O completion or a client request.
     type Task: fmt::Debug;
 
-    /// Takes one event in. `now` never goes back.
+    /// Handles one event. `now` is the node's monotonic time.
     fn handle(&mut self, now: Time, event: Event<Self>)
     where
         Self: Sized;
 
-    /// The next thing to carry out, until `None`.
+    /// Returns the next action. Called after startup and after each event, until it returns `None`.
     fn poll(&mut self) -> Option<Action<Self>>
     where
         Self: Sized;
 
-    /// When the node next wants [`Event::Deadline`].
+    /// Returns when [`Event::Deadline`] is next due, on the node's monotonic clock.
     fn deadline(&self) -> Option<Time>;
 
-    /// A hash of the node's state, mixed into the trace hash now and then. By default there is
-    /// [none](NO_FINGERPRINT): two runs are then compared by their events and messages alone, and an
-    /// [`Explorer`](crate::Explorer), which tells states apart by nothing else, refuses the node.
+    /// Returns a hash of the node's state, which is sampled into the trace hash.
+    ///
+    /// The default is [`NO_FINGERPRINT`]: runs are then compared only by events and messages, and
+    /// [`Explorer`](crate::Explorer) rejects the node.
     fn fingerprint(&self) -> u64 {
         NO_FINGERPRINT
     }
 
-    /// A hash of what a message says, mixed into the trace hash when it is sent: it is how a run that draws its
-    /// messages from elsewhere than the seed is found out. By default the text of [`Debug`](fmt::Debug) stands for one
-    /// message in sixteen, since formatting costs more than all the rest.
+    /// Returns a hash of a message, which is mixed into the trace hash to detect nondeterminism.
+    ///
+    /// With the default, `None`, only one message in 16 is hashed, by its [`Debug`](fmt::Debug) output, because
+    /// formatting is expensive.
     fn digest(message: &Self::Message) -> Option<u64> {
         let _ = message;
         None
     }
 
-    /// Whether the node plays a part whose loss hurts most, such as a leader's: [`Victim::Prominent`] looks
-    /// for it.
-    ///
-    /// [`Victim::Prominent`]: crate::Victim::Prominent
+    /// Returns whether the node is a priority fault target, such as a leader. Used by
+    /// [`Victim::Prominent`](crate::Victim::Prominent) and [`Coup`](crate::Coup). Default: `false`.
+    #[doc(alias = "is_leader")]
     fn prominent(&self) -> bool {
         false
     }
 
-    /// The part that the node plays, in a word; empty for none worth a mention. Pictures have a band for it.
+    /// Returns a one-word role to show in diagrams, or an empty string for none.
     fn role(&self) -> &'static str {
         if self.prominent() { "prominent" } else { "" }
     }
 
-    /// Whether a task is the work of a disk, which waits while the disk stalls. A node that has such tasks declares
-    /// `stalls` in [`disk_faults`](Self::disk_faults).
+    /// Returns whether a task is disk I/O, which waits while the disk stalls. If any is, declare `stalls` in
+    /// [`disk_faults`](Self::disk_faults).
     fn is_disk_task(_task: &Self::Task) -> bool {
         false
     }
 
-    /// Which of [`Faults::disks`](crate::Faults::disks) there are for this node: stalls if it names its
-    /// [disk's tasks](Self::is_disk_task), and what it carries out on its own simulated disk. None, unless overridden; a run
-    /// that lets others loose fails. What is declared here can stand in [`Promise::disks`](crate::Promise::disks) as it is.
+    /// Declares which of [`Faults::disks`](crate::Faults::disks) the node supports. Default: none.
+    ///
+    /// [`Seeds`](crate::Seeds) fails a run that enables any other disk fault. Use the result as
+    /// [`Promise::disks`](crate::Promise::disks).
     fn disk_faults() -> DiskPromise {
         DiskPromise::default()
     }
 
-    /// What arrives of a message whose bytes were damaged on the way: nothing, unless overridden, as if a
-    /// checksum had found it out. A node that reads bytes without one encodes the message, damages it by `rng`
-    /// and decodes it again.
+    /// Returns what is delivered in place of a corrupted message.
+    ///
+    /// The default, `None`, drops it, as a checksum would. To test a protocol without checksums, encode the message,
+    /// damage the bytes using the RNG, and decode them.
     fn corrupt(_message: &Self::Message, _rng: &mut Rng) -> Option<Self::Message> {
         None
     }
 
-    /// One line that says what a message is, for the trace. It is cut at a hundred and some characters.
+    /// Describes a message in one line for the trace, which keeps the first 140 characters.
     fn describe(message: &Self::Message) -> String {
         format!("{message:?}")
     }
 }
 
-/// What happens to a node.
+/// An input to [`Node::handle`].
 #[derive(Debug)]
 pub enum Event<N: Node> {
     /// A message arrived.
     Message {
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// What.
+        /// The message.
         message: N::Message,
     },
-    /// A task is due: one that the node scheduled by [`Action::After`], or one from the test.
+    /// A task from [`Action::After`] or [`World::task`](crate::World::task) is due.
     Task(N::Task),
     /// The node's deadline has passed.
     Deadline,
 }
 
-/// What a node wants done.
+/// An output of [`Node::poll`].
 #[derive(Debug)]
 pub enum Action<N: Node> {
-    /// Send a message: it may be lost, doubled, delayed or overtaken.
+    /// Sends a message, subject to network faults.
     Send {
-        /// To whom. A node that does not exist loses it.
+        /// The recipient. A message to an unknown node is lost.
         to: NodeId,
-        /// What.
+        /// The message.
         message: N::Message,
     },
-    /// Get the task back after a while, unless the node crashes before.
+    /// Schedules a task on this node. A crash cancels it.
     After {
-        /// How long: zero is later in the same instant.
+        /// The delay. With zero, the task runs after the events already due now.
         delay: Duration,
-        /// What.
+        /// The task to deliver as [`Event::Task`].
         task: N::Task,
     },
-    /// The node ends itself, as after a failed write, and is started again after a while. This is not held back by
-    /// [`Faults::down_max`](crate::Faults::down_max): see [`Allowance`].
+    /// Crashes this node, for example after a failed write, and restarts it later. Ignores
+    /// [`Faults::down_max`](crate::Faults::down_max); see [`Allowance`].
     Crash {
-        /// How long it stays down.
+        /// The downtime.
         lasting: Duration,
     },
-    /// End the run: the node has found a promise broken.
+    /// Ends the run with an invariant violation.
     Fail(Violation),
 }
 
-/// What a node is started from.
+/// The context from which a node is built, initially and after each crash.
 #[derive(Debug)]
 pub struct Start<N> {
-    /// Which node.
+    /// The node's ID.
     pub node: NodeId,
-    /// How often it has been started before: zero at first.
+    /// The incarnation number: 0 on the first start.
     pub life: u64,
-    /// When.
+    /// The node's monotonic time.
     pub now: Time,
-    /// The node as it was when it crashed. Only what would survive a crash may be taken from it.
+    /// The node as it was when it crashed. Take only durable state from it.
     pub previous: Option<N>,
-    /// A generator of its own.
+    /// A seeded RNG for this incarnation.
     pub rng: Rng,
-    /// The node's wall clock, the same in all its lives.
+    /// The node's wall clock, shared by all its incarnations.
     pub wall: WallClock,
-    /// Whether the node may let its own disk fail just now.
+    /// The failure budget to consult before injecting a disk failure.
     pub allowance: Allowance,
 }
 
-/// What [`Node::fingerprint`] answers of a node that has none.
+/// The default result of [`Node::fingerprint`], meaning that the node has no state hash.
 pub const NO_FINGERPRINT: u64 = 0x6e6f_5f66_696e_6765;
 
 impl<N: Node<Task: Clone>> Clone for Action<N> {

@@ -3,39 +3,50 @@ use std::fmt;
 
 use quorate_core::{NodeId, Rng};
 
-/// Links that are cut, each in one direction.
+/// A network partition: a set of directed links that drop all messages.
+///
+/// ```
+/// use quorate_core::{NodeId, Rng};
+/// use quorate_sim::{Partition, PartitionKind};
+///
+/// let nodes = [1, 2, 3].map(NodeId::new);
+/// let partition = Partition::draw(PartitionKind::Isolate, &nodes, &mut Rng::from_seed(7));
+/// assert_eq!(partition.cuts.len(), 4); // Two peers, both directions.
+/// ```
+#[doc(alias("netsplit", "split brain"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Partition {
-    /// Which shape it has.
+    /// The shape, used as a label in traces.
     pub kind: PartitionKind,
-    /// From whom to whom nothing passes.
+    /// The cut links, as `(from, to)`.
     pub cuts: BTreeSet<(NodeId, NodeId)>,
 }
 
-/// The shape of a partition. Each breaks other algorithms than the last.
+/// The shape of a network partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum PartitionKind {
     /// Two sides of about the same size.
     Halves,
-    /// One node alone.
+    /// One node can neither send nor receive.
     Isolate,
-    /// One node hears nobody, but is heard: what it still sends keeps the others from acting.
+    /// One node can send but not receive.
     Deaf,
-    /// One node is heard by nobody, but hears.
+    /// One node can receive but not send.
     Mute,
-    /// Two sides, and one node that both can reach: each side sees a majority.
+    /// Two sides that cannot reach each other, and one node connected to both.
     Bridge,
-    /// Some pairs can't speak, both ways.
+    /// Random pairs of nodes are disconnected in both directions.
     Partial,
-    /// Some links carry nothing in one direction.
+    /// Random directed links are cut.
+    #[doc(alias = "asymmetric partition")]
     OneWay,
-    /// Each node reaches only its neighbours in a row: elections and leases spread along it, and may go on for
-    /// ever (Howard and Abraham, *Raft does not guarantee liveness in the face of network faults*, 2020).
+    /// Nodes form a line and reach only their neighbours, which can cause endless elections (Howard and Abraham, *Raft
+    /// does not guarantee liveness in the face of network faults*, 2020).
     Chain,
 }
 
 impl PartitionKind {
-    /// All of them.
+    /// All shapes.
     pub const ALL: [Self; 8] = [
         Self::Halves,
         Self::Isolate,
@@ -64,7 +75,7 @@ impl fmt::Display for PartitionKind {
 }
 
 impl Partition {
-    /// A partition of these nodes, of this shape, with the sides drawn.
+    /// Generates a random partition of `nodes` with the given shape.
     pub fn draw(kind: PartitionKind, nodes: &[NodeId], rng: &mut Rng) -> Self {
         let mut order = nodes.to_vec();
         shuffle(&mut order, rng);

@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use crate::partition::PartitionKind;
 
-/// What the protocol under test promises to survive. The swarm draws nothing beyond it.
+/// A fault model: the faults that the protocol under test claims to tolerate.
 ///
-/// A fault that the protocol never promised to survive finds no bugs, only noise; one that it did promise and
-/// that is never drawn finds none either. Say what your documentation says.
+/// [`Faults::draw_within`](crate::Faults::draw_within) selects only these. Match the protocol's documentation: a wider
+/// model gives false alarms, and a narrower one misses bugs.
 ///
 /// ```
 /// use quorate_sim::{Faults, PartitionKind, Promise, Swarm};
@@ -20,76 +20,73 @@ use crate::partition::PartitionKind;
 /// let faults = Faults::draw_within(&mut Swarm::from_seed(7), &promise);
 /// assert_eq!((faults.link.duplication, faults.link.reordering, faults.down_max), (0, 0, Some(1)));
 /// ```
+#[doc(alias("fault model", "failure model"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promise {
-    /// Messages are lost.
+    /// Message loss.
     pub loss: bool,
-    /// Messages arrive twice.
+    /// Message duplication.
     pub duplication: bool,
-    /// Messages overtake each other.
+    /// Message reordering.
     pub reordering: bool,
-    /// Messages are held up, links are slow or clogged.
+    /// Slow and clogged links. With `reordering`, also long delays of single messages.
     pub delay: bool,
-    /// Bytes are damaged on the way, and [`Node::corrupt`](crate::Node::corrupt) says what then arrives.
+    /// Message corruption; see [`Node::corrupt`](crate::Node::corrupt).
     pub corruption: bool,
-    /// Links are cut, in these shapes; none if empty.
+    /// The allowed partition shapes. Empty disables partitions.
     pub partitions: Vec<PartitionKind>,
-    /// Nodes crash, and start again from what survived.
+    /// Crashes followed by restarts.
     pub crashes: bool,
-    /// At most so many nodes are down at once; `None` for no limit, power failures of all nodes included. Nodes that
-    /// let their own disks fail keep within it by [`Allowance`](crate::Allowance).
+    /// The maximum number of nodes down at once. `None` sets no limit and allows whole-cluster power failures. Nodes
+    /// that crash themselves should consult [`Allowance`](crate::Allowance).
     pub down_max: Option<usize>,
-    /// Nodes stand still, and go on as if nothing had happened.
+    /// Process pauses.
     pub pauses: bool,
-    /// What clocks may do.
+    /// The allowed clock faults.
     pub clocks: ClockPromise,
-    /// What disks may do.
+    /// The allowed disk faults.
     pub disks: DiskPromise,
 }
 
-/// What the protocol survives of its nodes' clocks. Monotonic clocks never go back.
+/// The clock fault model. Monotonic clocks never run backward.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClockPromise {
-    /// Wall clocks are wrong by up to this, either way, and no drift takes them beyond it; only jumps do, by up to
-    /// [`jump_max`](Self::jump_max).
+    /// The maximum wall-clock offset in either direction. In a run with jumps, the error can grow by up to
+    /// [`jump_max`](Self::jump_max) more.
     pub skew_max: Duration,
-    /// Monotonic clocks gain or lose up to so many millionths. 200 is a poor quartz, 100,000 a host that starves.
+    /// The maximum drift, in parts per million. 200 models a poor oscillator, and 100,000 a starved host.
     pub drift_ppm_max: u32,
-    /// Monotonic clocks leap ahead by up to this, each time, and wall clocks jump either way, never farther than this
-    /// from where their skew leaves them.
+    /// The maximum size of one jump: forward for monotonic clocks, either way for wall clocks.
     pub jump_max: Duration,
 }
 
-/// What the protocol survives of its nodes' disks, where they are simulated.
+/// The disk fault model. The default allows no faults.
 ///
-/// The world itself only stalls tasks; everything else is handed to the node in [`Faults::disks`], because
-/// only the node knows its disk. What there is of it all, the node declares by [`Node::disk_faults`], and a run that has
-/// others fails. None unless told.
-///
-/// [`Faults::disks`]: crate::Faults::disks
-/// [`Node::disk_faults`]: crate::Node::disk_faults
+/// The world implements only stalls. The node injects the rest, using the rates in
+/// [`Faults::disks`](crate::Faults::disks). [`Seeds`](crate::Seeds) fails a run that enables a fault not declared by
+/// [`Node::disk_faults`](crate::Node::disk_faults).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskPromise {
-    /// Nothing is written or synced for a while.
+    /// I/O stalls temporarily.
     pub stalls: bool,
-    /// Completions are told late, and not in the order in which they came.
+    /// I/O completions are delayed and reordered.
     pub late_completions: bool,
-    /// There is no space left.
+    /// The disk runs out of space.
     pub full: bool,
     /// Writes and syncs fail.
     pub failures: bool,
-    /// Bits flip in what lies there.
+    /// Stored bits flip (bit rot).
     pub rot: bool,
-    /// A write lands in the wrong place.
+    /// A write lands at the wrong offset.
     pub misdirected_writes: bool,
-    /// A sync succeeds and does nothing.
+    /// A sync reports success without persisting data.
     pub lying_syncs: bool,
-    /// Of at most so many nodes the whole disk is lost, or damaged beyond use.
+    /// The maximum number of nodes that permanently lose their disk.
     pub lost_max: usize,
 }
 
 impl Promise {
-    /// To survive nothing: a start for a list of what it does survive.
+    /// Returns a model with no faults, as a base for enabling them one by one.
     pub fn nothing() -> Self {
         Self {
             loss: false,
@@ -107,8 +104,8 @@ impl Promise {
     }
 }
 
-/// The usual one for a protocol that recovers from crashes in an asynchronous network: every fault of network
-/// and nodes, and clocks of which nothing is assumed; disks are sound, because not every node has one.
+/// The asynchronous crash-recovery model: all network and process faults, 10 minutes of skew, 10% drift and 60-second
+/// jumps. Disk faults are off, because not every node has a disk.
 impl Default for Promise {
     fn default() -> Self {
         Self {
@@ -132,7 +129,7 @@ impl Default for Promise {
 }
 
 impl ClockPromise {
-    /// Every clock is right, always.
+    /// Returns a model with perfect clocks.
     pub const fn true_clocks() -> Self {
         Self { skew_max: Duration::ZERO, drift_ppm_max: 0, jump_max: Duration::ZERO }
     }

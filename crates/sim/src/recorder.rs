@@ -5,11 +5,10 @@ use crate::check::{self, Budget, Call, History, Model, Operation, Reply, Value, 
 use crate::trace::Trace;
 use crate::violation::Violation;
 
-/// Records what clients ask and are told, as a history for the [checkers](crate::check). A clone is another handle
-/// of the same history, so that clients in a simulated world and tasks on a runtime can share one.
+/// A thread-safe, bounded recorder of client operations for the [checkers](crate::check).
 ///
-/// A request that is given no end is *unknown*: it may have taken effect, or may yet. That is right for one that
-/// timed out or whose node crashed; a [`Ticket`] can simply be dropped.
+/// Clones share the history. If a request times out or its node crashes, drop its [`Ticket`]. Its outcome is then
+/// *unknown*: it may have taken effect, or may do so later.
 ///
 /// ```
 /// use quorate_sim::check::{Budget, Call, Register, Value};
@@ -27,7 +26,7 @@ use crate::violation::Violation;
 #[derive(Debug)]
 pub struct Recorder<I = Call, O = Value>(Arc<Mutex<Inner<I, O>>>);
 
-/// A request that has been recorded and has no end yet.
+/// A handle to a recorded operation in flight. Dropping it leaves the outcome unknown.
 #[derive(Debug)]
 #[must_use = "a ticket that is dropped leaves its request unknown"]
 pub struct Ticket(Option<check::OperationId>);
@@ -40,19 +39,20 @@ struct Inner<I, O> {
 }
 
 impl<I, O> Recorder<I, O> {
-    /// An empty history of at most a million operations.
+    /// Creates a recorder for up to one million operations.
     pub fn new() -> Self {
         Self::with_operations_max(OPERATIONS_MAX)
     }
 
-    /// An empty history of at most so many operations. Those beyond it are not recorded, and the history then has
-    /// no verdict any more: what is missing could explain, or break, anything.
+    /// Creates a recorder for up to `operations_max` operations. Further operations are dropped, which makes
+    /// [`demand_linearizable`](Self::demand_linearizable) inconclusive.
     pub fn with_operations_max(operations_max: usize) -> Self {
         Self(Arc::new(Mutex::new(Inner { history: History::new(), operations_max, overflowed: 0 })))
     }
 
-    /// Records a request, before it is sent. `process` names the client, `key` the object ([`Value::Nil`] where
-    /// there is but one).
+    /// Records an invocation. Call this before sending the request.
+    ///
+    /// `process` identifies the client and `key` the object. Use [`Value::Nil`] if there is only one object.
     pub fn invoke(&self, process: u64, key: Value, call: I) -> Ticket {
         let mut inner = self.lock();
         if inner.history.operations().len() >= inner.operations_max {
@@ -62,22 +62,21 @@ impl<I, O> Recorder<I, O> {
         Ticket(Some(inner.history.invoke(process, key, call)))
     }
 
-    /// Records the answer to a request, after it came.
+    /// Records a successful response. Call this after receiving it.
     pub fn returned(&self, ticket: Ticket, output: O) {
         if let Some(id) = ticket.0 {
             self.lock().history.returned(id, output);
         }
     }
 
-    /// Records that a request surely had no effect and never will. What merely timed out must not be recorded so:
-    /// drop its ticket.
+    /// Records that a request did not and will not take effect. After a timeout, drop the ticket instead.
     pub fn failed(&self, ticket: Ticket) {
         if let Some(id) = ticket.0 {
             self.lock().history.failed(id);
         }
     }
 
-    /// How many operations were not recorded for want of room.
+    /// Returns the number of operations dropped because the recorder was full.
     pub fn overflowed(&self) -> u64 {
         self.lock().overflowed
     }
@@ -89,21 +88,23 @@ impl<I, O> Recorder<I, O> {
 }
 
 impl<I: Clone, O: Clone> Recorder<I, O> {
-    /// A copy of the history so far.
+    /// Returns a copy of the history.
     pub fn history(&self) -> History<I, O> {
         self.lock().history.clone()
     }
 }
 
 impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
-    /// Checks the history so far for linearizability. Where the budget does not suffice, or operations were not
-    /// recorded, it is [counted](Trace::note_undecided) as undecided in the trace, and no error here:
-    /// [`Seeds::check`](crate::Seeds::check) fails where [too many](crate::Seeds::with_undecided_max) runs have it.
+    /// Checks that the history is linearizable.
+    ///
+    /// If the budget runs out or the recorder overflowed, this returns `Ok` and calls [`Trace::note_undecided`].
+    /// [`Seeds::check`](crate::Seeds::check) fails if [too many](crate::Seeds::with_undecided_max) runs are undecided.
+    /// A history with no successful operation passes, so check liveness too.
     ///
     /// # Errors
     ///
-    /// `history is linearizable`, with a minimal part of the history that has no explanation where the trace keeps
-    /// events, which is where somebody reads it.
+    /// Returns the violation `history is linearizable`. It includes a minimized counterexample if the trace records
+    /// events, as it does for a failure report.
     pub fn demand_linearizable<M>(&self, model: &M, budget: &Budget, trace: &Trace) -> Result<(), Violation>
     where
         M: Model<Input = I, Output = O>,
@@ -147,7 +148,7 @@ impl<I, O> Clone for Recorder<I, O> {
     }
 }
 
-/// An operation in a few words: who, what, when, and what came of it.
+/// Describes an operation in one line.
 fn told<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
     let Operation { process, call, invoked, reply, .. } = operation;
     match reply {

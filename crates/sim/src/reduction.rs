@@ -2,9 +2,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-/// What is held fast or left out of a seed's run, so that less happens in it while the same promise breaks.
+/// The result of shrinking: options to pin, and faults and tasks to skip, when running a seed.
 ///
-/// It has a text form, and `QUORATE_REDUCE` takes it: that is how a shrunk run is replayed.
+/// Pass its text form in `QUORATE_REDUCE` to replay a shrunk run.
 ///
 /// ```
 /// use quorate_sim::Reduction;
@@ -13,54 +13,56 @@ use std::str::FromStr;
 /// assert_eq!(reduction.to_string(), text);
 /// # Ok::<(), quorate_sim::ReductionError>(())
 /// ```
+#[doc(alias("shrinking", "delta debugging"))]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reduction {
-    /// Other luck for the same options; zero for the seed's own.
+    /// Varies the run's randomness without changing its options. 0 leaves it unchanged.
     pub salt: u64,
-    /// Options, each with the number of its choice, counted from the mildest.
+    /// Pinned options, by name. Each value is a [`Draw::choice`](crate::Draw::choice).
     pub options: BTreeMap<String, u64>,
-    /// Faults that don't strike: the kind, and which of its kind.
+    /// The faults to skip.
     pub without_faults: BTreeSet<Strike>,
-    /// Tasks of the test that are not given to a node, by the order in which they were to be given.
+    /// The calls to [`World::task`](crate::World::task) to skip, numbered from 0.
     pub without_tasks: BTreeSet<u64>,
 }
 
-/// One fault of a run: which kind, and how many of its kind came before it.
+/// Identifies one injected fault in a run.
+#[doc(alias = "injected fault")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Strike {
-    /// Which kind.
+    /// The kind of fault.
     pub kind: StrikeKind,
-    /// How many of this kind came before it.
+    /// Its index among the faults of that kind, from 0.
     pub number: u64,
 }
 
-/// What strikes once, at a moment, and so can be left out on its own.
+/// A kind of injected fault that shrinking can remove individually.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum StrikeKind {
-    /// Links are cut.
+    /// A network partition.
     Cut,
-    /// Links are slow.
+    /// A link slowdown.
     Slow,
-    /// Links hold back what is sent.
+    /// A clog: links buffer messages temporarily.
     Clog,
-    /// A node crashes, by rhythm.
+    /// A scheduled crash.
     Crash,
-    /// A node crashes because it has become prominent.
+    /// A crash of a newly elected leader.
     Coup,
-    /// A node stands still.
+    /// A process pause.
     Pause,
-    /// A disk answers nothing for a while.
+    /// A disk stall.
     Stall,
-    /// A clock jumps.
+    /// A clock jump.
     Jump,
 }
 
 impl StrikeKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 8] =
         [Self::Cut, Self::Slow, Self::Clog, Self::Crash, Self::Coup, Self::Pause, Self::Stall, Self::Jump];
 
-    /// Its name: a word in lower case.
+    /// Returns the name used in a [`Reduction`]'s text form.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Cut => "cut",
@@ -75,15 +77,15 @@ impl StrikeKind {
     }
 }
 
-/// A text that is no [`Reduction`].
+/// An error from parsing a [`Reduction`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReductionError {
-    /// The word that can't be read.
+    /// The invalid token.
     pub word: String,
 }
 
 impl Reduction {
-    /// Whether nothing is held fast or left out.
+    /// Returns whether the reduction leaves the run unchanged.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -150,7 +152,7 @@ impl Reduction {
     }
 }
 
-/// Numbers that follow each other, as `first-last`.
+/// Formats consecutive numbers as `first-last`.
 fn spans(numbers: impl Iterator<Item = u64>) -> Vec<String> {
     let mut spans: Vec<(u64, u64)> = Vec::new();
     for number in numbers {
@@ -179,5 +181,5 @@ impl std::error::Error for ReductionError {}
 
 const WITHOUT_FAULTS: &str = "without-faults";
 const WITHOUT_TASKS: &str = "without-tasks";
-/// A text can't ask for more numbers than a run has tasks.
+/// Bounds the memory that one parsed range can take.
 const SPAN_MAX: u64 = 10_000_000;

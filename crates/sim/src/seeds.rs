@@ -22,12 +22,38 @@ use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::violation::Violation;
 
-/// Runs a scenario over many seeds, on all cores, and reports the lowest that fails, shrunk.
+/// The test runner: runs a scenario for many seeds, then shrinks and reports the lowest failing one.
 ///
-/// The environment chooses the seeds: `QUORATE_SEED=17` one, with its events printed; `QUORATE_SEEDS=0..10000`
-/// a range; and `QUORATE_REDUCE` a [`Reduction`] to go with a seed. `QUORATE_THREADS` bounds the threads,
-/// `QUORATE_LINES` the events that are printed (60 unless told), `QUORATE_SHRINK` the runs that shrinking may
-/// take (300; zero for none), and `QUORATE_OUT` says where pictures go.
+/// ```
+/// use quorate_sim::{Seeds, Violation};
+///
+/// let result = Seeds::exactly(0..100, "cargo test").run(|run| {
+///     let nodes = run.swarm.pick("nodes", &[1_u32, 3, 4]);
+///     let quorum = nodes.div_ceil(2); // Wrong for even sizes.
+///     if 2 * quorum <= nodes {
+///         return Err(Violation::new("quorums overlap", format!("{quorum} of {nodes}")));
+///     }
+///     Ok(())
+/// });
+/// let failure = result.unwrap_err();
+/// assert_eq!(failure.options, "nodes=4");
+/// assert_eq!(failure.replay, format!("QUORATE_SEED={} cargo test", failure.seed));
+/// ```
+///
+/// # Environment
+///
+/// [`from_env`](Self::from_env) reads these variables:
+///
+/// | Variable | Meaning | Default |
+/// |---|---|---|
+/// | `QUORATE_SEED=17` | Run one seed; `check` prints its options and last events | |
+/// | `QUORATE_SEEDS=0..10000` | Run this range; `N` means `0..N` | set by the test |
+/// | `QUORATE_REDUCE='nodes=0'` | Apply a [`Reduction`] from a failure report | none |
+/// | `QUORATE_THREADS` | Worker threads | one per core |
+/// | `QUORATE_LINES` | Events to print | 60 |
+/// | `QUORATE_SHRINK` | Runs to spend on shrinking; 0 disables it | 300 |
+/// | `QUORATE_OUT` | Directory for diagrams and logs | `quorate-sim` in the temporary directory |
+#[doc(alias("test runner", "fuzz", "replay"))]
 #[derive(Clone, Debug)]
 pub struct Seeds {
     range: Range<u64>,
@@ -42,51 +68,52 @@ pub struct Seeds {
     out: Option<PathBuf>,
 }
 
-/// One run of a scenario.
+/// The context passed to a scenario for one seed.
 #[derive(Debug)]
 pub struct Run {
-    /// What all draws come from.
+    /// The seed.
     pub seed: u64,
-    /// The run's options.
+    /// The source of the run's random options.
     pub swarm: Swarm,
-    /// What happens.
+    /// The run's event trace.
     pub trace: Trace,
 }
 
-/// What the seeds came to when all passed.
+/// Statistics for a range of seeds with no violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
-    /// How many seeds were run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// How many events they had together.
+    /// The total number of events.
     pub events: u64,
-    /// The sum of all trace hashes: the same for the same seeds.
+    /// The wrapping sum of the trace hashes. It is reproducible for a deterministic scenario.
     pub hash: u64,
-    /// How many runs had a check that came to no verdict ([`Trace::note_undecided`]). They have not passed.
+    /// The number of runs with an inconclusive check; see [`Trace::note_undecided`].
     pub undecided: u64,
-    /// The lowest seed of those.
+    /// The lowest seed with an inconclusive check.
     pub undecided_first: Option<u64>,
-    /// How many runs let faults loose and demanded nothing afterwards ([`World::demand`](crate::World::demand),
-    /// [`Trace::note_demanded`]): a cluster that does nothing at all would pass them.
+    /// The number of runs with no liveness check ([`World::demand`](crate::World::demand) or [`Trace::note_demanded`])
+    /// after fault injection began. A cluster that makes no progress would pass them.
     pub undemanding: u64,
 }
 
-/// A variable of the environment that can't be read, or names no seed.
+/// An invalid `QUORATE_*` environment variable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeedsError {
-    /// Which.
+    /// The variable's name.
     pub variable: &'static str,
-    /// What it holds.
+    /// The rejected value.
     pub value: String,
 }
 
 impl Seeds {
-    /// The seeds that the environment names, or else `default`. `replay` is the command that runs the
-    /// scenario, without the variable.
+    /// Creates a parallel runner for the `default` seeds, unless the [environment](Self#environment) selects others.
+    ///
+    /// `replay` is the command that runs this test. Failure reports print it after `QUORATE_SEED=…`.
     ///
     /// # Errors
     ///
-    /// A variable that is set and can't be read, or a range without a seed.
+    /// Fails if a variable cannot be parsed or selects no seeds.
     pub fn from_env(default: Range<u64>, replay: impl Into<String>) -> Result<Self, SeedsError> {
         let cores = thread::available_parallelism().map_or(1, usize::from);
         let mut seeds = Self { threads: cores, ..Self::exactly(default, replay) };
@@ -118,7 +145,7 @@ impl Seeds {
         Ok(seeds)
     }
 
-    /// These seeds, whatever the environment says, on one thread.
+    /// Creates a single-threaded runner for `range` that ignores the `QUORATE_*` variables.
     pub fn exactly(range: Range<u64>, replay: impl Into<String>) -> Self {
         Self {
             range,
@@ -134,47 +161,47 @@ impl Seeds {
         }
     }
 
-    /// The same, with at most so many runs spent on shrinking a failure; zero for none.
+    /// Sets the number of runs to spend on shrinking a failure. 0 disables shrinking. Default: 300.
     #[must_use]
     pub fn with_shrink_runs(mut self, runs: usize) -> Self {
         self.shrink_runs = runs;
         self
     }
 
-    /// The same, with something of each seed held fast or left out.
+    /// Applies `reduction` to each seed.
     #[must_use]
     pub fn with_reduction(mut self, reduction: Reduction) -> Self {
         self.reduction = Arc::new(reduction);
         self
     }
 
-    /// The same, with at most so many events in a run: one that has more breaks the promise that `a run ends`. A hundred
-    /// million unless told.
+    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100 million.
     #[must_use]
     pub fn with_events_max(mut self, events: u64) -> Self {
         self.events_max = Some(events);
         self
     }
 
-    /// The same, where at most so many millionths of the runs may have a check without a verdict: with more of them
-    /// [`check`](Self::check) and [`check_twice`](Self::check_twice) fail. 100,000 unless told, which is one run in ten;
-    /// a million allows all.
+    /// Sets the share of inconclusive runs above which [`check`](Self::check) and [`check_twice`](Self::check_twice)
+    /// fail, in parts per million. Default: 100,000 (10%).
     #[must_use]
     pub fn with_undecided_max(mut self, millionths: u32) -> Self {
         self.undecided_max = millionths;
         self
     }
 
-    /// The seeds to be run.
+    /// Returns the seeds to run.
     pub fn range(&self) -> Range<u64> {
         self.range.clone()
     }
 
-    /// Runs the scenario for each seed. A panic within counts as a violation.
+    /// Runs the scenario for each seed. A panic counts as the violation `nothing panics`.
+    ///
+    /// Inconclusive runs are only counted, in [`Summary::undecided`].
     ///
     /// # Errors
     ///
-    /// The lowest seed that fails. Seeds above it may not have been run.
+    /// Returns the lowest failing seed. Higher seeds may not have run.
     pub fn run<S>(&self, scenario: S) -> Result<Summary, Box<Failure>>
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
@@ -182,16 +209,14 @@ impl Seeds {
         self.run_all(&scenario, |_, _| Ok(()))
     }
 
-    /// As [`run`](Seeds::run), but each seed is run twice, and the second run must take the same course as the first:
-    /// the test that a core of yours is deterministic. A seed that does not breaks the promise that `a seed replays`.
+    /// Tests determinism: like [`run`](Seeds::run), but runs each seed twice and compares the trace hashes.
     ///
-    /// What two runs are compared by is the hash of their traces: every event with its time, which messages were sent
-    /// and lost, and of what they and the nodes hold as much as [`Node::digest`](crate::Node::digest) and
-    /// [`Node::fingerprint`](crate::Node::fingerprint) tell.
+    /// The hash covers events, their times and message losses. Implement [`Node::digest`](crate::Node::digest) and
+    /// [`Node::fingerprint`](crate::Node::fingerprint) to cover message contents and node state.
     ///
     /// # Errors
     ///
-    /// The lowest seed that fails or differs.
+    /// Returns the lowest seed that fails or differs. A difference is the violation `a seed replays`.
     pub fn run_twice<S>(&self, scenario: S) -> Result<Summary, Box<Failure>>
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
@@ -254,13 +279,12 @@ impl Seeds {
         }
     }
 
-    /// As [`run`](Seeds::run), for use in a test: prints what it ran. A failure's pictures are written to
-    /// files, whose names are in the report.
+    /// Calls [`run`](Seeds::run) and prints a summary, for use in a test. On failure it saves a diagram and a ShiViz
+    /// log.
     ///
     /// # Panics
     ///
-    /// With the whole report, if a seed fails; and if too many runs were left
-    /// [undecided](Self::with_undecided_max).
+    /// With the failure report if a seed fails, or if too many runs are [undecided](Self::with_undecided_max).
     pub fn check<S>(&self, scenario: S)
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
@@ -273,11 +297,12 @@ impl Seeds {
         self.conclude(result);
     }
 
-    /// As [`run_twice`](Seeds::run_twice), for use in a test.
+    /// Calls [`run_twice`](Seeds::run_twice) and prints a summary, for use in a test.
     ///
     /// # Panics
     ///
-    /// As [`check`](Self::check), and if a seed takes another course the second time.
+    /// Like [`check`](Self::check), and if the two runs of a seed differ.
+    #[doc(alias = "determinism")]
     pub fn check_twice<S>(&self, scenario: S)
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
@@ -403,7 +428,7 @@ impl Seeds {
     }
 }
 
-/// How a run went.
+/// The outcome of a run.
 struct Course {
     run: Run,
     result: Result<(), Violation>,
@@ -414,7 +439,7 @@ struct Found {
     seed: u64,
     violation: Violation,
     hash: u64,
-    /// Where the last panic was, if there was one: by its text alone one would be taken for another.
+    /// The source location of the last panic, which identifies it better than its message.
     panicked_at: Option<String>,
 }
 
@@ -464,7 +489,7 @@ impl fmt::Display for SeedsError {
 
 impl std::error::Error for SeedsError {}
 
-/// Broken by a scenario, not by what it tests.
+/// Indicates a misconfigured scenario, not a bug in the system under test.
 const CARRIED_OUT: &str = "drawn faults are carried out";
 const SHRINK_RUNS: usize = 300;
 const UNDECIDED_MAX: u32 = 100_000;

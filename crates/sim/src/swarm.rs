@@ -9,15 +9,14 @@ use quorate_core::{Fingerprint, Rng};
 
 use crate::reduction::Reduction;
 
-/// Draws a run's options from its seed, and remembers what it drew.
+/// Generates and records a run's random options, for swarm testing.
 ///
-/// A run in which every fault happens all the time finds little: most faults stop the very progress in which
-/// the rare bug would show. So each run first draws which faults exist at all, and how strong they are
-/// (Groce et al., *Swarm Testing*, ISSTA 2012).
+/// Enabling all faults at once blocks the progress that rare bugs need. So each run selects its own subset of faults
+/// and their intensity (Groce et al., *Swarm Testing*, ISSTA 2012).
 ///
-/// A draw depends on the seed and its name alone, not on the draws before it. An option that is added or held
-/// fast therefore leaves all others as they were, which is what makes a failing run shrinkable: see
-/// [`Reduction`]. List choices from the mildest to the harshest, because the first is what shrinking tries.
+/// An option depends only on the seed, its name and how often that name was used before. Adding or pinning one leaves
+/// the others unchanged; see [`Reduction`]. List choices from mildest to harshest, because shrinking moves toward the
+/// first. Pick the cluster size here too, so that it can shrink.
 ///
 /// ```
 /// use quorate_sim::Swarm;
@@ -35,36 +34,36 @@ pub struct Swarm {
     reduction: Arc<Reduction>,
 }
 
-/// One option of a run.
+/// One recorded option of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Draw {
-    /// Its name; one that was drawn before has a number after it.
+    /// The option's name. Repeated names get a suffix: `.2`, `.3` and so on.
     pub name: String,
-    /// What was drawn, as it is printed.
+    /// The chosen value, as printed in reports.
     pub value: String,
-    /// Which of the choices it is, counted from the mildest. `None` for what was only noted.
+    /// The choice's index from the mildest, or a bit mask for [`Swarm::some`]. `None` for [`Swarm::note`].
     pub choice: Option<u64>,
     /// Whether the choice is a set of bits, each of which can be left out.
     pub(crate) is_set: bool,
 }
 
 impl Swarm {
-    /// Everything is determined by `seed` and the names of the draws.
+    /// Creates a swarm from a seed.
     pub fn from_seed(seed: u64) -> Self {
         Self::reduced(seed, Arc::default())
     }
 
-    /// As [`from_seed`](Swarm::from_seed), with some of it held fast or left out.
+    /// Creates a swarm with a reduction applied.
     pub(crate) fn reduced(seed: u64, reduction: Arc<Reduction>) -> Self {
         let rng = Rng::from_seed(seed ^ reduction.salt.wrapping_mul(SALT));
         Self { seed, rng, drawn: Vec::new(), counts: BTreeMap::new(), reduction }
     }
 
-    /// One of the choices; all are equally likely, so one that is listed twice is twice as likely.
+    /// Picks one of `choices` uniformly. Repeat a choice to give it more weight.
     ///
     /// # Panics
     ///
-    /// If there is no choice.
+    /// If `choices` is empty.
     pub fn pick<T: Clone + fmt::Display>(&mut self, name: &'static str, choices: &[T]) -> T {
         assert!(!choices.is_empty(), "{name}: there is nothing to pick from");
         let most = choices.len() as u64 - 1;
@@ -81,7 +80,7 @@ impl Swarm {
         )
     }
 
-    /// Yes with a probability of `millionths` in a million. No is the milder.
+    /// Returns `true` with the given probability, in parts per million. Shrinks to `false`.
     pub fn chance(&mut self, name: &'static str, millionths: u32) -> bool {
         self.choose(
             name,
@@ -93,7 +92,7 @@ impl Swarm {
         )
     }
 
-    /// A number in `range`. The start is the mildest.
+    /// Picks a number in `range`. Shrinks toward the start.
     pub fn number(&mut self, name: &'static str, range: Range<u64>) -> u64 {
         let most = range.end.saturating_sub(range.start).saturating_sub(1);
         self.choose(
@@ -106,7 +105,7 @@ impl Swarm {
         )
     }
 
-    /// A duration in `range`. The start is the mildest.
+    /// Picks a duration in `range`. Shrinks toward the start.
     pub fn duration(&mut self, name: &'static str, range: Range<Duration>) -> Duration {
         let most = range.end.saturating_sub(range.start);
         self.choose(
@@ -120,12 +119,12 @@ impl Swarm {
         )
     }
 
-    /// Some of the choices, at least one, each with a probability of `millionths` in a million; of more than
-    /// 63 choices only the first 63 are considered.
+    /// Picks a non-empty subset of the first 63 `choices`, including each with the given probability in parts per
+    /// million.
     ///
     /// # Panics
     ///
-    /// If there is no choice.
+    /// If `choices` is empty.
     pub fn some<T: Clone + fmt::Display>(
         &mut self,
         name: &'static str,
@@ -156,18 +155,18 @@ impl Swarm {
         chosen
     }
 
-    /// Remembers an option that was computed from others.
+    /// Records a derived option so that reports show it.
     pub fn note(&mut self, name: &'static str, value: impl fmt::Display) {
         let draw = Draw { name: name.into(), value: value.to_string(), choice: None, is_set: false };
         self.drawn.push(draw);
     }
 
-    /// What was drawn so far, in order.
+    /// Returns the options recorded so far, in order.
     pub fn drawn(&self) -> &[Draw] {
         &self.drawn
     }
 
-    /// The generator, for draws that need no name. These do depend on the ones before.
+    /// Returns an RNG for unnamed choices. These depend on call order and are not shrunk.
     pub fn rng(&mut self) -> &mut Rng {
         &mut self.rng
     }

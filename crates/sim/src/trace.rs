@@ -15,12 +15,18 @@ pub use self::record::{Loss, Record, What};
 use crate::reduction::Strike;
 use crate::violation::Violation;
 
-/// What happened: a running hash of every event, and the last events as records.
+/// A run's event trace: a running hash and, optionally, records of the latest events.
 ///
-/// The hash is always kept and costs some nanoseconds an event. Records cost a hundred times that, so they are
-/// made only when asked for: a failing seed is simply run again with them, since it replays exactly.
+/// Records cost far more than the hash, so [`Seeds`](crate::Seeds) enables them only when it replays a seed for a
+/// report. Clones share the trace.
 ///
-/// A clone is another handle of the same trace.
+/// ```
+/// use quorate_sim::Trace;
+///
+/// let trace = Trace::new(10);
+/// trace.line(|| "n1 installed a snapshot".into());
+/// assert!(trace.lines()[0].ends_with("installed a snapshot"));
+/// ```
 #[derive(Clone)]
 pub struct Trace(Rc<RefCell<Inner>>);
 
@@ -43,7 +49,7 @@ struct Inner {
 }
 
 impl Trace {
-    /// A trace that can print its last `lines_max` events; zero for none.
+    /// Creates a trace that can print its last `lines_max` events. 0 disables recording.
     pub fn new(lines_max: usize) -> Self {
         let inner = Inner {
             hash: Fingerprint::default(),
@@ -72,54 +78,54 @@ impl Trace {
         inner.hash.write_u64(who);
     }
 
-    /// Mixes something that the test computed into the hash, so that two runs of a seed are compared by it
-    /// too.
+    /// Mixes a value into the hash, so that determinism checks cover it.
     pub fn mix(&self, number: u64) {
         self.0.borrow_mut().hash.write_u64(number);
     }
 
-    /// Adds a remark to the events. `line` is called only if they are kept; one that begins with a node's
-    /// name, as `n3`, is told as that node's. Pictures leave remarks out: they would hide the messages.
+    /// Adds a note. `line` is called only if recording is enabled.
+    ///
+    /// A note that starts with a node name, such as `n3`, is attributed to that node. Diagrams omit notes.
     pub fn line(&self, line: impl FnOnce() -> String) {
         self.record(|| What::Note(cut(line())));
     }
 
-    /// Counts a check that came to no verdict within its budget: neither passed nor failed.
-    /// [`Seeds::check`](crate::Seeds::check) fails where [too many](crate::Seeds::with_undecided_max) runs have one.
+    /// Counts an inconclusive check. [`Seeds::check`](crate::Seeds::check) fails if [too
+    /// many](crate::Seeds::with_undecided_max) runs have one.
     pub fn note_undecided(&self) {
         self.0.borrow_mut().undecided += 1;
     }
 
-    /// How many checks came to no verdict.
+    /// Returns the number of inconclusive checks.
     pub fn undecided(&self) -> u64 {
         self.0.borrow().undecided
     }
 
-    /// Notes that something was demanded after the faults: a scenario that waits for progress in its own way says so
-    /// here, and is not counted among those that [`demand nothing`](crate::Summary::undemanding).
+    /// Records that the scenario made its own liveness check, which excludes the run from
+    /// [`Summary::undemanding`](crate::Summary::undemanding).
     pub fn note_demanded(&self) {
         self.0.borrow_mut().demanded = true;
     }
 
-    /// Notes that faults were let loose, and one of them, if any, that nothing carries out.
+    /// Records the start of fault injection, and any enabled fault that is unsupported.
     pub(crate) fn note_unleashed(&self, ignored: Option<String>) {
         let mut inner = self.0.borrow_mut();
         (inner.unleashed, inner.demanded) = (true, false);
         inner.ignored = inner.ignored.take().or(ignored);
     }
 
-    /// A fault that was let loose and that nothing carries out: a run that has one would pass for a test of it.
+    /// An enabled but unsupported fault, which the run would otherwise appear to have tested.
     pub(crate) fn ignored(&self) -> Option<String> {
         self.0.borrow().ignored.clone()
     }
 
-    /// Whether faults were let loose, and nothing was demanded since: a cluster that does nothing would pass.
+    /// Whether no liveness check followed the start of fault injection.
     pub(crate) fn is_undemanding(&self) -> bool {
         let inner = self.0.borrow();
         inner.unleashed && !inner.demanded
     }
 
-    /// More events than this in a run, and it has failed.
+    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100 million.
     pub fn set_events_max(&self, events_max: u64) {
         self.0.borrow_mut().events_max = events_max;
     }
@@ -128,7 +134,7 @@ impl Trace {
         self.0.borrow().events_max
     }
 
-    /// Tells of a broken promise, unless that was told last.
+    /// Records a violation, unless it is already the last record.
     pub(crate) fn violated(&self, node: Option<NodeId>, violation: &Violation) {
         let is_told = self.0.borrow().records.back().is_some_and(|last| {
             matches!(&last.what, What::Violated { invariant, .. } if *invariant == violation.invariant)
@@ -139,22 +145,22 @@ impl Trace {
         }
     }
 
-    /// Whether events are kept.
+    /// Returns whether recording is enabled.
     pub fn is_verbose(&self) -> bool {
         self.0.borrow().lines_max > 0
     }
 
-    /// The hash of all so far. Two runs of one seed have the same.
+    /// Returns the hash of the run so far. Deterministic runs of one seed have equal hashes.
     pub fn hash(&self) -> u64 {
         self.0.borrow().hash.finish()
     }
 
-    /// How many events there were.
+    /// Returns the number of events so far.
     pub fn events(&self) -> u64 {
         self.0.borrow().events
     }
 
-    /// The last events as lines, oldest first.
+    /// Formats the last `lines_max` events, oldest first.
     pub fn lines(&self) -> Vec<String> {
         let inner = self.0.borrow();
         let told = inner.records.iter().rev().filter(|record| record.is_told());
@@ -163,25 +169,26 @@ impl Trace {
         lines
     }
 
-    /// The last events, oldest first: at most a hundred thousand, and none unless they are kept.
+    /// Returns up to the last 100,000 records, oldest first. Empty if recording is disabled.
     pub fn records(&self) -> Vec<Record> {
         self.0.borrow().records.iter().cloned().collect()
     }
 
-    /// A space-time diagram of the last `events_max` events, as SVG: a lifeline a node, bands for their roles,
-    /// messages as arrows and those that were lost as broken ones, crashes, faults of the links, and what was
-    /// violated. Time runs downwards, and quiet times are shortened.
+    /// Renders the last `events_max` events as an SVG space-time diagram.
     ///
-    /// Here a leader of five is cut off from all but one, still takes a command, and crashes; another is elected, and the
-    /// command is lost without having been acknowledged (drawn by `cargo run --example spacetime` of the workspace):
+    /// It shows a lifeline per node, roles as bands, messages as arrows (dashed if lost), faults and the violation.
+    /// Time runs downward, and idle periods are compressed.
+    ///
+    /// Below, a Raft leader is partitioned from three of its four peers, accepts a command and crashes. Another node is
+    /// elected, and the unacknowledged command is lost. The workspace's `spacetime` example draws this diagram.
     ///
     #[doc = include_str!("../docs/spacetime.svg")]
     pub fn picture(&self, title: &str, events_max: usize) -> String {
         picture(&self.records(), title, events_max)
     }
 
-    /// The events for ShiViz (<https://bestchai.bitbucket.io/shiviz/>), with vector clocks: paste it there and
-    /// leave the parser's expression as it is.
+    /// Returns a log with vector clocks for [ShiViz](https://bestchai.bitbucket.io/shiviz/). Use ShiViz's default
+    /// parser expression.
     pub fn shiviz(&self) -> String {
         shiviz(&self.records())
     }
@@ -266,5 +273,5 @@ pub(crate) fn subject(note: &str) -> Option<(NodeId, &str)> {
 
 const LABEL_CHARS_MAX: usize = 140;
 const RECORDS_MAX: usize = 100_000;
-/// A minute or two of work: what takes more has no end, or is told so.
+/// A minute or two of work. Longer runs are assumed not to terminate.
 const EVENTS_MAX: u64 = 100_000_000;

@@ -1,17 +1,17 @@
 use std::error::Error;
 use std::fmt;
 
-/// A promise that was broken.
+/// A violated invariant or a failed liveness check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which promise: a short name, the same in every run.
+    /// The invariant's name. Keep it constant across runs, because shrinking matches failures by it.
     pub invariant: String,
-    /// How it was broken.
+    /// What went wrong, with the values involved.
     pub detail: String,
 }
 
 impl Violation {
-    /// A violation of `invariant`.
+    /// Creates a violation of `invariant`.
     pub fn new(invariant: impl Into<String>, detail: impl Into<String>) -> Self {
         Self { invariant: invariant.into(), detail: detail.into() }
     }

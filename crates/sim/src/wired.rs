@@ -2,8 +2,9 @@ use quorate_core::{Core, Time};
 
 use crate::node::{Action, Event, Node};
 
-/// A [`Core`] that says what its inputs and outputs are in a simulated world. [`Wired`] then is a [`Node`] made of it, for
-/// the [`World`](crate::World) and the [`Explorer`](crate::Explorer) alike.
+/// Maps a sans-IO [`Core`]'s inputs and outputs to simulator events and actions.
+///
+/// Wrap the core in [`Wired`] to run it in a [`World`](crate::World) or an [`Explorer`](crate::Explorer).
 ///
 /// ```
 /// use std::collections::VecDeque;
@@ -57,21 +58,23 @@ use crate::node::{Action, Event, Node};
 /// # Ok::<(), quorate_sim::Violation>(())
 /// ```
 pub trait Wiring: Core + Sized {
-    /// What nodes send each other.
+    /// A message between nodes.
     type Message: Clone + std::fmt::Debug;
-    /// What a node does later, or is asked to do by the test: a finished write, a client's command.
+    /// A local event, such as an I/O completion or a client request.
     type Task: std::fmt::Debug;
 
-    /// The input that an event is.
+    /// Converts a simulator event to a core input.
     fn input(event: Event<Wired<Self>>) -> Self::Input;
 
-    /// What an output has the world do; `None` for one that only tells something. A write, say, is an
-    /// [`Action::After`], whose task is the completion.
+    /// Converts a core output to an action, or returns `None` to ignore it. Map a write to an [`Action::After`] whose
+    /// task is the completion.
     fn action(output: Self::Output) -> Option<Action<Wired<Self>>>;
 }
 
-/// A core as a node. What is more than a core, with a disk that keeps what was synced and a state machine, is better a
-/// [`Node`] of its own: see `examples/hello_disk.rs`.
+/// An adapter that runs a [`Wiring`] core as a [`Node`].
+///
+/// To add a simulated disk or an application, implement [`Node`] directly, as `examples/hello_disk.rs` does.
+#[doc(alias = "adapter")]
 #[derive(Clone, Debug)]
 pub struct Wired<C>(pub C);
 

@@ -27,10 +27,47 @@ use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::violation::Violation;
 
-/// A cluster in one thread: nodes, a network, and a clock that jumps from event to event.
+/// A deterministic discrete-event simulator: a cluster's nodes, network and clocks in one thread.
 ///
-/// Two events of the same moment happen in the order in which they were scheduled, and every draw comes from
-/// the seed: a run can be repeated exactly, on any machine.
+/// Time jumps from event to event. Simultaneous events run in the order in which they were scheduled. All randomness
+/// comes from the seed, so a run of deterministic nodes replays exactly.
+///
+/// Inject random faults with [`unleash`](Self::unleash), as the [crate example](crate#example) does, or script them:
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_core::{NodeId, Time};
+/// use quorate_sim::{Action, Event, Node, Swarm, Trace, World};
+///
+/// struct Counter(u32);
+/// impl Node for Counter {
+///     type Message = ();
+///     type Task = u32;
+///     fn handle(&mut self, _: Time, event: Event<Self>) {
+///         if let Event::Task(amount) = event { self.0 += amount }
+///     }
+///     fn poll(&mut self) -> Option<Action<Self>> { None }
+///     fn deadline(&self) -> Option<Time> { None }
+/// }
+///
+/// let id = NodeId::new(1);
+/// let count = |world: &World<Counter>| world.node(id).map(|node| node.0);
+/// let mut world = World::new(&mut Swarm::from_seed(1), &Trace::new(0), |_| Ok(Counter(0)));
+/// world.add(id)?;
+///
+/// // A paused node handles its tasks when it resumes.
+/// world.pause(id, Duration::from_secs(2));
+/// world.task(id, Duration::ZERO, 5);
+/// world.demand("the task runs", Duration::from_secs(3), |world| count(world) == Some(5))?;
+/// assert_eq!(world.now(), Time::from_millis(2_000));
+///
+/// // A restart loses all state that is not taken from `Start::previous`.
+/// world.crash(id)?;
+/// world.start(id)?;
+/// assert_eq!(count(&world), Some(0));
+/// # Ok::<(), quorate_sim::Violation>(())
+/// ```
+#[doc(alias("simulator", "deterministic simulation", "DST"))]
 pub struct World<N: Node> {
     now: Time,
     queue: Queue<Item<N>>,
@@ -86,7 +123,7 @@ enum Item<N: Node> {
         node: NodeId,
         life: u64,
     },
-    /// A node may have stood still for long enough, or its disk.
+    /// A pause or disk stall may have ended.
     Wake {
         node: NodeId,
         life: u64,
@@ -97,7 +134,7 @@ enum Item<N: Node> {
     },
 }
 
-/// What was due to a node that stands still.
+/// An event deferred while its node is paused.
 enum Held<N: Node> {
     Message(Letter<N>),
     Task(N::Task),
@@ -105,7 +142,7 @@ enum Held<N: Node> {
     Timer(Time),
 }
 
-/// A message under way.
+/// A message in flight.
 struct Letter<N: Node> {
     number: u64,
     from: NodeId,
@@ -116,7 +153,7 @@ struct Letter<N: Node> {
 }
 
 impl<N: Node> World<N> {
-    /// An empty world. `start` makes a node, at first and after each crash.
+    /// Creates an empty world without faults. `start` builds a node initially and after each crash.
     pub fn new(
         swarm: &mut Swarm,
         trace: &Trace,
@@ -145,8 +182,10 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Has `check` called after each event: an error ends the run with a [`Violation`] of this name. Checks
-    /// are called in the order in which they were added.
+    /// Registers a safety invariant. An error ends the run with a [`Violation`] named `name`.
+    ///
+    /// Invariants run in registration order whenever a node starts, crashes or handles an event.
+    #[doc(alias = "safety")]
     pub fn invariant(
         &mut self,
         name: &'static str,
@@ -159,64 +198,63 @@ impl<N: Node> World<N> {
     ///
     /// # Errors
     ///
-    /// What `start` said, or an invariant.
+    /// See [`start`](World::start).
     pub fn add(&mut self, node: impl Into<NodeId>) -> Result<(), Violation> {
         self.start(node.into())
     }
 
-    /// The world's time, which no node sees if clocks are among the faults.
+    /// Returns the global simulated time. Under clock faults, nodes see different times.
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// The trace.
+    /// Returns the run's trace.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// The network, for links of another kind. Faults are better made by [`cut`](World::cut), [`slow`](World::slow)
-    /// and [`clog`](World::clog): what is done to the network itself is in no trace and no picture. Its numbers are
-    /// apart from those of the world's own faults, so neither mends the other's.
+    /// Returns the network, for example to change its latency.
+    ///
+    /// Direct changes are not traced, so prefer [`cut`](World::cut), [`slow`](World::slow) and [`clog`](World::clog)
+    /// for faults. Those use a separate range of fault IDs.
     pub fn network(&mut self) -> &mut Network {
         &mut self.network
     }
 
-    /// The names of all nodes, those that are down included.
+    /// Returns all node IDs, including nodes that are down.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.slots.keys().copied()
     }
 
-    /// All nodes that are up.
+    /// Returns the nodes that are up, including paused ones.
     pub fn alive(&self) -> impl Iterator<Item = (NodeId, &N)> {
         self.slots.iter().filter(|(_, slot)| slot.up).map(|(id, slot)| (*id, &slot.node))
     }
 
-    /// A node, up or down: one that is down is as it was when it crashed.
+    /// Returns a node, or `None` for an unknown ID. A crashed node has the state it had at the crash.
     pub fn node(&self, node: NodeId) -> Option<&N> {
         self.slots.get(&node).map(|slot| &slot.node)
     }
 
-    /// Whether a node is up.
+    /// Returns whether a node is up.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.slots.get(&node).is_some_and(|slot| slot.up)
     }
 
-    /// Whether one more node may go down just now, by the faults that are loose: for nodes that let their disks fail.
+    /// Returns the failure budget for nodes that inject their own disk failures.
     pub fn allowance(&self) -> Allowance {
         self.allowance.clone()
     }
 
-    /// What a node's monotonic clock shows; the world's time for one that does not exist.
+    /// Returns a node's monotonic time, or the global time for an unknown ID.
     pub fn clock(&self, node: NodeId) -> Time {
         self.clocks.get(&node).map_or(self.now, |clock| clock.local(self.now))
     }
 
-    /// Gives a node a task, after `delay`; lost if the node is down now or crashes before. `false` if it is
-    /// lost already.
+    /// Schedules a task, such as a client request, on a node after `delay`. A crash cancels it.
     ///
-    /// Shrinking leaves out some of these, and they too are lost. So nothing that is demanded later may depend on a
-    /// task that was answered with `false`: it was never asked for, and shrinking would take what is missing for the
-    /// failure.
+    /// Returns `false` if the node is down or shrinking removed the task. Later checks must not expect such a task to
+    /// run, or shrinking will mistake its absence for the original failure.
     pub fn task(&mut self, node: NodeId, delay: Duration, task: N::Task) -> bool {
         if self.reduction.without_tasks.contains(&self.trace.next_task()) {
             return false;
@@ -226,21 +264,23 @@ impl<N: Node> World<N> {
         true
     }
 
-    /// Runs until `limit`.
+    /// Runs until the global time `limit`.
     ///
     /// # Errors
     ///
-    /// The first promise that was broken; the world stops there.
+    /// Stops at the first violation and returns it.
     pub fn run_until(&mut self, limit: Time) -> Result<(), Violation> {
         while self.step(limit)? {}
         Ok(())
     }
 
-    /// Runs until `done`, asked before each event, says so: true; or until `limit`: false.
+    /// Runs **until** `done` returns true or the time reaches `limit`. Returns whether `done` was satisfied.
+    ///
+    /// `done` is called before each event.
     ///
     /// # Errors
     ///
-    /// As [`run_until`](World::run_until).
+    /// See [`run_until`](World::run_until).
     pub fn run_while(
         &mut self,
         limit: Time,
@@ -256,11 +296,12 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Demands that `reached` comes true within a time: what must happen once the faults have ended.
+    /// Checks liveness: runs until `reached` returns true, for at most `within`. Usually follows [`heal`](World::heal).
     ///
     /// # Errors
     ///
-    /// A violation of `liveness` if it does not; otherwise as [`run_until`](World::run_until).
+    /// Returns a violation named `liveness` on timeout, or any earlier violation.
+    #[doc(alias("liveness", "eventually"))]
     pub fn demand(
         &mut self,
         liveness: &str,

@@ -1,4 +1,4 @@
-//! Causal consistency, by the bad patterns that name what is wrong.
+//! Causal consistency checking by bad-pattern detection.
 
 mod accesses;
 mod pasts;
@@ -12,62 +12,64 @@ use accesses::Accesses;
 /// POPL 2017, section 3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Causality {
-    /// Weak causal consistency: what is seen is closed under causes, but concurrent writes may be seen in
-    /// different orders, even by one process at different times.
+    /// Weak causal consistency (CC). Reads respect causality, but even one process can change its view of the order of
+    /// concurrent writes.
     Weak,
-    /// Causal convergence: all agree on one order of all writes.
+    /// Causal convergence (CCv). All processes agree on one order of writes.
     Convergent,
-    /// Causal memory: each process sees an order of writes to which it keeps.
+    /// Causal memory (CM). Each process sees its own fixed order of writes.
     Memory,
 }
 
-/// Something that causal consistency excludes, and the operations that show it.
+/// A causal consistency violation and the operations that show it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BadPattern {
-    /// Which (table 2 of the paper).
+    /// The pattern that was found.
     pub kind: BadPatternKind,
-    /// The operations, by their ids, in the order in which `kind` names them.
+    /// The operation IDs, in the order documented for `kind`.
     pub operations: Vec<usize>,
 }
 
-/// The bad patterns. "Before" is the causal order: that of each process together with from each write to those
-/// that read it.
+/// The bad patterns of Bouajjani et al., table 2; see [`Causality`].
+///
+/// "After" refers to the causal order: the transitive closure of program order and reads-from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum BadPatternKind {
-    /// A read of a value that nobody wrote: the read.
+    /// A read of a value that was never written. Operations: the read.
     ThinAirRead,
-    /// Operations that cause each other: one of them, and one that it causes and that causes it.
+    /// A cycle in the causal order. Operations: two on the cycle.
     CyclicCO,
-    /// A read of the initial value after a write of the same object: the write, the read.
+    /// A read of the initial value after a write to that object. Operations: the write, the read.
     WriteCOInitRead,
-    /// A read of a write after another write that overwrote it: the write read, the other, the read.
+    /// A read of a value after it was overwritten. Operations: the old write, the new write, the read.
     WriteCORead,
-    /// Reads that disagree on the order of two writes, in a cycle: two writes of it.
+    /// Reads disagree on the order of writes. Operations: two writes on the cycle.
     CyclicCF,
-    /// A read of the initial value after a write that the process must have seen: the write, the read.
+    /// A read of the initial value after a write that the process must have seen. Operations: the write, the read.
     WriteHBInitRead,
-    /// The writes that a process saw have no order: two of them.
+    /// One process saw writes in a cyclic order. Operations: two of the writes.
     CyclicHB,
 }
 
-/// Why a history can't be checked for causal consistency.
+/// The reason a history cannot be checked for causal consistency.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum CausalError {
     /// This operation is neither a read nor a write.
     NotReadOrWrite(usize),
-    /// These two write the same value to the same object, or one writes the initial value
-    /// [`Value::Nil`](super::Value::Nil), so that reads don't tell which write they saw.
+    /// These operations write the same value to one object, or write the initial value
+    /// [`Value::Nil`](super::Value::Nil). Reads cannot be matched to writes.
     NotDifferentiated(usize, usize),
-    /// More than this many operations: the causal order takes memory for their number times that of processes.
+    /// The product of operations and processes exceeds the memory limit. Holds the number of operations.
     TooLarge(usize),
 }
 
-/// Whether reads and writes of differentiated values are causally consistent: `Ok(None)`, or the first bad
-/// pattern.
+/// Checks causal consistency. Returns the first bad pattern, or `None` if the history is consistent.
 ///
-/// Unknown writes count where they were read, and come after what their process did before them. Takes O(n · p) memory and O(n · p · log n) time for n operations
-/// of p processes; [`Causality::Memory`] repeats that for each process until nothing is added, at most n times.
+/// A write with an unknown outcome counts only if it was read. It is ordered after its process's earlier operations.
+///
+/// For n operations and p processes, this takes O(n · p) memory and O(n · p · log n) time. [`Causality::Memory`]
+/// repeats that per process until a fixed point, at most n times.
 ///
 /// ```
 /// use quorate_sim::check::causal::{BadPatternKind, Causality, causal};
@@ -84,6 +86,12 @@ pub enum CausalError {
 /// let bad = causal(&history, Causality::Weak).expect("values are unique").expect("the photo is missing");
 /// assert_eq!(bad.kind, BadPatternKind::WriteCOInitRead);
 /// ```
+///
+/// # Errors
+///
+/// Fails if the history has operations other than reads and writes, writes a value twice to one object, writes nil, or
+/// is too large.
+#[doc(alias = "causal consistency")]
 pub fn causal(history: &History, causality: Causality) -> Result<Option<BadPattern>, CausalError> {
     let accesses = Accesses::gather(history)?;
     let found = |kind, operations: &[usize]| {
@@ -120,7 +128,7 @@ pub fn causal(history: &History, causality: Causality) -> Result<Option<BadPatte
 }
 
 impl BadPatternKind {
-    /// Its name in the paper.
+    /// Returns the pattern's name in the paper.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ThinAirRead => "ThinAirRead",
@@ -135,7 +143,7 @@ impl BadPatternKind {
 }
 
 impl BadPatternKind {
-    /// What is wrong, in plain words.
+    /// Returns a one-line explanation.
     pub const fn meaning(self) -> &'static str {
         match self {
             Self::ThinAirRead => "a read of a value that nobody wrote",

@@ -1,4 +1,4 @@
-//! Whether replicas came to agree, and whether what was acknowledged is there.
+//! Eventual consistency checks: replica convergence and lost writes.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,20 @@ use super::history::{History, Reply};
 use super::models::Call;
 use super::value::Value;
 
-/// Two replicas that hold different values when all should be quiet.
+/// Two replicas that hold different values for a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Divergence<R> {
-    /// The object.
+    /// The key.
     pub key: Value,
-    /// One replica and what it holds.
+    /// One replica and its value.
     pub first: (R, Value),
-    /// The other and what it holds.
+    /// The other replica and its value.
     pub second: (R, Value),
 }
 
-/// Eventual convergence: once messages have come through, all replicas hold the same. `states` has for each
-/// replica what it holds of each object; an object that a replica does not name is [`Value::Nil`] there.
+/// Checks that all replicas hold the same data. Call it once replication has settled.
+///
+/// `states` gives each replica's name and contents. A missing key equals [`Value::Nil`].
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -28,6 +29,11 @@ pub struct Divergence<R> {
 /// assert!(converged([("a", holds(1)), ("b", holds(1))]).is_ok());
 /// assert_eq!(converged([("a", holds(1)), ("b", holds(2))]).unwrap_err().second, ("b", Value::Int(2)));
 /// ```
+///
+/// # Errors
+///
+/// Returns the first difference.
+#[doc(alias = "eventual consistency")]
 pub fn converged<R: Clone>(
     states: impl IntoIterator<Item = (R, BTreeMap<Value, Value>)>,
 ) -> Result<(), Divergence<R>> {
@@ -45,20 +51,21 @@ pub fn converged<R: Clone>(
     Ok(())
 }
 
-/// What became of the items that were added to a set, by a read of it at the end.
+/// The result of [`additions`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Additions {
-    /// Acknowledged, but not there.
+    /// Items that were acknowledged but are missing.
     pub lost: Vec<Value>,
-    /// There, but surely never added, or only by calls that failed.
+    /// Items that are present but were never added, or were added only by failed calls.
     pub unexpected: Vec<Value>,
-    /// There, though whether they were added was not known.
+    /// Items that are present and whose addition had an unknown outcome. These are not errors.
     pub recovered: Vec<Value>,
 }
 
-/// Holds the final read of one set against all [`Call::Add`]s of its history. Nothing acknowledged may be lost
-/// and nothing may come from nowhere; whatever else was read before does not matter. Items that are removed by
-/// some call may be there or not.
+/// Detects lost writes by comparing the final read of one set with the [`Call::Add`] operations in its history.
+///
+/// Keys and earlier reads are ignored. An item that may have been removed can be present or absent.
+#[doc(alias = "lost writes")]
 pub fn additions(history: &History, finally: &Value) -> Additions {
     let mut known: BTreeMap<&Value, Known> = BTreeMap::new();
     for operation in history.operations() {
@@ -100,7 +107,7 @@ struct Known {
 }
 
 impl Additions {
-    /// Whether all that was promised is there, and nothing else.
+    /// Returns whether no item is lost or unexpected.
     pub fn is_sound(&self) -> bool {
         self.lost.is_empty() && self.unexpected.is_empty()
     }

@@ -1,11 +1,13 @@
 use super::models::Call;
 use super::value::Value;
 
-/// What clients asked of a system and what it answered, in the order in which both happened.
+/// A history of concurrent operations: invocations and responses in real-time order.
 ///
-/// A client records each request with [`invoke`](Self::invoke) before it is sent and its end with
-/// [`returned`](Self::returned) or [`failed`](Self::failed) after it came. A request that timed out is left as
-/// it is: it is *unknown*, because it may have taken effect or may yet.
+/// Call [`invoke`](Self::invoke) before sending a request, and [`returned`](Self::returned) or [`failed`](Self::failed)
+/// after its response. After a timeout, call neither. The outcome stays *unknown*, because the request may still take
+/// effect.
+///
+/// A history grows without limit. [`Recorder`](crate::Recorder) is a bounded, shareable wrapper.
 ///
 /// ```
 /// use quorate_sim::check::{Budget, Call, History, Register, Value, linearizable};
@@ -17,83 +19,81 @@ use super::value::Value;
 /// let verdict = linearizable(&Register::default(), &history, &Budget::default());
 /// assert!(verdict.is_violated(), "the write was over before the read began");
 /// ```
-///
-/// It grows by one operation for each call; nothing is dropped, so the caller bounds it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct History<I = Call, O = Value> {
     operations: Vec<Operation<I, O>>,
     moment: u64,
 }
 
-/// One request and what became of it.
+/// One request and its outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation<I = Call, O = Value> {
-    /// Who asked. A process has one request under way at a time, unless an earlier one is unknown.
+    /// The client's ID. A process has one request in flight, not counting those with unknown outcomes.
     pub process: u64,
-    /// The object: operations on different keys concern objects that don't know of each other, each with a
-    /// state of its own. [`Value::Nil`] where there is but one.
+    /// The object's key, or [`Value::Nil`] if there is only one. Each key has independent state.
     pub key: Value,
-    /// What was asked.
+    /// The request.
     pub call: I,
-    /// When it was asked. Moments only order: if a request begins at the very moment at which another
-    /// ends, the two count as concurrent.
+    /// The invocation time. Only the order of times matters. An operation that starts exactly when another returns is
+    /// concurrent with it.
     pub invoked: u64,
-    /// What became of it.
+    /// The outcome.
     pub reply: Reply<O>,
 }
 
-/// What became of a request.
+/// The outcome of an operation.
+#[doc(alias = "outcome")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply<O = Value> {
-    /// It took effect between its invocation and this answer.
+    /// The operation took effect between its invocation and its response.
     Returned {
-        /// When the answer came.
+        /// The response time.
         at: u64,
-        /// The answer.
+        /// The response.
         output: O,
     },
-    /// It never took effect and never will.
+    /// The operation did not and will not take effect.
     Failed,
-    /// Nobody knows: it may have taken effect at any time after its invocation, may yet, or never will.
+    /// The operation may take effect at any time after its invocation, or never.
+    #[doc(alias = "indeterminate")]
     Unknown,
 }
 
-/// The place of an operation in its history, as [`History::invoke`] gave it.
+/// An index into [`History::operations`].
 pub type OperationId = usize;
 
 impl<I, O> History<I, O> {
-    /// An empty history.
+    /// Creates an empty history.
     pub const fn new() -> Self {
         Self { operations: Vec::new(), moment: 0 }
     }
 
-    /// Records a request. It is unknown until told otherwise.
+    /// Records an invocation, with an unknown outcome.
     pub fn invoke(&mut self, process: u64, key: Value, call: I) -> OperationId {
         let invoked = self.tick();
         self.operations.push(Operation { process, key, call, invoked, reply: Reply::Unknown });
         self.operations.len() - 1
     }
 
-    /// Records the answer to a request. The first end of an operation stands: a later one changes nothing,
-    /// and neither does one for an operation that was never invoked.
+    /// Records a successful response. Ignored if `id` does not exist or already has an outcome.
     pub fn returned(&mut self, id: OperationId, output: O) {
         let at = self.tick();
         self.end(id, Reply::Returned { at, output });
     }
 
-    /// Records that a request surely had no effect. What merely timed out must not be recorded so.
+    /// Records that a request did not and will not take effect. Do not call this for a timeout.
     pub fn failed(&mut self, id: OperationId) {
         self.end(id, Reply::Failed);
     }
 
-    /// Adds an operation with moments of the caller's own.
+    /// Adds an operation with caller-supplied times.
     pub fn push(&mut self, operation: Operation<I, O>) -> OperationId {
         self.moment = self.moment.max(operation.latest());
         self.operations.push(operation);
         self.operations.len() - 1
     }
 
-    /// All operations, by their ids.
+    /// Returns all operations, indexed by ID.
     pub fn operations(&self) -> &[Operation<I, O>] {
         &self.operations
     }
@@ -127,7 +127,7 @@ impl<I, O> FromIterator<Operation<I, O>> for History<I, O> {
 }
 
 impl<I, O> Operation<I, O> {
-    /// The answer, where there was one.
+    /// Returns the response, if the operation succeeded.
     pub fn output(&self) -> Option<&O> {
         match &self.reply {
             Reply::Returned { output, .. } => Some(output),
@@ -135,7 +135,7 @@ impl<I, O> Operation<I, O> {
         }
     }
 
-    /// When the answer came, where there was one.
+    /// Returns the response time, if the operation succeeded.
     pub fn returned(&self) -> Option<u64> {
         match self.reply {
             Reply::Returned { at, .. } => Some(at),
@@ -143,7 +143,7 @@ impl<I, O> Operation<I, O> {
         }
     }
 
-    /// The last moment that is told of it.
+    /// The operation's latest recorded time.
     fn latest(&self) -> u64 {
         self.returned().unwrap_or_default().max(self.invoked)
     }

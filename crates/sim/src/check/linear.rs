@@ -25,24 +25,33 @@ pub(super) use minimal::minimal_spelt;
 pub use minimal::{Minimal, Start, minimal};
 pub(super) use prepare::Item;
 
-/// Whether every operation can be given one moment between its invocation and its return at which it seems to
-/// happen at once (Herlihy and Wing, "Linearizability", TOPLAS 1990).
+/// Checks linearizability: each operation appears to take effect atomically between its invocation and its response.
 ///
-/// Each key is checked for itself, because linearizability is local (section 3.3 there). An operation that
-/// failed is left out; an unknown one may happen at any moment after its invocation, or never.
+/// Keys are checked separately, because linearizability is local (Herlihy and Wing, "Linearizability", TOPLAS 1990,
+/// section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its invocation, or
+/// never. A history with no successful operation holds trivially.
 ///
-/// # How, and at what cost
+/// ```
+/// use quorate_sim::check::{Budget, Call, History, Register, Value, linearizable};
 ///
-/// Deciding it is NP-complete in general. Histories that only set and tell states, each set once, are decided
-/// in O(n log n) by their zones (Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997, section
-/// 4). All others are searched depth first: walk the returns in order, and only when an operation returns that
-/// has not happened yet try which of the open ones happened next (Lowe, "Testing for linearizability",
-/// CCPE 2017, section 4), remembering configurations that led nowhere. What only observes happens as soon as it
-/// can; of operations that are alike only the first to return is tried; where something need not have happened, a
-/// configuration with more of it is no news; keys take turns with growing budgets, so that a broken key is found
-/// without finishing a hard one; each turn in depth is followed by one at random; and after its first turn a model may
-/// [decide](Model::decide) it at a glance. When `budget` is used up the answer is
-/// [`Verdict::Unknown`], never a guess.
+/// // A read that overlaps a write may return the old value.
+/// let mut history = History::new();
+/// let write = history.invoke(1, "x".into(), Call::Write(5.into()));
+/// let read = history.invoke(2, "x".into(), Call::Read);
+/// history.returned(write, Value::Nil);
+/// history.returned(read, Value::Nil);
+/// assert!(linearizable(&Register::default(), &history, &Budget::default()).holds());
+/// ```
+///
+/// # Algorithm and cost
+///
+/// The problem is NP-complete. If `budget` runs out, the result is [`Verdict::Unknown`].
+///
+/// Histories of reads and unique writes take O(n log n) with the zone algorithm (Gibbons and Korach, "Testing Shared
+/// Memories", SIAM J. Comput. 1997, section 4). Others use a memoized depth-first search with just-in-time
+/// linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The crate's `docs/design.md` lists the
+/// optimizations.
+#[doc(alias("linearizability", "Knossos", "Porcupine"))]
 pub fn linearizable<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
     decide(model, history.operations(), budget, FIRST_TURN)
 }
@@ -144,55 +153,56 @@ fn decide<M: Model>(
     Verdict::Holds(Witness { orders: if has_parts { joined(operations, orders) } else { orders } })
 }
 
-/// What a checker came to.
+/// The result of a consistency check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// The history has the property.
+    /// The history satisfies the property.
     Holds(Witness),
-    /// It has not.
+    /// The history violates the property.
     Violated(Violation),
-    /// The budget was used up first.
+    /// The budget ran out before the check finished.
     Unknown(Exhausted),
 }
 
-/// An order in which all operations could have happened one at a time.
+/// A valid sequential order of a history's operations.
+#[doc(alias = "linearization")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Witness {
-    /// For each object its operations, by their ids. Unknown operations that need not have happened, and
-    /// unknown reads, are left out.
+    /// The ordered operation IDs for each key. Unknown reads, and unknown operations that the order does not need, are
+    /// omitted.
     pub orders: Vec<(Value, Vec<usize>)>,
 }
 
-/// Where a history can't be explained.
+/// The point at which a history has no valid order. Pass it to [`minimal()`] for a small counterexample.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The object.
+    /// The affected key.
     pub key: Value,
-    /// An order of what had begun when `blocked` returned, as far as one came; of what was refuted without a search to
-    /// its end, as far as that came.
+    /// The longest valid order found among operations invoked before `blocked` returned. It can be shorter than the
+    /// longest possible if the search ended early.
     pub longest: Vec<usize>,
-    /// The first operation at whose return no order is left. Of a history that is decided without search, any
-    /// operation that clashes with others.
+    /// The ID of the first operation found whose response leaves no valid order. If no search was needed, it is any of
+    /// the conflicting operations.
     pub blocked: usize,
 }
 
-/// The search that used up its budget.
+/// Details of a check that ran out of budget.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exhausted {
-    /// An object that is undecided.
+    /// One undecided key.
     pub key: Value,
-    /// How many configurations were looked at, over all objects.
+    /// The number of search states visited, across all keys.
     pub configurations: u64,
 }
 
-/// How much a check may cost before it answers [`Verdict::Unknown`].
+/// Resource limits after which a check returns [`Verdict::Unknown`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
-    /// Configurations to look at, over all objects. One takes about a microsecond, and one with many open operations
-    /// counts as several; the default is ten million.
+    /// The maximum number of search states, across all keys. Each takes about a microsecond; one with many concurrent
+    /// operations counts as several. Default: 10 million.
     pub configurations: u64,
-    /// Bytes that the remembered configurations and the states of the model ([`Model::weight`]) may take, about;
-    /// by default 1 GiB.
+    /// The limit on the estimated size of cached search and model states ([`Model::weight`]), in bytes. Actual memory
+    /// use can be several times higher. Default: 1 GiB.
     pub bytes: usize,
 }
 
@@ -203,19 +213,19 @@ impl Default for Budget {
 }
 
 impl Verdict {
-    /// Whether the property surely holds.
+    /// Returns whether the property was proved. False for an unknown verdict.
     pub const fn holds(&self) -> bool {
         matches!(self, Self::Holds(_))
     }
 
-    /// Whether it surely does not.
+    /// Returns whether the property was refuted. False for an unknown verdict.
     pub const fn is_violated(&self) -> bool {
         matches!(self, Self::Violated(_))
     }
 }
 
-/// The first return by which there is no order any more, found by halving. A search that takes much longer than
-/// the one over the whole history did is taken for one that found an order, which makes the place later at most.
+/// Bisects for the first response that leaves no valid order. A probe that exceeds its budget counts as valid, which
+/// can only move the result later.
 fn locate<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
@@ -247,8 +257,7 @@ fn locate<M: Model>(
     violation
 }
 
-/// The ids of the operations that may have taken effect, by key; of an object that consists of parts by part, one after the
-/// other with the same key.
+/// Groups the IDs of non-failed operations by key, and then by [`Model::part`].
 fn objects<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>]) -> Vec<(Value, Vec<usize>)> {
     let mut found = Vec::new();
     for (key, ids) in keys(operations) {

@@ -4,12 +4,10 @@ use std::hash::Hash;
 use super::roles::Roles;
 use super::value::Value;
 
-/// What an object would do if its operations came one at a time: the specification that a history is held
-/// against.
+/// The sequential specification of an object, against which histories are checked.
 ///
-/// Two methods are required. The others tell the checkers what they may take for granted; a wrong claim there
-/// makes verdicts wrong, and the defaults claim nothing. Two models that agree on `step` give the same verdict
-/// however much they claim, only sooner or later.
+/// Implement [`initial`](Self::initial) and [`step`](Self::step). Most other methods are hints that speed up the
+/// search. Their defaults are safe; an incorrect hint can cause a wrong verdict.
 ///
 /// ```
 /// use quorate_sim::check::{Budget, History, Model, Value, linearizable};
@@ -31,20 +29,22 @@ use super::value::Value;
 /// }
 /// assert!(linearizable(&Switch, &history, &Budget::default()).is_violated());
 /// ```
+#[doc(alias = "sequential specification")]
 pub trait Model {
-    /// What the object remembers. Compared, hashed and cloned often.
+    /// The object's state. It should be cheap to compare, hash and clone.
     type State: Clone + Eq + Hash + Debug;
-    /// What is asked of it.
+    /// A request.
     type Input: Clone + Eq + Hash + Debug;
-    /// What it answers.
+    /// A response.
     type Output: Clone + Eq + Hash + Debug;
 
-    /// The state before the first operation.
+    /// Returns the initial state.
     fn initial(&self) -> Self::State;
 
-    /// The state after `input` was executed in `state` and answered with `output`; `None` if no such answer
-    /// can come in that state. An absent output is unknown: any will do. It must depend on nothing but its
-    /// arguments, and an unknown output must leave one state only.
+    /// Applies `input` to `state`. Returns the next state, or `None` if `output` is not a legal response.
+    ///
+    /// An `output` of `None` is unknown and matches any response; the next state must still be unique. This must be a
+    /// pure function.
     fn step(
         &self,
         state: &Self::State,
@@ -52,20 +52,22 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Option<Self::State>;
 
-    /// What such an operation does to the state at most. [`Effect::Any`] claims nothing.
+    /// Classifies how an operation can change the state. The default, [`Effect::Any`], is always correct.
     fn effect(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Effect {
         Effect::Any
     }
 
-    /// Whether an operation with the effect [`Effect::Observe`] that is not legal in `state` may become so
-    /// after operations with the effect [`Effect::Grow`] alone. A list that only grows can't come to be one
-    /// of which it is no prefix: this is what makes append-only objects cheap to check.
+    /// Lookahead hint: returns whether an [`Effect::Observe`] operation that is illegal in `state` could become legal
+    /// through [`Effect::Grow`] operations alone.
+    ///
+    /// For an append-only list, this tests whether `state` is a prefix of the value read.
+    #[doc(alias = "lookahead")]
     fn foresees(&self, _state: &Self::State, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         true
     }
 
-    /// The same as [`foresees`](Self::foresees) of `state`, asked only where it held of the state before, from which
-    /// an operation `by` with the effect [`Effect::Grow`] led here. What is new may be all that needs a look.
+    /// An incremental [`foresees`](Self::foresees). Called only if that was true before the [`Effect::Grow`] operation
+    /// `by` produced `state`, so checking the change is enough.
     fn still_foresees(
         &self,
         state: &Self::State,
@@ -76,127 +78,128 @@ pub trait Model {
         self.foresees(state, input, output)
     }
 
-    /// Whether an operation `by` with the effect [`Effect::Any`] may lead from a state that does not
-    /// [foresee](Self::foresees) the observation to one that does.
+    /// Returns whether the [`Effect::Any`] operation `by` could turn [`foresees`](Self::foresees) from false to true
+    /// for this observation.
     fn may_restore(&self, _by: &Self::Input, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         true
     }
 
-    /// Whether the operation changes the state without looking at it. With the effect [`Effect::Any`] it is always legal and
-    /// leaves the same state. With [`Effect::Grow`] it is legal in every state that fails to [foresee](Self::foresees) some
-    /// observation, and other growth never makes it legal. Where all changes are blind, states that are overwritten before
-    /// anybody sees them need not be told apart.
+    /// Returns whether the operation is a blind write, which does not read the state.
+    ///
+    /// With [`Effect::Any`], it must always be legal and always produce the same state. With [`Effect::Grow`], it must
+    /// be legal in every state where [`foresees`](Self::foresees) is false for some observation, and other growth must
+    /// never be what makes it legal. If all writes are blind, the search merges states that are overwritten unread.
     fn is_blind(&self, _input: &Self::Input) -> bool {
         false
     }
 
-    /// Decides the history of one object without trying its orders, as far as the model knows a way: a read of what
-    /// nobody wrote, say, is hard to refute by a search. The operations come in the order of their invocation. Asked where
-    /// a search takes long. An order is looked over before it is believed; that there is none is not.
+    /// Tries to decide one object's history without a search, for example by finding a read of an unwritten value.
+    ///
+    /// Called when the search is slow, with operations in invocation order. The checker verifies [`Decision::Order`]
+    /// but trusts [`Decision::Impossible`].
     fn decide(&self, _operations: &[Span<'_, Self::Input, Self::Output>]) -> Decision {
         Decision::Unclear
     }
 
-    /// The state in words, for a person.
+    /// Formats a state for reports. The default uses `Debug`.
     fn spell(&self, state: &Self::State) -> String {
         format!("{state:?}")
     }
 
-    /// Whether the operation does no more than set the whole state, or tell it, or both. A history of nothing else, in
-    /// which no state is set twice, is decided without search in O(n log n); most others are too.
+    /// Classifies an operation as a register access to the whole state. Histories of reads and unique writes are then
+    /// decided in O(n log n), and most other register histories need no search either.
     fn access(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Access<Self::State> {
         Access::Other
     }
 
-    /// What the operations of one object tell of the states that it went through, which are numbered from the initial
-    /// one, 0. By default what [`access`](Self::access) tells of each. `None` if some operation tells too little.
+    /// Identifies the state version that each operation reads or writes, or returns `None` if that cannot be inferred.
+    /// The default uses [`access`](Self::access).
     fn roles(&self, operations: &[Span<'_, Self::Input, Self::Output>]) -> Option<Roles> {
         Roles::by_access(self, operations)
     }
 
-    /// About how many bytes `state` takes, all that it owns and does not share with the states before it included,
-    /// for [`Budget::bytes`](super::Budget::bytes).
+    /// Estimates the bytes that `state` owns, excluding data shared with earlier states, for
+    /// [`Budget::bytes`](super::Budget::bytes).
     fn weight(&self, _state: &Self::State) -> usize {
         size_of::<Self::State>()
     }
 
-    /// The part of the object that an operation is about, if it neither sees nor changes any other. An object of which
-    /// this is told of every operation is checked part by part.
+    /// Returns the only part of the object that the operation reads or writes, such as one set element. If all
+    /// operations have one, the parts are checked separately.
     fn part(&self, _input: &Self::Input) -> Option<Value> {
         None
     }
 
-    /// What the operation does to a first-in first-out order of items. Where no item is put twice and all that
-    /// changes the state puts or takes, the order in which items were taken tells the search in which order
-    /// they were put; without that it would find out item by item, going back each time.
+    /// Classifies an operation as an enqueue or a dequeue. If items are unique and nothing else changes the state, the
+    /// search infers the enqueue order from the dequeue order.
     fn turn(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Turn<Self::Output> {
         Turn::Other
     }
 }
 
-/// What a model finds out about a history without a search: see [`Model::decide`].
+/// The result of [`Model::decide`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// An order that explains it: the places of all operations that returned, and of others that were needed.
+    /// A valid order, as indices into the given slice. It includes all operations that returned and any others needed.
     Order(Vec<usize>),
-    /// No order can explain it.
+    /// No valid order exists.
     Impossible,
-    /// Nothing.
+    /// The model cannot decide, so the search continues.
     Unclear,
 }
 
-/// An operation as [`Model::decide`] sees it.
+/// An operation and its time interval, as passed to [`Model::decide`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span<'a, I, O> {
-    /// What was asked.
+    /// The request.
     pub call: &'a I,
-    /// What was answered; `None` if that is unknown.
+    /// The response, or `None` if the outcome is unknown.
     pub output: Option<&'a O>,
-    /// When it was asked. No two moments of an object are equal.
+    /// The invocation time. An object's event times are distinct.
     pub invoked: u64,
-    /// When the answer came; the end of time if it is unknown.
+    /// The response time, or a time after all events if the outcome is unknown.
     pub returned: u64,
 }
 
-/// What an operation does to the state at most.
+/// How an operation can change the state; see [`Model::effect`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Effect {
-    /// Nothing, in whatever state it is legal. A write of the value that is already held does not count: in
-    /// another state the same write changes it, so it can't be moved about as a read can.
+    /// Read-only in every state where it is legal. A write of the current value does not qualify, because it would
+    /// change other states.
     Observe,
-    /// It takes the object further along: see [`Model::foresees`].
+    /// A monotonic update, such as an append; see [`Model::foresees`].
     Grow,
-    /// Anything.
+    /// An arbitrary change.
     Any,
 }
 
-/// What an operation does, if it is among the two simplest.
+/// An operation viewed as a register access; see [`Model::access`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access<S> {
-    /// It is legal in this state alone, and leaves it so.
+    /// Requires this state and does not change it.
     Read(S),
-    /// It is legal in every state, and leaves this one.
+    /// Sets this state unconditionally.
     Write(S),
-    /// It is legal in one state alone, and leaves another.
+    /// Requires one state and sets another, like a successful compare-and-set.
     Update {
-        /// The state that it needs.
+        /// The required state.
         from: S,
-        /// The state that it leaves.
+        /// The resulting state.
         to: S,
     },
-    /// It is legal in every state but this one, and leaves whichever there is.
+    /// Requires any other state and does not change it, like a failed compare-and-set.
     Avoid(S),
-    /// Something else.
+    /// Any other operation.
     Other,
 }
 
-/// What an operation does to a first-in first-out order.
+/// An operation viewed as a FIFO queue access; see [`Model::turn`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Turn<T> {
-    /// Puts this item at the end.
+    /// Enqueues this item.
     Put(T),
-    /// Takes this item from the front; `None` if it is not known which.
+    /// Dequeues this item, or an unknown item if `None`.
     Take(Option<T>),
-    /// Something else.
+    /// Any other operation.
     Other,
 }

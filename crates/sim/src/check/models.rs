@@ -27,38 +27,38 @@ pub use queue::Queue;
 pub use register::{CasRegister, Register};
 pub use set::Set;
 
-/// What can be asked of the objects in the box. Each model answers some of these; any other is illegal in all
-/// its states.
+/// A request to a built-in model. A model treats calls that it does not support as illegal.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Call {
-    /// Tells the whole state: a register's value, a counter's sum, a list, a set.
+    /// Returns the whole state of a register, counter, list or set.
     Read,
     /// Sets the value.
     Write(Value),
-    /// Sets the value to `new` if it is `expected`. The output [`Value::Bool`] tells whether it was.
+    /// Compare-and-set. A [`Value::Bool`] output reports whether the value matched.
+    #[doc(alias = "compare-and-swap")]
     Cas {
-        /// The value that must be held.
+        /// The required current value.
         expected: Value,
-        /// The value that takes its place.
+        /// The value to store.
         new: Value,
     },
     /// Appends text to a value, or an item to a list.
     Append(Value),
-    /// Puts an item into a set. An output [`Value::Bool`] tells whether it was new.
+    /// Adds an item to a set. A [`Value::Bool`] output reports whether it was new.
     Add(Value),
-    /// Takes an item from a set. An output [`Value::Bool`] tells whether it was there.
+    /// Removes an item from a set. A [`Value::Bool`] output reports whether it was present.
     Remove(Value),
-    /// Asks a set for an item. The output [`Value::Bool`] tells whether it is there.
+    /// Tests set membership. The output is a [`Value::Bool`].
     Contains(Value),
-    /// Adds to a counter. An output [`Value::Int`] tells the new sum.
+    /// Adds to a counter. A [`Value::Int`] output is the new total.
     Increment(i64),
-    /// Puts an item at a queue's end.
+    /// Adds an item to the back of a queue.
     Enqueue(Value),
-    /// Takes the item at a queue's front, which is the output; [`Value::Nil`] if there is none.
+    /// Removes and returns the front of a queue, or returns [`Value::Nil`] if it is empty.
     Dequeue,
-    /// Takes the lock. The output `false` tells that it was held.
+    /// Acquires the lock. The output `false` means that it was already held.
     Acquire,
-    /// Gives the lock back. The output `false` tells that it was free.
+    /// Releases the lock. The output `false` means that it was not held.
     Release,
 }
 
@@ -81,7 +81,7 @@ impl fmt::Display for Call {
     }
 }
 
-/// `after` if the output tells nothing, or tells `expected`.
+/// Returns `after` unless the output is a boolean other than `expected`.
 fn told<S>(output: Option<&Value>, expected: bool, after: S) -> Option<S> {
     match output {
         Some(Value::Bool(answer)) => (*answer == expected).then_some(after),

@@ -1,4 +1,4 @@
-//! Pictures of histories, as SVG.
+//! SVG diagrams of histories and transaction anomalies.
 
 use std::fmt::{Display, Write};
 
@@ -6,11 +6,11 @@ use super::history::{History, Operation, OperationId, Reply};
 use super::linear::{Minimal, Violation};
 use super::txn::{Anomaly, Transaction};
 
-/// Draws operations as bars on one line a process, from left to right in the order of their moments.
+/// Draws up to the last 200 operations as a timeline, with one lane per process.
 ///
-/// What was asked stands on them after the object's key, if it has one. A bar begins where the operation was invoked and ends where it returned; one without an end is unknown.
-/// `order` numbers the moments at which operations took effect, as far as an order was found, and `blocked`
-/// is the one that has no place in it. Of more than 200 operations the last 200 are drawn, after the number of the others.
+/// Each bar runs from invocation to response, or to the right edge if there was none. Bars are numbered by their
+/// position in `order`, and `blocked` is highlighted. See [`Operation::in_words`] for an example.
+#[doc(alias("timeline", "visualize"))]
 pub fn svg<I: Display, O: Display>(
     title: &str,
     operations: &[(usize, &Operation<I, O>)],
@@ -20,9 +20,10 @@ pub fn svg<I: Display, O: Display>(
     draw(title, operations, &Notes { order, blocked, ..Notes::default() })
 }
 
-/// Draws what [`minimal`](super::minimal) left of a violated history, as [`svg`] does: at the left edge what the object held
-/// before, if that was not its initial state, and like unknown operations those of which it does not matter whether they
-/// happened. Beneath stands the [contrast](Minimal::contrast).
+/// Draws a counterexample from [`minimal`](super::minimal) in the style of [`svg`].
+///
+/// A non-initial starting state appears at the left and [`Minimal::contrast`] below. Operations in
+/// [`Minimal::optional`] are styled like unknown ones.
 pub fn minimal<I: Display, O: Display>(
     title: &str,
     history: &History<I, O>,
@@ -132,9 +133,9 @@ fn draw<I: Display, O: Display>(
     svg
 }
 
-/// Draws the transactions of an anomaly as boxes, one beneath the other, with the reason between two why the upper
-/// one comes first; what closes a cycle leads back to the top. Of more than 60 transactions the last 59 are drawn, beneath
-/// the number of the others. Nothing but the title is drawn without an anomaly.
+/// Draws an anomaly's dependency cycle, with transactions as boxes and dependencies as arrows.
+///
+/// If there are more than 60 transactions, only the last 59 are drawn. With `None`, the diagram says "no anomaly".
 pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction]) -> String {
     let involved = anomaly.map_or(&[][..], |anomaly| &anomaly.transactions);
     // The last of the others has the place of all of them.
@@ -318,7 +319,7 @@ pub(super) fn cut_middle(text: &str, letters: usize) -> String {
     text.chars().take(first).chain(['…']).chain(text.chars().skip(count - last)).collect()
 }
 
-/// Text that can stand in a document: its marks are spelt out, and what XML forbids is left out.
+/// Escapes XML markup and replaces characters that XML forbids.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

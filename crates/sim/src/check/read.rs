@@ -1,31 +1,52 @@
-//! Readers of recorded histories: Jepsen's EDN and text logs, porcupine's key-value logs, and JSON lines.
+//! Parsers for history files: Jepsen EDN and text logs, Porcupine key-value logs, and JSON lines.
 //!
-//! All of them give [`Event`]s; [`Recording::history`] makes a [`History`](super::History) of these for one of the
-//! models in the box, and [`Recording::transactions`] a list of transactions.
+//! Call [`parse`], then [`Recording::history`] or [`Recording::transactions`].
+//!
+//! ```
+//! use quorate_sim::check::read::{self, ModelName};
+//! use quorate_sim::check::{Budget, Register, linearizable};
+//!
+//! let file = b"
+//!     {:process 0, :type :invoke, :f :write, :value 3}
+//!     {:process 0, :type :ok, :f :write, :value 3}
+//!     {:process 1, :type :invoke, :f :read, :value nil}
+//!     {:process 1, :type :ok, :f :read, :value 3}";
+//! let recorded = read::parse(file, None)?.history(ModelName::Register)?;
+//! assert!(linearizable(&Register::default(), &recorded.history, &Budget::default()).holds());
+//! # Ok::<(), read::ReadError>(())
+//! ```
+//!
+//! # Formats
 //!
 //! | format | an event looks like |
 //! |---|---|
-//! | EDN | `{:process 0, :type :invoke, :f :write, :value 3}`, one after the other or in one vector or list |
+//! | EDN | `{:process 0, :type :invoke, :f :write, :value 3}`, in sequence or in one vector or list |
 //! | porcupine | `{:process 0, :type :ok, :f :get, :key "a", :value "x"}` |
-//! | Jepsen's log | `INFO  jepsen.util - 0 :invoke :cas [1 2]`; lines without an event are passed over |
-//! | JSON lines | `{"process":0,"type":"ok","f":"read","value":3}`, one after the other or in one array |
+//! | Jepsen's log | `INFO  jepsen.util - 0 :invoke :cas [1 2]`; lines without an event are skipped |
+//! | JSON lines | `{"process":0,"type":"ok","f":"read","value":3}`, in sequence or in one array |
 //!
-//! A process has a number or a name; events of the `nemesis` are passed over. The type is `invoke`, `ok`, `fail`
-//! (it surely did not happen) or `info` (nobody knows). An operation whose end is missing, or whose process begins
-//! another one without it, is unknown. Objects with keys name them as `:key`, or as the first of a pair that
-//! every value then is: `[key value]`.
+//! A process is a number or a name. The type is `invoke`, `ok`, `fail` (no effect) or `info` (unknown outcome). A key
+//! is given in `:key`, or by making every value a `[key value]` pair.
 //!
-//! A `fail` whose value or `:error` is `:timed-out` or `:timeout` tells nothing, whatever its type says: who did not hear
-//! an answer can't know that there was none. In a text log the error stands after the value. A `drain` of a queue
-//! dequeues what it returns, one after the other. Additions to a counter may be answered with what was added or with the
-//! new sum: they are taken for sums if any of a history's answers is not what was added. An increment without a value
-//! adds one.
+//! # Interpretation
 //!
-//! In Jepsen's text logs a failed `:cas` tells that another value was found, unless an error stands beside it; in the
-//! other formats it tells nothing. [`Recording::failed_cas`] changes that.
+//! An operation is unknown if it has no completion, or if its process invokes another first. So is a `fail` whose value
+//! or `:error` is `:timed-out` or `:timeout`. In a text log, the error follows the value.
 //!
-//! A read of nil tells that nothing was there. Knossos takes it for an answer that was not written down, legal in any
-//! state, and so passes every history in which a register lost its value; [`Recording::nil_read`] has it do so here.
+//! A queue `drain` is a sequence of dequeues. A counter increment without a value adds 1. If any increment's response
+//! differs from its argument, all such responses are read as new totals.
+//!
+//! In a text log, a failed `:cas` without an error means that the comparison failed. In other formats it carries no
+//! information. [`Recording::failed_cas`] overrides this.
+//!
+//! A read of nil means that no value was present. Knossos instead accepts it in any state, which hides lost values.
+//! [`Recording::nil_read`] selects that behaviour.
+//!
+//! # Limits
+//!
+//! Events must be in real-time order; timestamps are ignored. Unrecognized fields and text-log lines are skipped
+//! silently, as are events whose process is nil or starts with `nemesis`. A missing value is nil. A file in another
+//! layout can therefore pass wrongly: inspect [`Recording::events`] when you use a new source.
 
 mod calls;
 mod cursor;
@@ -47,9 +68,12 @@ pub use pairing::{Recorded, Recording, Transactions};
 use super::value::Value;
 use cursor::Cursor;
 
-/// Reads a recorded history. Without a `format`, the file's first characters tell it.
+/// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the start of the file.
 ///
-/// Takes time and memory linear in the length of `bytes`; nesting deeper than 64 is an error.
+/// # Errors
+///
+/// Fails on invalid UTF-8, a malformed event, nesting deeper than 64 levels, or input of 4 GiB or more.
+#[doc(alias = "Jepsen")]
 pub fn parse(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, ReadError> {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => text,
@@ -74,9 +98,11 @@ pub fn parse(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, Read
     Ok(Recording { text, format, events, failed_cas, nil_read: NilRead::Absent })
 }
 
-/// Reads a single value as it would be read in a history of that format. Text may stand without quotes.
+/// Parses one value in the syntax of `format`. Unquoted text is accepted as a string.
 ///
-/// It is an error if brackets or quotes have no end.
+/// # Errors
+///
+/// Fails if a bracketed, quoted or tagged value is malformed.
 pub fn value(text: &str, format: Format) -> Result<Value, ReadError> {
     let mut cursor = Cursor::new(text);
     let value = match format {

@@ -1,31 +1,31 @@
 use super::linear::intern::Interner;
 use super::model::{Access, Effect, Model, Span};
 
-/// What the operations of one object tell of the states that it went through: see [`Model::roles`].
+/// The state versions that one object's operations read and write; see [`Model::roles`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Roles {
-    /// The role of each operation, in their order.
+    /// One role per operation, in the order given.
     pub each: Vec<Role>,
-    /// Whether no operation can have had another role. Where it can, these are taken for a guess: an order that is
-    /// found with their help holds, and where none is found the search goes on.
+    /// Whether this is the only possible assignment. If false, it can prove the history valid, but a failure falls back
+    /// to the search.
     pub certain: bool,
 }
 
-/// What one operation does with numbered states. The initial one is 0.
+/// How an operation relates to numbered state versions. Version 0 is the initial state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// Leaves a state.
+    /// Writes a version.
     Makes {
-        /// The state that it leaves.
+        /// The version written.
         state: u32,
-        /// The only state in which it is legal and leaves that one; `None` if it is so in all.
+        /// The required previous version, or `None` for a blind write.
         from: Option<u32>,
     },
-    /// Is legal in this state alone, and leaves it.
+    /// Reads this version.
     Sees(u32),
-    /// Is legal in every state but this one, and changes none.
+    /// Reads any version except this one.
     Avoids(u32),
-    /// Need not have happened.
+    /// Can be omitted from the order.
     Nothing,
 }
 

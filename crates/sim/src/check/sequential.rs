@@ -10,19 +10,35 @@ use super::value::Value;
 
 pub use minimal::minimal_sequential;
 
-/// Whether all operations could have happened one at a time in some order in which those of each process keep
-/// theirs (Lamport, "How to Make a Multiprocessor Computer That Correctly Executes Multiprocess Programs",
-/// IEEE Trans. Comput. 1979).
+/// Checks sequential consistency: some valid total order of the operations preserves each process's order.
 ///
-/// Unlike linearizability it does not ask that an operation take effect before it returns, and it is not local:
-/// all objects are checked together. An unknown operation may happen at any place after those that its process
-/// did before it, or never. Deciding it is NP-complete; the search is depth first over how far each process has
-/// come, and what only observes happens as soon as it can. Where that takes long, half of the `budget` goes to
-/// [`linearizable`], whose order will do and is far easier to find. When all is used up the answer is
-/// [`Verdict::Unknown`].
+/// The definition is from Lamport, "How to Make a Multiprocessor Computer That Correctly Executes Multiprocess
+/// Programs", IEEE Trans. Comput. 1979. It ignores real time and is not local, so all keys are checked together. An
+/// unknown operation may take effect anywhere after its process's earlier operations, or never.
 ///
-/// A [`Violation`] here is for all keys: its key is [`Value::Nil`], `longest` is an order that came furthest, and
-/// `blocked` the next operation of a process that could not follow it.
+/// In a [`Violation`], `key` is [`Value::Nil`], `longest` is the longest valid order, and `blocked` is an operation
+/// that could not extend it.
+///
+/// ```
+/// use quorate_sim::check::{Budget, Call, History, Register, Value, linearizable, sequential};
+///
+/// // Process 2 reads a stale value.
+/// let mut history = History::new();
+/// for (process, call) in [(1, Call::Write(5.into())), (2, Call::Read)] {
+///     let id = history.invoke(process, Value::Nil, call);
+///     history.returned(id, Value::Nil);
+/// }
+/// let (model, budget) = (Register::default(), Budget::default());
+/// assert!(sequential(&model, &history, &budget).holds());
+/// assert!(linearizable(&model, &history, &budget).is_violated());
+/// ```
+///
+/// # Cost
+///
+/// The problem is NP-complete. The search is depth-first and applies reads as early as possible. If it is slow, up to
+/// half of `budget` goes to [`linearizable`], whose order is also valid and easier to find. If the budget runs out, the
+/// result is [`Verdict::Unknown`].
+#[doc(alias = "sequential consistency")]
 pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
     let operations = history.operations();
     let mut search = Search::new(model, operations);

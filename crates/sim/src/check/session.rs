@@ -1,4 +1,4 @@
-//! Session guarantees, with the pair of operations that breaks one.
+//! Session guarantees: read your writes, monotonic reads, monotonic writes and writes follow reads.
 
 mod order;
 
@@ -11,74 +11,95 @@ use super::models::Call;
 use super::value::Value;
 use order::{Demand, Order};
 
-/// What a session, that is a process, may rely on (Terry et al., "Session Guarantees for Weakly Consistent
-/// Replicated Data", PDIS 1994, section 4).
+/// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section
+/// 4). Each process is one session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Guarantee {
-    /// A read sees what the session wrote before, or something later.
+    /// A read returns the session's last write or a later version.
     ReadYourWrites,
-    /// A read sees what the session read before, or something later.
+    /// A read returns the version that the session last read, or a later one.
     MonotonicReads,
-    /// A write comes after what the session wrote before.
+    /// A write is ordered after the session's earlier writes.
     MonotonicWrites,
-    /// A write comes after what the session read before.
+    /// A write is ordered after the versions that the session has read.
     WritesFollowReads,
-    /// A read sees what somebody wrote, or the initial value: what the four of the paper take for granted. The read alone
-    /// breaks it, and is both operations of the [`BrokenGuarantee`].
+    /// A read returns a written value or the initial one, as the paper assumes. The offending read is both `first` and
+    /// `second` in the [`BrokenGuarantee`].
     NoThinAir,
 }
 
-/// Two operations of one session, the later of which breaks a guarantee that the earlier gave.
+/// A violated session guarantee, with the two operations of one session that it relates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokenGuarantee {
-    /// Which.
+    /// The violated guarantee.
     pub guarantee: Guarantee,
-    /// The earlier operation.
+    /// The earlier operation's ID.
     pub first: usize,
-    /// The later one.
+    /// The later operation's ID.
     pub second: usize,
-    /// Two reads of another session that show it, where the pair alone does not: of what `second` wrote, and then
-    /// of another object, on which `first` is not seen.
+    /// For a violation across objects, two reads by another session: one that sees `second`, and a later one that
+    /// misses `first`.
     pub seen: Option<(usize, usize)>,
 }
 
-/// What tells which of two versions of an object is the later one.
+/// How the checker orders the versions of an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VersionOrder {
-    /// The values themselves, which are integers that the system assigned in its order of versions, such as
-    /// timestamps or log positions. [`Value::Nil`] comes before all. A write that did not return yet has none.
-    /// Equal values are one version, so a session may write what it has read, as a request that is sent again does.
+    /// Values are integers in version order, such as timestamps or log positions, with [`Value::Nil`] first. Writes
+    /// that did not return are ignored. Equal values are one version, so retried writes are allowed.
     Values,
-    /// Nothing but the sessions: the guarantees hold if for each session there is an order of all writes that its reads
-    /// follow, and in which every write comes after what its own session had read and written. Two sessions may see
-    /// concurrent writes in different orders. All values of an object must be different.
+    /// The order is inferred. Each session's reads must follow some order of all writes in which each write comes after
+    /// its own session's earlier reads and writes. Sessions can order concurrent writes differently. Written values
+    /// must be unique per object.
     Sessions,
 }
 
-/// Why the sessions' own orders can't be found out.
+/// The reason a version order cannot be inferred.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// These two write the same value to the same object, or one writes the initial value [`Value::Nil`], so that
-    /// reads don't tell which write they saw.
+    /// These operations write the same value to one object, or write the initial value [`Value::Nil`]. Reads cannot be
+    /// matched to writes.
     NotDifferentiated(usize, usize),
 }
 
-/// The breaches of the guarantees in a history of reads and writes, in the order of their last operation; of
-/// an operation and a guarantee only one, and of the reads of a session that miss the same of another only the first.
+/// Checks the session guarantees. Returns the violations, ordered by their last operation.
 ///
-/// Each read and write is held against the last read and the last write of its session. Across objects, who reads what a
-/// session wrote must from then on see, on every object, what that session had written (monotonic writes) or read (writes
-/// follow reads) before it. Other calls than [`Call::Read`] and [`Call::Write`], and what failed or is unknown, are passed
-/// over. What must be seen is handed on from a writer to its readers and no further: longer chains are followed by
-/// [`causal`](super::causal::causal).
+/// Each operation is compared with its session's last read and write of the same object. A session that reads a write
+/// must also see, on other objects, what the writer had read or written before it. Only that one hop is followed; use
+/// [`causal`](super::causal::causal) for longer chains. Failed and unknown operations, and calls other than
+/// [`Call::Read`] and [`Call::Write`], are ignored.
 ///
-/// By [`VersionOrder::Sessions`] a read of what nobody wrote is a breach too; an unknown write counts where it was read,
-/// and comes after what its session did before it; an object that other calls may have changed is passed over as a whole;
-/// and of the breaches that lie in the order of writes the first 64 are told.
+/// At most one violation is reported per operation and guarantee. If several reads of a session miss the same write of
+/// another, only the first is reported.
 ///
-/// Takes O(n · s · log n) time for n operations of s sessions, and about O(n) memory. An unknown write that was read takes
-/// as much more as its session has read since its last known write.
+/// With [`VersionOrder::Sessions`], reading an unwritten value is also a violation. An unknown write counts if it was
+/// read, and follows its session's earlier operations. Objects that other calls may have changed are skipped. At most
+/// 64 write-order violations are reported.
+///
+/// ```
+/// use quorate_sim::check::session::{Guarantee, SessionError, VersionOrder, sessions};
+/// use quorate_sim::check::{Call, History, Value};
+///
+/// let mut history = History::new();
+/// for call in [Call::Write(5.into()), Call::Read] {
+///     let id = history.invoke(1, "x".into(), call);
+///     history.returned(id, Value::Nil);
+/// }
+/// let violations = sessions(&history, VersionOrder::Values)?;
+/// assert_eq!(violations[0].guarantee, Guarantee::ReadYourWrites);
+/// # Ok::<(), SessionError>(())
+/// ```
+///
+/// # Cost
+///
+/// For n operations and s sessions, this takes O(n · s · log n) time and about O(n) memory. An unknown write that was
+/// read adds work for each read since its session's last known write.
+///
+/// # Errors
+///
+/// With [`VersionOrder::Sessions`], fails if a value is written twice to one object or nil is written.
+#[doc(alias = "session guarantees")]
 pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
     let log = Log::gather(history, order);
     let writers = log.writers();

@@ -1,4 +1,4 @@
-//! Takes from operations without an order what is not needed for that, whatever an order has to keep.
+//! Counterexample minimization, shared by the linearizability and sequential consistency checkers.
 
 use std::ops::Range;
 

@@ -1,14 +1,32 @@
-//! Anomalies of transactions, with the cycle that shows each.
+//! Transaction isolation checking, from read uncommitted to strict serializability.
 //!
-//! The histories are those of Elle (Kingsbury and Alvaro, "Elle: Inferring Isolation Anomalies from Experimental
-//! Observations", VLDB 2020): [`list_append`] for transactions that append unique values to lists and read them,
-//! [`rw_register`] for transactions that write unique values to registers and read them. From what was read they infer
-//! which transaction's versions another's followed, and look for cycles among these dependencies, which are
-//! the anomalies of Adya ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5).
+//! [`list_append`] and [`rw_register`] check the workloads of Elle (Kingsbury and Alvaro, "Elle: Inferring Isolation
+//! Anomalies from Experimental Observations", VLDB 2020). They infer dependencies from reads of unique values and
+//! report cycles as Adya's anomalies ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5). Their cost is linear
+//! in operations and dependencies.
 //!
-//! Cost is linear in the number of operations and of dependencies. What is reported surely happened; of
-//! registers, whose order of versions is known in part only, some anomalies may go unseen. [`serial`] sees them all, and
-//! knows values that were written more than once, but has to search.
+//! An empty report is not a proof, because reads may reveal only part of the version order: use [`Report::proves`].
+//! Register histories are often undecided at snapshot isolation and above. [`serial()`] decides serializability
+//! exactly, even with repeated values, but can exhaust its budget.
+//!
+//! ```
+//! use quorate_sim::check::Value;
+//! use quorate_sim::check::txn::{Access, Isolation, Ordering, Status, Transaction, rw_register};
+//!
+//! // Write skew: each transaction reads the key that the other writes.
+//! let transaction = |process, read: &str, write: &str| Transaction {
+//!     process,
+//!     accesses: vec![
+//!         Access::Read { key: read.into(), value: Value::Nil },
+//!         Access::Write { key: write.into(), value: 1.into() },
+//!     ],
+//!     invoked: 1,
+//!     status: Status::Committed { at: 2 },
+//! };
+//! let report = rw_register(&[transaction(1, "x", "y"), transaction(2, "y", "x")], Ordering::Free);
+//! assert!(report.proves(Isolation::SnapshotIsolation));
+//! assert!(report.refutes(Isolation::Serializable));
+//! ```
 
 mod append;
 mod components;
@@ -26,171 +44,180 @@ pub use append::list_append;
 pub use register::rw_register;
 pub use serial::serial;
 
-/// A transaction.
+/// A recorded transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
-    /// Who ran it.
+    /// The client's ID.
     pub process: u64,
-    /// What it did, in order.
+    /// The operations, in program order.
     pub accesses: Vec<Access>,
-    /// When it began.
+    /// The invocation time.
     pub invoked: u64,
-    /// How it ended.
+    /// The outcome.
     pub status: Status,
 }
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Status {
-    /// It took effect.
+    /// The transaction committed.
     Committed {
-        /// When that was told.
+        /// The time at which the client learned of the commit.
         at: u64,
     },
-    /// It had no effect and never will.
+    /// The transaction did not and will not take effect.
     Aborted,
-    /// Nobody knows. What it read is not known either. If another read what it wrote, it is taken to have committed.
+    /// The outcome is unknown. Its reads are ignored, and it counts as committed if another transaction read its
+    /// writes.
     Unknown,
 }
 
 /// One operation of a transaction.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Access {
-    /// Reads an object: what was read, or [`Value::Nil`] if there was nothing or the answer is not known.
+    /// Reads an object.
     Read {
-        /// The object.
+        /// The object's key.
         key: Value,
-        /// What was read.
+        /// The value read, or [`Value::Nil`] if absent or unknown.
         value: Value,
     },
     /// Appends to a list.
     Append {
-        /// The list.
+        /// The object's key.
         key: Value,
         /// The item.
         value: Value,
     },
     /// Sets a register.
     Write {
-        /// The register.
+        /// The object's key.
         key: Value,
         /// The value.
         value: Value,
     },
 }
 
-/// What transactions do with the objects that they share.
+/// The kind of operations that transactions perform.
+#[doc(alias = "Elle")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Workload {
-    /// They append to lists and read them.
+    /// Appends to and reads of lists.
     ListAppend,
-    /// They set registers and read them.
+    /// Writes to and reads of registers.
     RwRegister,
 }
 
-/// Something that should not have happened.
+/// An isolation anomaly and its evidence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Anomaly {
-    /// Which.
+    /// The kind of anomaly.
     pub kind: AnomalyKind,
-    /// The transactions in it, by their place in the history: a cycle in its order, or those that contradict
-    /// each other. Of those that have [no order](AnomalyKind::NoOrder) the last is one that has no place among the others.
+    /// The indices of the transactions involved, in cycle order if they form one. For [`AnomalyKind::NoOrder`], the
+    /// last is the one that cannot be ordered.
     pub transactions: Vec<usize>,
-    /// Why each is followed by the next, and the last by the first; empty if it is no cycle.
+    /// The dependency from each transaction to the next, and from the last to the first. Empty unless the anomaly is a
+    /// cycle.
     pub edges: Vec<Edge>,
-    /// For each [`Edge::WriteWrite`] of a list, the transaction whose read shows who appended first, and how:
+    /// For each [`Edge::WriteWrite`] on a list, the transaction whose read shows the order, with a description such as
     /// `read 1 before 2 in x`.
     pub proofs: Vec<(usize, String)>,
-    /// One line that tells it.
+    /// A one-line description.
     pub detail: String,
 }
 
-/// What was found in a history of transactions.
+/// The anomalies found in a transaction history.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Report {
-    /// The anomalies, the worst kinds first, at most a few of each kind.
+    /// The anomalies, most severe first. The number of each kind is capped.
     pub anomalies: Vec<Anomaly>,
-    /// Whether every G-single is told as one. If not, there are so many cycles that some were not looked at one
-    /// by one, and a G-nonadjacent may hide a G-single. Either breaks the same levels.
+    /// Whether cycle classification finished. If false, a G-nonadjacent may hide a G-single. Both violate the same
+    /// levels.
     pub complete: bool,
-    /// Objects that were set to one value, or to which one item was appended, more than once. Nobody can tell which of
-    /// these a read saw, so of such an object only what is wrong either way is reported. [`serial`] decides.
+    /// Keys to which a value was written or appended more than once. Their reads are ambiguous, so only anomalies that
+    /// hold either way are reported. [`serial()`] handles such keys.
     pub repeated: Vec<Value>,
-    /// The weakest level that may be broken by an anomaly that can't be seen in what was read, if any.
+    /// The weakest level that an undetectable anomaly could violate, if any.
     pub hidden: Option<Isolation>,
 }
 
-/// Why a transaction comes before another.
+/// A dependency that orders one transaction before another. Data dependencies hold the key.
+#[doc(alias = "dependency")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Edge {
-    /// The other overwrote what it wrote.
+    /// Write dependency (ww): the second overwrote the first's write.
     WriteWrite(Value),
-    /// The other read what it wrote.
+    /// Read dependency (wr): the second read the first's write.
     WriteRead(Value),
-    /// The other overwrote what it read.
+    /// Anti-dependency (rw): the second overwrote a version that the first read.
     ReadWrite(Value),
-    /// The same process ran the other later.
+    /// One process ran both, in this order.
     Process,
-    /// It was over before the other began.
+    /// The first completed before the second began.
     RealTime,
 }
 
-/// The kinds of anomalies, the worst first.
+/// The kinds of anomaly, most severe first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum AnomalyKind {
-    /// An object had versions that can't come from one order of writes.
+    /// Reads of an object fit no single order of writes.
     IncompatibleOrder,
     /// An item was read more often than it was appended.
     Duplicate,
-    /// A read saw what nobody wrote.
+    /// A read returned a value that was never written.
     ThinAirRead,
-    /// A transaction's read lacks what it wrote itself before.
+    /// A read contradicts a transaction's own writes.
     Internal,
-    /// G0, dirty write: a cycle of overwriting.
+    /// G0, dirty write: a cycle of write dependencies.
+    #[doc(alias = "dirty write")]
     G0,
-    /// G1a, aborted read: a read saw what was taken back.
+    /// G1a, aborted read: a read saw an aborted transaction's write.
+    #[doc(alias = "dirty read")]
     G1a,
-    /// G1b, intermediate read: a read saw what its writer went on to overwrite.
+    /// G1b, intermediate read: a read saw a write that was not its transaction's last to that object.
     G1b,
-    /// G1c, circular information flow: a cycle of overwriting and reading.
+    /// G1c, circular information flow: a cycle of write and read dependencies.
     G1c,
     /// Two transactions read one version and both wrote the next.
     LostUpdate,
-    /// Two reads of one object in one transaction, that differ by what others did.
+    /// Two reads of an object in one transaction differ because of another transaction's write.
     NonRepeatableRead,
     /// G-single, read skew: a cycle with exactly one anti-dependency.
+    #[doc(alias = "read skew")]
     GSingle,
-    /// G-nonadjacent, as long fork: a cycle in which anti-dependencies do not follow one another (Cerone and
-    /// Gotsman, "Analysing Snapshot Isolation", J. ACM 2018, theorem 10).
+    /// G-nonadjacent, such as long fork: a cycle with no consecutive anti-dependencies (Cerone and Gotsman, "Analysing
+    /// Snapshot Isolation", J. ACM 2018, theorem 10).
+    #[doc(alias = "long fork")]
     GNonAdjacent,
-    /// G2, anti-dependency cycle: write skew and its like.
+    /// G2, such as write skew: any other cycle with anti-dependencies.
+    #[doc(alias = "write skew")]
     G2,
-    /// No order of the transactions explains what they read, though they show none of the others: see [`serial`].
+    /// [`serial()`] found that no serial order exists.
     NoOrder,
 }
 
-/// How far apart in time transactions may seem to happen, for cycles.
+/// Ordering constraints in addition to data dependencies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ordering {
-    /// Any way.
+    /// No additional constraints.
     Free,
-    /// Each process' transactions in its order.
+    /// Each process's transactions keep their order.
     Process,
-    /// A transaction that was over before another began comes before it.
+    /// A transaction precedes those that began after it completed.
     RealTime,
 }
 
-/// What a set of transactions must not show.
+/// A transaction isolation level. Each level also forbids the anomalies of the weaker ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Isolation {
-    /// No dirty writes: G0.
+    /// Forbids G0, incompatible orders, duplicates, thin-air reads and internal anomalies.
     ReadUncommitted,
-    /// Nor G1a, G1b, G1c.
+    /// Also forbids G1a, G1b and G1c.
     ReadCommitted,
-    /// Nor lost updates, reads that can't be repeated, G-single and G-nonadjacent.
+    /// Also forbids lost updates, non-repeatable reads, G-single and G-nonadjacent.
     SnapshotIsolation,
-    /// Nor G2.
+    /// Also forbids G2.
     Serializable,
     /// Serializable in an order that agrees with that of each process.
     SessionSerializable,
@@ -209,7 +236,7 @@ impl Isolation {
         Self::StrictSerializable,
     ];
 
-    /// The name by which `quorate-check` knows it.
+    /// Returns the name used by `quorate-check --consistency`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::ReadUncommitted => "read-uncommitted",
@@ -221,12 +248,12 @@ impl Isolation {
         }
     }
 
-    /// The level of that name.
+    /// Looks up a level by its [`name`](Self::name).
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// The order in time that it demands.
+    /// Returns the ordering to pass to a checker for this level.
     pub const fn ordering(self) -> Ordering {
         match self {
             Self::SessionSerializable => Ordering::Process,
@@ -235,7 +262,7 @@ impl Isolation {
         }
     }
 
-    /// Whether an anomaly of this kind breaks it.
+    /// Returns whether this level forbids anomalies of `kind`.
     pub fn forbids(self, kind: AnomalyKind) -> bool {
         use AnomalyKind as K;
         match kind {
@@ -250,20 +277,23 @@ impl Isolation {
 }
 
 impl Report {
-    /// Whether the history surely lacks this level.
+    /// Returns whether an anomaly that `level` forbids was found. The report must have been built with that level's
+    /// [`ordering`](Isolation::ordering).
     pub fn refutes(&self, level: Isolation) -> bool {
         self.anomalies.iter().any(|anomaly| level.forbids(anomaly.kind))
     }
 
-    /// Whether the history surely has this level: nothing that it forbids was found, nor can have gone unseen. What is
-    /// neither proved nor refuted is unknown, and [`serial`] may decide it.
+    /// Returns whether the history satisfies `level`: no forbidden anomaly was found or could be hidden.
+    ///
+    /// The report must have been built with that level's [`ordering`](Isolation::ordering). If the level is neither
+    /// proved nor refuted, try [`serial()`].
     pub fn proves(&self, level: Isolation) -> bool {
         !self.refutes(level) && self.hidden.is_none_or(|weakest| level < weakest)
     }
 }
 
 impl Workload {
-    /// The anomalies of such transactions: [`list_append`] or [`rw_register`].
+    /// Runs this workload's checker: [`list_append`] or [`rw_register`].
     pub fn anomalies(self, transactions: &[Transaction], ordering: Ordering) -> Report {
         match self {
             Self::ListAppend => list_append(transactions, ordering),
@@ -352,7 +382,7 @@ impl Transaction {
 }
 
 impl AnomalyKind {
-    /// Its name in the literature.
+    /// Returns the name printed in reports, such as `G1a`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::IncompatibleOrder => "incompatible-order",
@@ -402,7 +432,7 @@ impl fmt::Display for Edge {
     }
 }
 
-/// `G-single on [2 5]: T2 -rw(x)-> T5 -ww(y)-> T2`.
+/// For example, `G-single: T2 -rw(x)-> T5 -ww(y)-> T2`.
 impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.kind)?;

@@ -1,22 +1,22 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A value of a history: what was written, read, enqueued, or the key of an object.
+/// A dynamically typed key, argument or response in a history.
 ///
-/// It holds whatever the readers meet in EDN and JSON. Cloning costs at most a reference count. Values of
-/// different kinds are never equal: the text `"1"` is not the number `1`.
+/// It represents EDN and JSON data, and clones in O(1). Different variants are never equal: the string `"1"` is not the
+/// integer `1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Value {
-    /// Nothing: an object that was never written, a queue that was empty.
+    /// No value, as read from an unwritten object or an empty queue.
     #[default]
     Nil,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// An integer of at most 64 bits.
+    /// A signed 64-bit integer.
     Int(i64),
-    /// Any other number, in a spelling that equal ones share.
+    /// Any other number, in canonical text form.
     Number(Arc<str>),
-    /// Text.
+    /// A string.
     Text(Arc<str>),
     /// An EDN keyword (with its colon), symbol or character.
     Word(Arc<str>),
@@ -29,12 +29,12 @@ pub enum Value {
 }
 
 impl Value {
-    /// A list of `items`.
+    /// Creates a list.
     pub fn list(items: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         Self::List(items.into_iter().map(Into::into).collect())
     }
 
-    /// A set of `items`, which may come in any order and more than once.
+    /// Creates a set, sorting and deduplicating `items`.
     pub fn set(items: impl IntoIterator<Item = impl Into<Self>>) -> Self {
         let mut items: Vec<Self> = items.into_iter().map(Into::into).collect();
         items.sort();
@@ -42,7 +42,7 @@ impl Value {
         Self::Set(items.into())
     }
 
-    /// The items of a list or set; `None` for anything else.
+    /// Returns the items of a list or set, or `None` for other variants.
     pub fn items(&self) -> Option<&[Self]> {
         match self {
             Self::List(items) | Self::Set(items) => Some(items),
@@ -83,7 +83,7 @@ impl From<String> for Value {
     }
 }
 
-/// As EDN spells it.
+/// Formats the value as EDN.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -4,7 +4,7 @@ use super::history::{Operation, Reply};
 use super::models::Call;
 use super::value::Value;
 
-/// What a [`Call`] was answered, for a person: `ok` where the answer tells no more than that it came.
+/// Displays the response to a [`Call`], printing `ok` for a plain acknowledgement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answer<'a> {
     call: &'a Call,
@@ -22,7 +22,7 @@ impl fmt::Display for Answer<'_> {
 }
 
 impl Operation {
-    /// The same operation with an answer that a person reads.
+    /// Returns a view of the operation for display, with its response wrapped in [`Answer`].
     ///
     /// ```
     /// use quorate_sim::check::{Call, History, Operation, Value, picture};
@@ -45,7 +45,7 @@ impl Operation {
 }
 
 impl<I: fmt::Display, O> Operation<I, O> {
-    /// What was asked, and of which object where it has a name: `"x": write 5`.
+    /// Formats the request, prefixed by its key unless that is nil: `"x": write 5`.
     pub fn asked(&self) -> String {
         match &self.key {
             Value::Nil => self.call.to_string(),

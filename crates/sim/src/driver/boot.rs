@@ -6,42 +6,42 @@ use quorate_core::NodeId;
 use quorate_transport::Transport;
 use tokio::task::JoinSet;
 
-/// What a node is started with.
+/// The startup context of one process incarnation, passed to [`Program::start`](super::Program::start).
+#[doc(alias = "incarnation")]
 pub struct Boot {
-    /// Which node.
+    /// This node's ID.
     pub node: NodeId,
-    /// All nodes of the cluster, this one among them.
+    /// The IDs of all nodes, including this one.
     pub nodes: Vec<NodeId>,
-    /// How often it was started before.
+    /// The incarnation number: 0 on the first start.
     pub life: u64,
-    /// Its end of the network. Each life has one of its own, with a new boot.
+    /// The node's transport. Each incarnation gets a new one, with a new boot ID.
     pub transport: Arc<dyn Transport>,
-    /// For whatever the node draws at random. Each life has another.
+    /// The seed for the node's randomness. It differs between incarnations.
     pub seed: u64,
     pub(super) tasks: Tasks,
 }
 
-/// The tasks of one life of a node.
+/// The tasks of one incarnation.
 #[derive(Clone, Default)]
 pub(super) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
 impl Boot {
-    /// Spawns a task that ends when the node crashes, at whatever `.await` it is. A panic in it breaks the promise
-    /// that `nothing panics`.
+    /// Spawns a task that is aborted when the node crashes. A panic in it fails the run as `nothing panics`.
     ///
-    /// What the node spawns by other means goes on after its crash, without a network: it must end by itself when
-    /// its handle is dropped, and [`Program::crash`](super::Program::crash) must keep it from what survives.
+    /// Tasks spawned by other means outlive the crash, without a network. They must exit when the node's handle is
+    /// dropped, and [`Program::crash`](super::Program::crash) must cut them off from durable state.
     ///
     /// # Panics
     ///
-    /// Outside of the simulation's runtime.
+    /// If called outside the simulation's runtime.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
     }
 }
 
 impl Tasks {
-    /// The text of a panic in one of the tasks that have ended since the last time.
+    /// Reaps finished tasks and returns the first panic message.
     pub(super) fn panicked(&self) -> Option<String> {
         let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(ended) = tasks.try_join_next() {

@@ -22,8 +22,10 @@ use crate::trace::{Trace, What, cut};
 use crate::violation::Violation;
 use crate::world::StepKind;
 
-/// The nodes of a [`Program`], their network, and what goes wrong. Clones are handles of the same cluster, for
-/// clients that are tasks of their own: spawn those with `tokio::task::spawn_local`.
+/// A handle to the simulated nodes and network of a [`Program`].
+///
+/// Clones share the cluster. Spawn client tasks that hold one with `tokio::task::spawn_local`. See the [module
+/// example](super).
 pub struct Cluster<P: Program>(pub(super) Rc<Inner<P>>);
 
 pub(super) struct Inner<P: Program> {
@@ -85,17 +87,17 @@ impl<P: Program> Cluster<P> {
         }))
     }
 
-    /// The time since the run began.
+    /// Returns the simulated time since the run began.
     pub fn now(&self) -> Time {
         Time::ZERO + self.0.began.elapsed()
     }
 
-    /// All nodes, in order, whether they run or not.
+    /// Returns all node IDs in ascending order, including nodes that are down.
     pub fn nodes(&self) -> &[NodeId] {
         &self.0.nodes
     }
 
-    /// A handle of a node; `None` if it doesn't run.
+    /// Returns a node's handle, or `None` if it is not running.
     pub fn node(&self, node: impl Into<NodeId>) -> Option<P::Node> {
         match &self.0.slots.borrow().get(&node.into())?.state {
             State::Up(handle) => Some(handle.clone()),
@@ -103,7 +105,7 @@ impl<P: Program> Cluster<P> {
         }
     }
 
-    /// The nodes that run, in order.
+    /// Returns the running nodes in ID order.
     pub fn running(&self) -> Vec<(NodeId, P::Node)> {
         let up = |(id, slot): (&NodeId, &Slot<P::Node>)| match &slot.state {
             State::Up(handle) => Some((*id, handle.clone())),
@@ -112,33 +114,36 @@ impl<P: Program> Cluster<P> {
         self.0.slots.borrow().iter().filter_map(up).collect()
     }
 
-    /// What the nodes run, and what of it survives.
+    /// Returns the program, which holds the nodes' durable state.
     pub fn program(&self) -> &P {
         &self.0.program
     }
 
-    /// The trace, for remarks and for what the scenario computed. What passes between the nodes is taken into it
-    /// every few milliseconds, so that a remark may stand before what happened shortly before it.
+    /// Returns the run's trace. Messages are added in batches every few milliseconds, so a note can appear before
+    /// slightly earlier messages.
     pub fn trace(&self) -> &Trace {
         &self.0.trace
     }
 
-    /// A generator for the scenario or one of its clients. Each call gives another one.
+    /// Returns a new seeded RNG for the scenario or a client.
     pub fn rng(&self) -> Rng {
         self.0.rng.borrow_mut().fork()
     }
 
-    /// Lets time pass.
+    /// Sleeps for `duration` of simulated time.
     ///
     /// # Cancel safety
     ///
     /// Dropping the future has no effect.
+    #[doc(alias = "sleep")]
     pub async fn pass(&self, duration: Duration) {
         sleep(duration).await;
     }
 
-    /// Has `check` called with the nodes that run, every few milliseconds of simulated time, around every fault, and
-    /// at the end: an error ends the run with a [`Violation`] of this name.
+    /// Registers an invariant over the running nodes. An error ends the run with a [`Violation`] named `name`.
+    ///
+    /// `check` runs every few milliseconds of simulated time, around scheduled faults and at the end. It can miss a
+    /// violation that lasts less than that interval.
     pub fn invariant(
         &self,
         name: &'static str,
@@ -147,12 +152,14 @@ impl<P: Program> Cluster<P> {
         self.0.invariants.borrow_mut().push((name, Box::new(check)));
     }
 
-    /// Demands that a future ends within a time. It should hold on to nothing that a promise depends on: it is
-    /// dropped where it stands when the time is over.
+    /// Checks liveness: `future` must complete within the given simulated time.
+    ///
+    /// The future is dropped on timeout, so no invariant should depend on its completion.
     ///
     /// # Errors
     ///
-    /// A violation of this name, if it doesn't.
+    /// Returns a violation named `what` on timeout.
+    #[doc(alias("liveness", "eventually"))]
     pub async fn demand<T>(
         &self,
         what: &str,
@@ -164,11 +171,11 @@ impl<P: Program> Cluster<P> {
         ended.map_err(|_| Violation::new(what, format!("not within {within:?}, at {}", self.now())))
     }
 
-    /// Lets these faults loose, from now until [`heal`](Self::heal).
+    /// Starts fault injection, which lasts until [`heal`](Self::heal).
     ///
-    /// Messages are not damaged here, nodes don't stand still, and clocks are right: [`Seeds`](crate::Seeds) fail a run
-    /// whose faults have any of it, or more of disks than the program [carries out](Program::disk_faults). Draw them
-    /// within [`promise`](super::promise).
+    /// Generate `faults` within [`promise`](super::promise). [`Seeds`](crate::Seeds) fails the run if they include
+    /// corruption, pauses, clock faults, or disk faults that [`Program::disk_faults`] does not declare.
+    #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&self, faults: Faults) {
         let ignored = if faults.link.corruption > 0 {
             Some("a driver's messages are not damaged")
@@ -186,12 +193,13 @@ impl<P: Program> Cluster<P> {
         self.0.plot.borrow_mut().begin(self.now(), faults);
     }
 
-    /// Ends all faults: links are mended and quiet, and every node that is down is started. Returns when all run.
-    /// What was held up on a link keeps its time.
+    /// Stops fault injection, restores all links, and waits until all nodes are running.
+    ///
+    /// Delayed messages keep their arrival times.
     ///
     /// # Errors
     ///
-    /// A node that can't start.
+    /// If a node fails to restart, [`simulate`](super::simulate) ends the scenario and returns that violation.
     pub async fn heal(&self) -> Result<(), Violation> {
         self.0.plot.borrow_mut().end();
         *self.0.links.borrow_mut() = Links::quiet();
@@ -202,12 +210,13 @@ impl<P: Program> Cluster<P> {
         self.start_all().await
     }
 
-    /// Cuts links until [`mend`](Self::mend) or [`heal`](Self::heal), and answers the number that names the cut.
+    /// Partitions the network until [`mend`](Self::mend) or [`heal`](Self::heal). Returns the fault's ID.
+    #[doc(alias = "partition")]
     pub fn cut(&self, links: Partition) -> u64 {
         self.strike("cut", links.to_string(), LinkFault::Cut(links))
     }
 
-    /// Mends what is cut, slow or clogged under this number.
+    /// Heals the link fault with this ID.
     pub fn mend(&self, number: u64) {
         self.event(StepKind::Network, number);
         self.0.trace.record(|| What::Mended { number });
@@ -215,7 +224,7 @@ impl<P: Program> Cluster<P> {
         self.refresh();
     }
 
-    /// Crashes a node that runs: it is off the network at once. Does nothing to one that doesn't run.
+    /// Crashes a node and disconnects it immediately. Does nothing if it is not running.
     pub fn crash(&self, node: impl Into<NodeId>) {
         let node = node.into();
         let (handle, tasks) = {
@@ -237,15 +246,15 @@ impl<P: Program> Cluster<P> {
         self.0.program.crash(node, handle);
     }
 
-    /// Starts a node that is down, and returns when it runs. Returns at once if it isn't down.
+    /// Restarts a node and waits until it is running. Returns immediately unless the node is down.
     ///
     /// # Cancel safety
     ///
-    /// A start that is dropped leaves the node neither running nor down: don't.
+    /// Not cancel safe: dropping the future leaves the node stuck between down and running.
     ///
     /// # Errors
     ///
-    /// What the program said, or that it took more than a minute.
+    /// Returns the violation `a node starts` if [`Program::start`] fails or takes over a minute of simulated time.
     pub async fn start(&self, node: impl Into<NodeId>) -> Result<(), Violation> {
         let node = node.into();
         let Some(boot) = self.boot(node) else { return Ok(()) };
@@ -282,7 +291,7 @@ impl<P: Program> Cluster<P> {
         });
     }
 
-    /// What a node that is down is to be started with.
+    /// Builds the startup context for a node that is down.
     fn boot(&self, node: NodeId) -> Option<Boot> {
         let mut slots = self.0.slots.borrow_mut();
         let slot = slots.get_mut(&node).filter(|slot| matches!(slot.state, State::Down))?;
@@ -309,7 +318,7 @@ impl<P: Program> Cluster<P> {
         }
     }
 
-    /// Adds a fault of some links, and answers its number.
+    /// Adds a link fault and returns its ID.
     pub(super) fn strike(&self, kind: &'static str, label: String, fault: LinkFault) -> u64 {
         let number = self.0.link_faults.replace(self.0.link_faults.get() + 1);
         self.event(StepKind::Network, number);
@@ -324,7 +333,7 @@ impl<P: Program> Cluster<P> {
         self.0.trace.event(self.now(), kind.code(), who);
     }
 
-    /// Checks what must always hold.
+    /// Checks the invariants and looks for panicked tasks.
     pub(super) fn check(&self) -> Result<(), Violation> {
         if let Some(violation) = self.0.violation.borrow().clone() {
             return Err(violation);
@@ -348,7 +357,7 @@ impl<P: Program> Cluster<P> {
         broken.map_or(Ok(()), Err)
     }
 
-    /// The run has failed. The first violation stands.
+    /// Fails the run, keeping the first violation.
     pub(super) fn fail(&self, violation: Violation) {
         self.0.violation.borrow_mut().get_or_insert(violation);
         self.0.broken.notify_one();
@@ -369,7 +378,7 @@ impl<P: Program> Cluster<P> {
         self.0.trace.violated(None, violation);
     }
 
-    /// Takes into the trace what has passed between the nodes since the last time.
+    /// Moves newly observed messages into the trace.
     fn take_down(&self) {
         let trace = &self.0.trace;
         for Seen { at, from, to, hash, passage } in self.0.wires.take() {
@@ -410,7 +419,7 @@ impl<P: Program> Cluster<P> {
         self.0.invariants.borrow_mut().clear();
     }
 
-    /// The nodes that run and play a part whose loss hurts most.
+    /// The running nodes that are priority fault targets.
     pub(super) fn prominent(&self) -> BTreeSet<NodeId> {
         let prominent = |(_, handle): &(NodeId, P::Node)| self.0.program.prominent(handle);
         self.running().into_iter().filter(prominent).map(|(id, _)| id).collect()

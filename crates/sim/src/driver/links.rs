@@ -1,4 +1,4 @@
-//! The links between the nodes, as the faulty transports are to have them.
+//! The current link faults, translated into settings for the fault-injecting transports.
 
 use std::collections::BTreeMap;
 

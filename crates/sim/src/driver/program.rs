@@ -6,52 +6,54 @@ use quorate_transport::Incoming;
 use super::boot::Boot;
 use crate::promise::{ClockPromise, DiskPromise, Promise};
 
-/// What runs on the nodes of a [`Cluster`](super::Cluster), and what of it survives a crash.
+/// The async system under test. It starts nodes and owns the state that survives their crashes.
+///
+/// See the [module example](super).
 pub trait Program: 'static {
-    /// A running node: its handle. Clients take clones of it, which outlive a crash as real connections do.
+    /// A handle to a running node. Clients' clones outlive a crash, as real connections do.
     type Node: Clone + 'static;
 
-    /// Starts a node, or starts it again from what its crash left. It must end within a minute of simulated time,
-    /// or the promise that `a node starts` is broken.
+    /// Starts a node, or restarts it from its durable state. Must finish within a minute of simulated time.
     ///
     /// # Errors
     ///
-    /// Whatever keeps it from starting: the run fails with it.
+    /// An error or a timeout fails the run as `a node starts`.
     fn start(&self, boot: Boot) -> impl Future<Output = Result<Self::Node, String>>;
 
-    /// A node's process dies. Its network is gone already, and the tasks of [`Boot::spawn`] are about to end; what
-    /// else it spawned has to be stopped here, and kept from writing to what survives: another life may start at
-    /// any moment. By default the handle is dropped.
+    /// Called when a node crashes. The default drops the handle.
+    ///
+    /// The node is already disconnected, and its [`Boot::spawn`] tasks are being aborted. Stop any other tasks here and
+    /// prevent them from writing durable state, because the next incarnation can start at any time.
     fn crash(&self, node: NodeId, handle: Self::Node) {
         let _ = (node, handle);
     }
 
-    /// One line that says what a message is, or the answer to a call, for the lines and pictures of a failing run.
+    /// Describes a message or response in one line, for failure reports and diagrams.
     fn describe(&self, message: &Incoming) -> String {
         format!("protocol {}, {} bytes", message.protocol, message.body.len())
     }
 
-    /// Which of [`Faults::disks`](crate::Faults::disks) the program carries out on simulated disks of its own; none, unless
-    /// overridden.
+    /// Declares which of [`Faults::disks`](crate::Faults::disks) the program injects into its simulated disks. Default:
+    /// none.
     fn disk_faults(&self) -> DiskPromise {
         DiskPromise::default()
     }
 
-    /// Whether a node plays a part whose loss hurts most, such as a leader's:
-    /// [`Victim::Prominent`](crate::Victim::Prominent) and coups look for it.
+    /// Returns whether the node is a priority fault target, such as a leader. Used by
+    /// [`Victim::Prominent`](crate::Victim::Prominent) and [`Coup`](crate::Coup). Default: `false`.
+    #[doc(alias = "is_leader")]
     fn prominent(&self, handle: &Self::Node) -> bool {
         let _ = handle;
         false
     }
 }
 
-/// The frame of a run.
+/// The cluster size and time limit of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Plan {
-    /// How many nodes there are: 1 to `nodes`. Three by default; at least one.
+    /// The number of nodes, with IDs `1..=nodes`. At least 1. Default: 3.
     pub nodes: u64,
-    /// How long the scenario may take, in simulated time, before the promise that `the scenario ends` is broken.
-    /// Ten minutes by default.
+    /// The simulated time after which the run fails as `the scenario ends`. Default: 10 minutes.
     pub limit: Duration,
 }
 
@@ -61,10 +63,11 @@ impl Default for Plan {
     }
 }
 
-/// What a program over a transport has to survive, by the transport's contract: lost and delayed messages, cut
-/// links, and crashes. A transport neither doubles nor reorders what it carries; set `duplication` and `reordering`
-/// for a protocol that promises to bear that too. Corruption, pauses and wrong clocks are not carried out, and a run
-/// that draws them fails.
+/// Returns the fault model of the transport contract: loss, delay, partitions and crashes.
+///
+/// Set `duplication` and `reordering` if the protocol also tolerates those. Corruption, pauses and clock faults are
+/// unsupported and fail a run that selects them.
+#[doc(alias = "fault model")]
 pub fn promise() -> Promise {
     Promise {
         duplication: false,

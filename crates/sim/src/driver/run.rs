@@ -10,19 +10,19 @@ use super::warden;
 use crate::seeds::Run;
 use crate::violation::Violation;
 
-/// Starts a cluster of the program's nodes on a runtime of its own, runs the scenario, and takes all down again.
+/// Starts a cluster on a new runtime, runs `scenario`, and shuts the cluster down.
 ///
-/// The scenario is over when it returns or when a promise is broken, whichever comes first: it is then dropped
-/// where it stands. The invariants are checked once more at its end.
+/// The scenario is dropped at the first violation. If it succeeds, the invariants are checked once more. See the
+/// [module example](super).
 ///
 /// # Errors
 ///
-/// The promise that was broken: by the scenario's own word, by an invariant, by a node that can't start or whose
-/// task panics, or because the scenario does not end.
+/// Returns the first violation: an error from the scenario or an invariant, a failed node start, a panicked node task,
+/// or an exceeded [`Plan::limit`].
 ///
 /// # Panics
 ///
-/// If the plan has no nodes, or within another runtime.
+/// If `plan.nodes` is 0, or if called inside another runtime.
 pub fn simulate<P: Program>(
     run: &mut Run,
     plan: &Plan,

@@ -1,4 +1,4 @@
-//! What goes wrong while faults are loose, and the task that sees to it and checks the promises.
+//! The background task that injects faults and checks invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! What passes between the nodes, for the trace: a transport around each node's own that notes what is sent and what
-//! arrives, and changes nothing.
+//! A transport wrapper that records sends and deliveries for the trace.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};

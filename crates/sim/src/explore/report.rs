@@ -3,50 +3,49 @@ use std::fmt;
 
 use crate::violation::Violation;
 
-/// What an exploration came to when no promise was broken.
+/// Statistics of a search that found no violation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Explored {
-    /// How many states there are.
+    /// The number of distinct global states.
     pub states: u64,
-    /// How many steps lead from one to another, those that change nothing left out.
+    /// The number of transitions that changed the state.
     pub steps: u64,
-    /// How many steps the farthest state is from the start.
+    /// The greatest distance from the initial state, in steps.
     pub depth: usize,
-    /// Whether these are all: false if the limit of states came first, or something was under way more often than can
-    /// be counted.
+    /// Whether the search was exhaustive. False if it hit the limit on states or on identical messages or tasks.
     pub complete: bool,
-    /// In how many states single nodes can be.
+    /// The number of distinct single-node states.
     pub node_states: usize,
-    /// How many messages and tasks there are.
+    /// The number of distinct messages and tasks.
     pub parcels: usize,
-    /// In how many states each goal was reached.
+    /// For each goal, the number of states that satisfy it.
     pub reached: BTreeMap<&'static str, u64>,
 }
 
-/// How far an exploration has come.
+/// Search progress at one depth, passed to [`Explorer::watch`](crate::Explorer::watch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Level {
-    /// How many steps from the start.
+    /// The distance from the initial state, in steps.
     pub depth: usize,
-    /// How many states are that far.
+    /// The number of states at this depth.
     pub width: u64,
-    /// How many states there are so far.
+    /// The number of states found so far.
     pub states: u64,
-    /// How many steps so far.
+    /// The number of transitions so far.
     pub steps: u64,
 }
 
-/// A shortest path to a broken promise.
+/// A shortest path to an invariant violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CounterExample {
-    /// What was broken.
+    /// The violation.
     pub violation: Violation,
-    /// The steps that lead there, one a line.
+    /// A one-line description of each step.
     pub steps: Vec<String>,
-    /// How many states had been seen.
+    /// The number of states visited.
     pub states: u64,
-    /// Whether the same steps, done from the start without looking anything up, break the same promise. If
-    /// not, a fingerprint leaves out something that matters.
+    /// Whether replaying the steps without the cache reproduces the violation. If not,
+    /// [`Node::fingerprint`](crate::Node::fingerprint) omits relevant state.
     pub confirmed: bool,
 }
 

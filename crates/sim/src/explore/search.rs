@@ -1,4 +1,4 @@
-//! Breadth-first.
+//! Breadth-first search over global states.
 
 use std::collections::BTreeSet;
 use std::hash::Hash;

@@ -1,4 +1,4 @@
-//! A path done for real: each node handles each event, and nothing is looked up.
+//! Replays a path on real nodes, without the transition cache.
 
 use std::hash::Hash;
 

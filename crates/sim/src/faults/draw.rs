@@ -1,4 +1,4 @@
-//! Which faults a run has: drawn by the swarm, within what the protocol promises to survive.
+//! Random selection of a run's faults within a fault model.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,13 +11,13 @@ use crate::promise::{ClockPromise, DiskPromise, Promise};
 use crate::swarm::Swarm;
 
 impl Faults {
-    /// Drawn by the swarm, for a protocol with the usual [`Promise`].
+    /// Generates random faults within the default [`Promise`].
     pub fn draw(swarm: &mut Swarm) -> Self {
         Self::draw_within(swarm, &Promise::default())
     }
 
-    /// Drawn by the swarm: each fault that the protocol promises to survive exists in some runs and not in
-    /// others, and no other fault in any.
+    /// Generates random faults within a fault model. Each allowed fault is enabled for some seeds and disabled for
+    /// others. See [`Promise`] for an example.
     pub fn draw_within(swarm: &mut Swarm, promise: &Promise) -> Self {
         let (partitions, partition_kinds) = draw_partitions(swarm, &promise.partitions);
         let [slowness, clogs] = ["slow_every_ms", "clog_every_ms"]
@@ -148,7 +148,7 @@ fn rhythm(
     draw_rhythm(swarm, allowed, name, every, lasting, 2)
 }
 
-/// For what would otherwise be present in nearly every run, there being so many kinds of it.
+/// Enables a fault less often, so that runs without any of the many minor faults remain common.
 fn rarely(
     swarm: &mut Swarm,
     allowed: bool,
@@ -177,7 +177,7 @@ fn draw_rhythm(
     Some(Rhythm { every: ms(millis), lasting })
 }
 
-/// A duration that is drawn, as it is printed.
+/// A duration that implements `Display`, as swarm choices must.
 #[derive(Clone, Copy)]
 struct Span(Duration);
 

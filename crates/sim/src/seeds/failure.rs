@@ -6,58 +6,57 @@ use crate::reduction::Reduction;
 use crate::trace::{self, Record};
 use crate::violation::Violation;
 
-/// A seed that failed, with all that is needed to look into it.
+/// The report for a failing seed. `Display` prints it in full.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// The lowest seed that failed.
     pub seed: u64,
-    /// What it broke.
+    /// The violated invariant.
     pub violation: Violation,
-    /// The options that it drew.
+    /// The run's options, as `name=value` pairs.
     pub options: String,
-    /// How many events it had.
+    /// The number of events.
     pub events: u64,
-    /// How many faults struck.
+    /// The number of injected faults.
     pub faults: usize,
-    /// How many tasks the test gave.
+    /// The number of tasks submitted by the test.
     pub tasks: u64,
     /// The last events, oldest first.
     pub lines: Vec<String>,
-    /// The command that runs it again.
+    /// The command that replays this run.
     pub replay: String,
-    /// Whether a second run of the seed had the same trace. If not, the scenario is not deterministic, and
-    /// that must be mended first.
+    /// Whether a second run reproduced the trace. If not, the scenario is nondeterministic and is not shrunk.
     pub replayed: bool,
-    /// The same violation with less around it, if there is any.
+    /// A smaller run that violates the same invariant, if one was found.
     pub shrunk: Option<Shrunk>,
     /// The files that [`save`](Failure::save) wrote.
     pub saved: Vec<PathBuf>,
     pub(super) records: Records,
 }
 
-/// What shrinking left: fewer faults, nodes and events, and the same promise broken.
+/// A minimized run that violates the same invariant as the original.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// What is held fast and left out.
+    /// The changes from the original run.
     pub reduction: Reduction,
-    /// The options that remain.
+    /// The run's options, as `name=value` pairs.
     pub options: String,
-    /// How the promise is broken now.
+    /// The violation's detail in this run.
     pub detail: String,
-    /// How many events are left.
+    /// The number of events.
     pub events: u64,
-    /// How many faults are left.
+    /// The number of injected faults.
     pub faults: usize,
-    /// How many tasks of the test are left.
+    /// The number of tasks submitted by the test.
     pub tasks: u64,
     /// The last events, oldest first.
     pub lines: Vec<String>,
-    /// The command that runs it again.
+    /// The command that replays this run.
     pub replay: String,
     pub(super) records: Records,
 }
 
-/// What pictures and logs are made of. There are thousands, which nobody wants to see in `{:?}`.
+/// Trace records, with a `Debug` output that prints only their count.
 #[derive(Clone)]
 pub(super) struct Records(pub(super) Vec<Record>);
 
@@ -68,22 +67,24 @@ impl fmt::Debug for Records {
 }
 
 impl Failure {
-    /// A space-time diagram of the last events, as SVG: of the shrunk run if there is one.
+    /// Renders the last 90 events as an SVG space-time diagram. Uses the shrunk run if there is one.
     pub fn picture(&self) -> String {
         let title = format!("seed {}: {}", self.seed, self.violation.invariant);
         trace::picture(self.smallest(), &title, PICTURE_EVENTS)
     }
 
-    /// The events for ShiViz, of the shrunk run if there is one.
+    /// Returns a ShiViz log. Uses the shrunk run if there is one.
     pub fn shiviz(&self) -> String {
         trace::shiviz(self.smallest())
     }
 
-    /// Writes picture and ShiViz log into a folder, which is made if it is missing.
+    /// Writes the diagram and the ShiViz log to `folder`, creating it if needed.
+    ///
+    /// The files are named after the seed and the invariant, and overwrite files of the same name.
     ///
     /// # Errors
     ///
-    /// What the file system said.
+    /// Returns the first I/O error. [`saved`](Self::saved) lists the files written before it.
     pub fn save(&mut self, folder: &Path) -> io::Result<()> {
         std::fs::create_dir_all(folder)?;
         let name: String = self
@@ -137,5 +138,5 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// As many as a reader takes in at once.
+/// Keeps the diagram readable.
 const PICTURE_EVENTS: usize = 90;

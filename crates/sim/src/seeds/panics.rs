@@ -1,4 +1,4 @@
-//! Where a run panicked, which its payload does not say.
+//! Captures a panic's source location, which its payload lacks.
 
 use std::cell::{Cell, RefCell};
 use std::panic;

@@ -1,8 +1,8 @@
-//! Makes a failing run smaller while the same promise breaks (Zeller and Hildebrandt, *Simplifying and
-//! Isolating Failure-Inducing Input*, TSE 2002).
+//! Shrinks a failing run by delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing
+//! Input*, TSE 2002).
 //!
-//! Options are made milder one at a time, faults and tasks are left out in ever smaller pieces, and other luck
-//! is tried for the options that remain, because the seed that was found first is seldom the shortest.
+//! It makes options milder one at a time and removes ever smaller chunks of faults and tasks. It also tries other
+//! salts, because the first failing schedule is seldom the shortest.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl<S> Shrinker<'_, S>
 where
     S: Fn(&mut Run) -> Result<(), Violation>,
 {
-    /// Runs a candidate, and takes it if the same promise breaks.
+    /// Runs a candidate and keeps it if it violates the same invariant.
     fn attempt(&mut self, candidate: Reduction, accept: impl FnOnce(&Size, &Size) -> bool) -> bool {
         if self.runs_left == 0 || self.events_left == 0 || candidate == self.best {
             return false;
@@ -96,7 +96,7 @@ where
         true
     }
 
-    /// Whether a run breaks the same promise; of panics, whether it is the same one, since all have the same name.
+    /// Whether a run violates the same invariant or, for a panic, panics at the same location.
     fn is_same(&self, course: &Course) -> bool {
         let Err(violation) = &course.result else { return false };
         let Found { violation: original, panicked_at, .. } = self.found;
@@ -159,7 +159,7 @@ where
         }
     }
 
-    /// The same options with other luck.
+    /// Tries the same options with other salts.
     fn try_luck(&mut self) {
         for salt in 1..=(self.runs_left as u64 / 3).min(60) {
             let candidate = Reduction { salt, options: self.best.options.clone(), ..Reduction::default() };

@@ -3,149 +3,150 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-/// Something that happened, as a trace keeps it.
+/// A timestamped event in a [`Trace`](crate::Trace).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// When.
+    /// The global simulated time.
     pub at: Time,
-    /// What.
+    /// The event.
     pub what: What,
 }
 
-/// What happened.
+/// The kind and details of a trace event.
+#[doc(alias = "trace event")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum What {
-    /// A message was sent. The number names it in what follows.
+    /// A message was sent.
     Sent {
-        /// Which message.
+        /// The message's ID within the run.
         message: u64,
-        /// By whom.
+        /// The sender.
         from: NodeId,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
     },
     /// A message arrived.
     Delivered {
-        /// Which message.
+        /// The message's ID within the run.
         message: u64,
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// When it was sent.
         sent: Time,
-        /// What it said.
+        /// The message's description.
         label: String,
     },
     /// A message was lost.
     Lost {
-        /// Which message.
+        /// The message's ID within the run.
         message: u64,
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// When it was sent.
         sent: Time,
-        /// How.
+        /// The cause of the loss.
         how: Loss,
-        /// What it said.
+        /// The message's description.
         label: String,
     },
-    /// A node did a task.
+    /// A node handled a task.
     Task {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// What.
+        /// The task's `Debug` output.
         label: String,
     },
     /// A node's deadline passed.
     Deadline {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
     },
     /// A node was started.
     Started {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// How often before.
+        /// The incarnation number: 0 on the first start.
         life: u64,
     },
     /// A node crashed.
     Crashed {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
     },
-    /// A node plays another part now; empty for none.
+    /// A node's role changed.
     Role {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// Which part.
+        /// The new role, or an empty string for none.
         role: &'static str,
     },
-    /// A node stands still.
+    /// A node was paused.
     Paused {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// How long.
+        /// The duration.
         lasting: Duration,
     },
-    /// A node's disk answers nothing for a while.
+    /// A node's disk stalled.
     Stalled {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// How long.
+        /// The duration.
         lasting: Duration,
     },
     /// A node's clocks jumped.
     Jumped {
-        /// Which node.
+        /// The node's ID.
         node: NodeId,
-        /// How far the monotonic clock leapt ahead.
+        /// The forward jump of both clocks.
         ahead: Duration,
-        /// How far the wall clock was set, in nanoseconds.
+        /// The additional step of the wall clock, in nanoseconds.
         wall_nanos: i64,
     },
     /// Links were cut, slowed or clogged.
     Links {
-        /// Names the fault until it is mended.
+        /// The fault's ID.
         number: u64,
-        /// Which fault: `cut`, `slow` or `clog`.
+        /// The kind of fault: `cut`, `slow` or `clog`.
         fault: &'static str,
-        /// Which links.
+        /// The affected links.
         label: String,
     },
-    /// Links were mended.
+    /// A link fault was healed.
     Mended {
-        /// What the fault was named.
+        /// The fault's ID.
         number: u64,
     },
     /// All faults ended.
     Healed,
-    /// A remark of the test.
+    /// A note from [`Trace::line`](crate::Trace::line).
     Note(String),
-    /// A promise was broken.
+    /// An invariant was violated.
     Violated {
-        /// By whom, if by a node.
+        /// The node involved, if any.
         node: Option<NodeId>,
-        /// Which promise.
+        /// The invariant's name.
         invariant: String,
-        /// How.
+        /// What went wrong.
         detail: String,
     },
 }
 
-/// How a message was lost.
+/// The cause of a message loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
-    /// When it was sent: by chance, or because its link was cut.
+    /// Dropped when sent, at random or because the link was cut.
     Dropped,
     /// Its link was cut when it would have arrived.
     Cut,
-    /// Nobody was there.
+    /// The recipient was down or did not exist.
     Down,
-    /// Its bytes were damaged, and the receiver saw it.
+    /// The message was corrupted and discarded.
     Damaged,
 }
 

@@ -1,11 +1,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Whether one more node may go down just now, by [`Faults::down_max`](crate::Faults::down_max).
+/// The failure budget: whether another node can crash without exceeding [`Faults::down_max`](crate::Faults::down_max).
 ///
-/// The world holds back its own crashes by that bound. A node that fails by itself, because its disk does, is not held
-/// back: [`Action::Crash`](crate::Action::Crash) must be carried out. So a node that draws the failures of its disk asks
-/// here before it draws one. A clone is another handle of the same.
+/// The world limits its scheduled crashes but always executes [`Action::Crash`](crate::Action::Crash). A node should
+/// therefore check the budget before it injects a fatal disk failure. Clones share the budget.
+#[doc(alias = "failure budget")]
 #[derive(Clone, Debug, Default)]
 pub struct Allowance(Rc<Counts>);
 
@@ -16,7 +16,7 @@ struct Counts {
 }
 
 impl Allowance {
-    /// Whether one more node may go down without breaking the bound. Always true where there is none.
+    /// Returns whether another node can go down. Always true without a limit.
     pub fn one_more(&self) -> bool {
         self.0.down_max.get().is_none_or(|most| self.0.down.get() < most)
     }

@@ -1,4 +1,4 @@
-//! Clocks: how wrong they are, and how they jump.
+//! Clock skew, drift and jumps.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::node::Node;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
-    /// Lets a node's clocks jump: the monotonic one ahead, and the wall clock by so many nanoseconds beside
-    /// it, in either direction.
+    /// Advances both of a node's clocks by `ahead`, and steps its wall clock by a further `wall_nanos`, which can be
+    /// negative.
     pub fn jump(&mut self, node: NodeId, ahead: Duration, wall_nanos: i64) {
         if let Some(clock) = self.clocks.get_mut(&node) {
             // What the test does itself is beyond what the faults may do.
@@ -32,7 +32,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Makes a node's clocks gain so many millionths from now on, or lose them.
+    /// Sets a node's clock drift in parts per million, clamped to ±500,000. A positive value makes its clocks run fast.
     pub fn drift(&mut self, node: NodeId, ppm: i32) {
         if let Some(clock) = self.clocks.get_mut(&node) {
             clock.unbind();
@@ -41,7 +41,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Makes a node's clocks as wrong as the faults say that are loose.
+    /// Applies the active clock faults to a node.
     pub(super) fn set_clock(&mut self, id: NodeId) {
         let (Some(faults), Some(clock)) = (&self.faults, self.clocks.get_mut(&id)) else { return };
         let Clocks { skew_max, drift_ppm_max, jump_max, .. } = faults.clocks;

@@ -13,31 +13,32 @@ use crate::reduction::StrikeKind;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
-    /// Cuts links until [`mend`](World::mend) or [`heal`](World::heal), and answers the number that names the
-    /// cut.
+    /// Partitions the network until [`mend`](World::mend) or [`heal`](World::heal). Returns the fault's ID.
+    #[doc(alias = "partition")]
     pub fn cut(&mut self, links: Partition) -> u64 {
         let number = self.link_fault("cut", &links, 0);
         self.network.cut(number, links);
         number
     }
 
-    /// Makes links slower by this factor, until [`mend`](World::mend) or [`heal`](World::heal), and answers the number
-    /// that names the fault.
+    /// Multiplies the latency of `links` by `factor` until [`mend`](World::mend) or [`heal`](World::heal). Returns the
+    /// fault's ID.
     pub fn slow(&mut self, links: Partition, factor: u32) -> u64 {
         let number = self.link_fault("slow", &links, u64::from(factor));
         self.network.slow(number, links, factor);
         number
     }
 
-    /// Clogs links until a moment, [`mend`](World::mend) or [`heal`](World::heal), and answers the number that names
-    /// the fault. What is sent before `until` arrives then at the earliest, in order.
+    /// Holds messages sent on `links` until `until`. Returns the fault's ID.
+    ///
+    /// Healing the fault earlier does not release messages that are already held.
     pub fn clog(&mut self, links: Partition, until: Time) -> u64 {
         let number = self.link_fault("clog", &links, until.as_nanos());
         self.network.clog(number, links, until);
         number
     }
 
-    /// Mends what is cut, slow or clogged under this number; nothing, if it was mended before.
+    /// Heals the link fault with this ID. Does nothing if it is already healed.
     pub fn mend(&mut self, number: u64) {
         if self.network.has(number) {
             self.trace.event(self.now, StepKind::Network.code(), number);
@@ -69,7 +70,7 @@ impl<N: Node> World<N> {
         self.push_fault(until, Fault::Mend(number));
     }
 
-    /// Tells of a fault of links, and numbers it, apart from what a test does to the network itself.
+    /// Traces a link fault and gives it an ID in the world's reserved range.
     fn link_fault(&mut self, fault: &'static str, links: &Partition, strength: u64) -> u64 {
         let number = self.link_faults;
         self.link_faults += 1;

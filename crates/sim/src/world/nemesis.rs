@@ -1,4 +1,4 @@
-//! What goes wrong: by rhythm, as the drawn faults say, or because the test asks for it.
+//! Scheduled and manual fault injection.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use crate::trace::{Loss, What};
 use crate::violation::Violation;
 
 pub(super) enum Fault {
-    /// One by rhythm; after it comes the next of its kind.
+    /// A recurring fault, which schedules its successor.
     Rhythmic(StrikeKind),
     Mend(u64),
     Coup(Strike, NodeId),
-    /// Of the node that crashed in this life.
+    /// Restarts the node if this incarnation is the one that is down.
     Restart(NodeId, u64),
 }
 
 impl<N: Node> World<N> {
-    /// Lets these faults loose, from now until [`heal`](World::heal). If others were loose, they end: what is down, cut,
-    /// slow or standing still by then comes back when it was to, and clocks are set anew.
+    /// Starts fault injection, which lasts until [`heal`](World::heal).
     ///
-    /// [`Seeds`](crate::Seeds) fail a run whose faults of disks are more than the node
-    /// [declares](Node::disk_faults).
+    /// A second call replaces the settings and picks new clock errors. Faults in progress end as scheduled.
+    /// [`Seeds`](crate::Seeds) fails the run if `faults` has a disk fault that [`Node::disk_faults`] does not declare.
+    #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&mut self, faults: Faults) {
         self.reign += 1;
         self.network.set_link(faults.link.clone());
@@ -45,15 +45,14 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Ends all faults: links are mended and quiet, clocks run true, and every node that is down or stands
-    /// still goes on.
+    /// Stops fault injection: resets all links, stops clock drift, and restarts or resumes all nodes.
     ///
-    /// Messages under way keep their times: what was held up may still arrive long after. Clocks keep what
-    /// they are ahead or behind by then.
+    /// Delayed messages keep their arrival times, and clocks keep their offsets. Disk faults that a node injects itself
+    /// are not affected.
     ///
     /// # Errors
     ///
-    /// A node that can't start again, or an invariant.
+    /// Fails if a node cannot restart or an invariant is violated.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.reign += 1;
         self.faults = None;
@@ -79,11 +78,11 @@ impl<N: Node> World<N> {
         Ok(())
     }
 
-    /// Crashes a node that is up: all that it scheduled for itself is gone.
+    /// Crashes a node and discards its pending tasks and timer. Does nothing if it is down.
     ///
     /// # Errors
     ///
-    /// An invariant.
+    /// Fails if an invariant is violated.
     pub fn crash(&mut self, node: NodeId) -> Result<(), Violation> {
         let Some(slot) = self.slots.get_mut(&node).filter(|slot| slot.up) else {
             return Ok(());
@@ -103,11 +102,12 @@ impl<N: Node> World<N> {
         self.check(Step { at: self.now, node: Some(node), kind: StepKind::Crashed })
     }
 
-    /// Starts a node that is down, or a new one.
+    /// Starts a new node or restarts a crashed one. Does nothing if it is up.
     ///
     /// # Errors
     ///
-    /// What `start` said, or an invariant.
+    /// Fails if the closure given to [`new`](World::new) fails or an invariant is violated.
+    #[doc(alias = "restart")]
     pub fn start(&mut self, id: NodeId) -> Result<(), Violation> {
         if self.is_up(id) {
             return Ok(());
@@ -145,8 +145,8 @@ impl<N: Node> World<N> {
         self.check(Step { at: self.now, node: Some(id), kind: StepKind::Started })
     }
 
-    /// Lets a node stand still: what would happen to it happens when it wakes, in order. Of two pauses the later end
-    /// counts.
+    /// Pauses a node. It handles the deferred events in order when it resumes. Overlapping pauses last until the later
+    /// end.
     pub fn pause(&mut self, node: NodeId, lasting: Duration) {
         if let Some(slot) = self.slots.get_mut(&node) {
             slot.paused_until = slot.paused_until.max(self.now + lasting);
@@ -157,7 +157,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Lets a node's disk answer nothing for a while: [its tasks](Node::is_disk_task) wait.
+    /// Stalls a node's disk, deferring its [disk tasks](Node::is_disk_task) for `lasting`.
     pub fn stall(&mut self, node: NodeId, lasting: Duration) {
         if let Some(slot) = self.slots.get_mut(&node) {
             slot.stalled_until = slot.stalled_until.max(self.now + lasting);
@@ -232,7 +232,7 @@ impl<N: Node> World<N> {
         Ok(())
     }
 
-    /// A node has just become prominent.
+    /// May schedule a crash of a newly elected leader.
     pub(super) fn plot(&mut self, node: NodeId) {
         let Some(coup) = self.faults.as_ref().and_then(|faults| faults.coups.clone()) else {
             return;
@@ -286,7 +286,7 @@ impl<N: Node> World<N> {
         Some(strike)
     }
 
-    /// The draws of one fault depend on nothing but which it is: leaving out another changes none of them.
+    /// Gives each fault its own RNG, so that removing one does not change the others.
     fn rng_of(&self, strike: Strike) -> Rng {
         Rng::from_seed(
             self.seed ^ (strike.kind as u64 + 1).wrapping_mul(KIND) ^ strike.number.wrapping_mul(NTH),
@@ -336,5 +336,5 @@ pub(super) const NODE: u64 = 0x8ebc_6af0_9c88_c6e3;
 const LIFE: u64 = 0x5899_65cc_7537_4cc3;
 const KIND: u64 = 0xd6e8_feb8_6659_fd93;
 const NTH: u64 = 0xa076_1d64_78bd_642f;
-/// Tells the draw of when a fault comes from the draws of what it does.
+/// Separates the RNG for a fault's time from the RNG for its effect.
 const WHEN: u64 = 1 << 63;

@@ -1,4 +1,4 @@
-//! One event after the other.
+//! The event loop.
 
 use std::fmt::{self, Write as _};
 use std::hash::Hasher as _;
@@ -14,11 +14,11 @@ use crate::trace::{Loss, What, cut};
 use crate::violation::Violation;
 
 impl<N: Node> World<N> {
-    /// The next event, if there is one by `limit`; otherwise the time is `limit`, and the answer false.
+    /// Processes the next event due by `limit`. If there is none, advances the time to `limit` and returns `false`.
     ///
     /// # Errors
     ///
-    /// As [`run_until`](World::run_until).
+    /// See [`run_until`](World::run_until).
     pub fn step(&mut self, limit: Time) -> Result<bool, Violation> {
         let Some((at, item)) = self.queue.pop(limit) else {
             self.pass_to(limit);
@@ -55,7 +55,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// One event more in this instant.
+    /// Counts events at the current time to detect a livelock.
     fn count_instant(&mut self) -> Result<(), Violation> {
         self.instant_events += 1;
         if self.instant_events > INSTANT_EVENTS_MAX {
@@ -72,7 +72,7 @@ impl<N: Node> World<N> {
         violation
     }
 
-    /// A message is there, if its link was not cut and there is anybody.
+    /// Accepts a message unless its link is cut or its recipient is down.
     fn arrive(&mut self, letter: Letter<N>) -> Result<(), Violation> {
         if !self.network.passes(letter.from, letter.to) {
             self.lose(&letter, Loss::Cut);
@@ -87,7 +87,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Something is due to a node: now, or when it no longer stands still and all that was due before has come.
+    /// Delivers an event, or queues it if the node is paused or has earlier deferred events.
     fn come_due(&mut self, node: NodeId, life: u64, due: Held<N>) -> Result<(), Violation> {
         let (now, order) = (self.now, self.waited);
         let Some(slot) = self.slots.get_mut(&node).filter(|slot| slot.up && slot.life == life) else {
@@ -101,8 +101,8 @@ impl<N: Node> World<N> {
         self.take(node, order, due)
     }
 
-    /// A node goes on, with the first that waits; the next comes after it, in the same instant. What waited was counted
-    /// when it was due, so only a wake that finds nothing counts as an event of this instant.
+    /// Delivers the oldest deferred event. It was counted when due, so only an empty wake counts toward the livelock
+    /// limit.
     fn wake(&mut self, node: NodeId, life: u64) -> Result<(), Violation> {
         let now = self.now;
         let awake = |slot: &&mut Slot<N>| slot.up && slot.life == life && slot.paused_until <= now;
@@ -212,7 +212,7 @@ impl<N: Node> World<N> {
         self.check(Step { at: self.now, node: Some(id), kind })
     }
 
-    /// Carries out what a node wants done.
+    /// Polls a node and executes its actions.
     pub(super) fn drain(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(slot) = self.slots.get_mut(&id) else {
             return Ok(());

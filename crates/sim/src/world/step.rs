@@ -1,37 +1,37 @@
 use quorate_core::{NodeId, Time};
 
-/// An event of the world, as invariants see it, after it has been carried out.
+/// The event that was just processed, as passed to invariants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Step {
-    /// When.
+    /// The global simulated time.
     pub at: Time,
-    /// To whom it happened; `None` for the network.
+    /// The affected node.
     pub node: Option<NodeId>,
-    /// What.
+    /// The kind of event.
     pub kind: StepKind,
 }
 
-/// What an event was.
+/// The kind of a simulation event. Invariants are not called for `Network`, `Paused`, `Stalled` or `Jumped`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StepKind {
-    /// The node was started, or started again.
+    /// The node started or restarted.
     Started,
     /// The node crashed.
     Crashed,
-    /// The node took a message.
+    /// The node handled a message.
     Message {
-        /// From whom.
+        /// The sender.
         from: NodeId,
     },
-    /// The node did a task.
+    /// The node handled a task.
     Task,
     /// The node's deadline passed.
     Deadline,
-    /// Links were cut or mended.
+    /// A link fault began or ended.
     Network,
-    /// The node stands still for a while.
+    /// The node was paused.
     Paused,
-    /// The node's disk answers nothing for a while.
+    /// The node's disk stalled.
     Stalled,
     /// The node's clocks jumped.
     Jumped,

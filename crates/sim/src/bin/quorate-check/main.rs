@@ -1,6 +1,4 @@
-//! Says whether a recorded history is linearizable, or which anomalies its transactions have.
-//!
-//! `quorate-check --help` tells the rest.
+//! Checks a recorded history against a consistency model or isolation level. See `quorate-check --help`.
 
 mod operations;
 mod options;
@@ -16,7 +14,7 @@ use quorate_sim::check::read::{self, ModelName};
 use quorate_sim::check::txn::Workload;
 use quorate_sim::check::{AppendList, Counter, Kv, Lock, Queue, Register, Set, Value};
 
-/// Writes a line. Whoever reads may have gone, as `head` does; the exit status is the answer then.
+/// Prints a line, ignoring a closed pipe: the exit status still carries the verdict.
 macro_rules! say {
     ($($text:tt)*) => {
         {
@@ -110,8 +108,8 @@ fn run(options: &Options) -> Result<ExitCode, String> {
     }
 }
 
-/// A value for the checkers that take for granted that an object holds nil at first. Where it does not, nil is a value like
-/// any other, and becomes a word that no file can hold.
+/// Maps the initial value to nil for checkers that assume it. A non-initial nil becomes a word that no file can
+/// contain.
 fn renamed(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
     match value {
         _ if is_initial(value) => Value::Nil,
@@ -140,7 +138,7 @@ fn draw(options: &Options, svg: impl FnOnce() -> String) -> bool {
     }
 }
 
-/// The exit status of a history that holds. That it is violated or unknown weighs more than a picture that was not written.
+/// The exit status of a passing history. A failed diagram write changes the status only in this case.
 fn held(is_drawn: bool) -> ExitCode {
     if is_drawn { ExitCode::SUCCESS } else { ExitCode::from(UNKNOWN) }
 }

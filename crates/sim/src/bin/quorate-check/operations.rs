@@ -63,7 +63,7 @@ pub(super) fn check<M: Model<Input = Call, Output = Value>>(
     }
 }
 
-/// The history as if every object had held nil at first, which is what the checkers of weaker consistencies take for granted.
+/// Rewrites initial values to nil, as the causal and session checkers require.
 fn from_nil<M: Model<Input = Call, Output = Value>>(model: &M, history: &History) -> History {
     let state = model.initial();
     let is_initial = |value: &Value| model.step(&state, &Call::Read, Some(value)).is_some();
@@ -80,7 +80,7 @@ fn from_nil<M: Model<Input = Call, Output = Value>>(model: &M, history: &History
     history.operations().iter().map(told_anew).collect()
 }
 
-/// The consistencies of reads and writes that come without an order of all operations.
+/// Checks causal consistency or session guarantees.
 fn weaker(
     options: &Options,
     recorded: &Recorded,
@@ -151,7 +151,7 @@ fn weaker(
     Ok(ExitCode::from(VIOLATED))
 }
 
-/// Why reads don't tell which write they saw.
+/// The error for writes whose values are not unique.
 fn alike(options: &Options, recorded: &Recorded, first: usize, second: usize) -> String {
     let (file, first, second) = (options.file.display(), line(recorded, first), line(recorded, second));
     if first == second {
@@ -181,7 +181,7 @@ fn tell(recorded: &Recorded, violation: &Violation, least: &Minimal) {
     }
 }
 
-/// What a long read lacks or has too much, which nobody finds with the eye.
+/// Lists the missing and unexpected items of a long read.
 fn difference(recorded: &Recorded, id: usize) -> Option<String> {
     let operations = recorded.history.operations();
     let read = &operations[id];
@@ -283,5 +283,5 @@ fn paint(
 /// Events that may be walked over to find a small part of a history that is violated: some seconds.
 const EFFORT: u64 = 30_000_000;
 const LINE_MAX: usize = 160;
-/// Items that are told of what a read lacks.
+/// The maximum number of differing items to print.
 const DIFFERENT_MAX: usize = 8;

@@ -4,7 +4,7 @@ use quorate_sim::check::Budget;
 use quorate_sim::check::read::{FailedCas, Format, ModelName, NilRead};
 use quorate_sim::check::txn::Workload;
 
-/// What was asked for.
+/// Parsed command-line options.
 pub(super) struct Options {
     pub(super) file: PathBuf,
     pub(super) what: What,
@@ -12,7 +12,7 @@ pub(super) struct Options {
     pub(super) picture: Option<PathBuf>,
     pub(super) failed_cas: Option<FailedCas>,
     pub(super) nil_read: Option<NilRead>,
-    /// As it was given: the format says how it is written.
+    /// Unparsed, because its syntax depends on the file's format.
     pub(super) initial: Option<String>,
     pub(super) consistency: Option<String>,
     pub(super) budget: Budget,

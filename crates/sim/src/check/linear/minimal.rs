@@ -8,45 +8,41 @@ use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::{FIRST_TURN, Violation, blocks, decided, objects};
 
-/// A few operations that already can't be explained.
+/// A minimized counterexample: a subset of a history that has no valid order.
+#[doc(alias = "counterexample")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Minimal {
-    /// Their ids, in the order of invocation, or of [`whole`](Self::whole) in the one that was found. The one that has no
-    /// place among the others is the last.
+    /// The operation IDs in invocation order, or in search order for [`whole`](Self::whole). The operation that cannot
+    /// be ordered is last.
     pub operations: Vec<usize>,
-    /// Those of them whose answer does not matter: with an unknown answer in its place the others could still
-    /// not be explained. They are kept because others saw what they did.
+    /// Operations whose responses are irrelevant. They are kept because other operations observed their effects.
     pub optional: Vec<usize>,
-    /// Whether `effort` sufficed for taking away all that can be taken away.
+    /// Whether minimization finished within its limits.
     pub complete: bool,
-    /// From where on they can't be explained, unless that is the initial state.
+    /// The point where the counterexample starts, or `None` for the initial state.
     pub start: Option<Start>,
 }
 
-/// A moment at which nothing was under way but what never ended, so that all that matters of what was before is what the
-/// object held.
+/// The quiescent point at which a counterexample starts. Only operations that never returned are in flight there.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Start {
-    /// The operation that ended last before it.
+    /// The last operation that returned before this point.
     pub after: usize,
-    /// All that the object could hold then, [in words](Model::spell). What is pending may change it before the rest begins.
+    /// The object's possible states, formatted by [`Model::spell`]. Pending operations may still change them.
     pub held: Vec<String>,
-    /// The operations that were under way and never ended, as far as they matter: they are among those that are left, or the
-    /// object could hold several things because of them.
+    /// Operations in flight that are part of the counterexample or make the state ambiguous.
     pub pending: Vec<OperationId>,
 }
 
 impl Minimal {
-    /// All that was looked at before no order was left, from which nothing was taken away: in the order that was found,
-    /// with the operation that has no place in it last.
+    /// Returns the unminimized counterexample: the longest valid order, then the blocked operation.
     pub fn whole(violation: &Violation) -> Self {
         let operations = violation.longest.iter().copied().chain([violation.blocked]).collect();
         Self { operations, optional: Vec::new(), complete: false, start: None }
     }
 
-    /// What a person needs to see that there is no order, one line each: the operations, as `name` calls them, after those
-    /// that led to the [start](Self::start), and what the object held there. Of more than 40 operations the last 40 are told, and
-    /// so always the one that has no place.
+    /// Formats the [`start`](Self::start) and up to the last 40 operations, one per line. `name` describes an
+    /// operation.
     pub fn lines(&self, name: impl Fn(OperationId) -> String) -> Vec<String> {
         let pending = self.start.as_ref().map_or(&[][..], |start| &start.pending);
         let more = pending.len().saturating_sub(PENDING_MAX);
@@ -68,8 +64,8 @@ impl Minimal {
         more.into_iter().chain(before).chain(start).chain(untold).chain(operations).chain(larger).collect()
     }
 
-    /// The answer that has no place, and beneath it the state or the other answer that begins most like it, both around
-    /// the first letter in which they differ. Nothing where that is so early that the eye finds it.
+    /// Returns two lines that show where the invalid response first differs from the most similar state or response.
+    /// Empty if they share at most 16 leading characters.
     pub fn contrast<I, O: Display>(&self, history: &History<I, O>) -> Vec<String> {
         let answer = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
         let Some(wrong) = self.operations.last().and_then(answer) else { return Vec::new() };
@@ -97,16 +93,30 @@ impl Start {
     }
 }
 
-/// Takes from a violated history whatever is not needed for it.
+/// Minimizes a linearizability violation.
 ///
-/// An answer is forgotten, and an observation left out, as long as the rest remains without explanation. Both
-/// can only make a history easier to explain, so what remains shows a violation of the whole history too.
-/// Operations whose answers were forgotten are then left out where no other operation needs them to have
-/// happened. Of a long history only what came after a moment at which nothing was under way but what never ended
-/// is told, with all that the object could hold at that moment, if that is shorter.
+/// It discards responses and reads while the remainder still has no valid order. Both only relax constraints, so the
+/// result proves that the whole history is invalid. It then drops operations that no other depends on. If that is
+/// shorter, the result starts at a quiescent point ([`Start`]).
 ///
-/// `effort` bounds the work, in events that are walked over; ten million take about a second. If it is used up,
-/// the result is correct, but larger than it might be.
+/// `effort` limits the events visited; 10 million take about a second. If it runs out, the result is correct but may
+/// not be minimal.
+///
+/// ```
+/// use quorate_sim::check::{Budget, Call, History, Register, Value, Verdict, linearizable, minimal};
+///
+/// let mut history = History::new();
+/// for call in [Call::Read, Call::Write(5.into()), Call::Read] {
+///     let id = history.invoke(1, Value::Nil, call);
+///     history.returned(id, Value::Nil);
+/// }
+/// let model = Register::default();
+/// let Verdict::Violated(violation) = linearizable(&model, &history, &Budget::default()) else {
+///     panic!("the last read is stale");
+/// };
+/// assert_eq!(minimal(&model, &history, &violation, 1_000_000).operations, [1, 2]);
+/// ```
+#[doc(alias = "shrink")]
 pub fn minimal<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,

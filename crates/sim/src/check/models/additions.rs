@@ -1,4 +1,4 @@
-//! Decides what a set did from which nothing is ever taken.
+//! A decision procedure for grow-only sets.
 
 use super::super::linear::intern::QuickMap;
 use super::super::model::{Decision, Span};

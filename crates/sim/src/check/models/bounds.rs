@@ -1,5 +1,5 @@
-//! What a look over all of one object's operations can refute: whether an answer needs what nobody asked for by then, or
-//! lacks what was surely there. Each takes O(n log n) time for n operations and the items that they name.
+//! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each takes O(n
+//! log n) in the number of operations and items.
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@ use super::super::model::{Decision, Effect, Model, Span};
 use super::super::value::Value;
 use super::{Call, bounds, growth};
 
-/// A counter that starts at zero: [`Call::Increment`] and [`Call::Read`].
+/// A counter model, initially zero. Supports [`Call::Increment`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counter;
 

@@ -1,9 +1,8 @@
-//! Decides what a queue did from who put and who took each item.
+//! A decision procedure for FIFO queues.
 //!
-//! Items leave in the order in which they came. So `a` comes before `b` if it was put, or taken, before `b` was asked to be,
-//! and also if it was taken before `b` was asked to be put; where no item is put twice, any order of items that
-//! keeps this is one that the queue can have had (after Henzinger, Sezgin and Vafeiadis, "Aspect-Oriented Linearizability
-//! Proofs", CONCUR 2013, section 4).
+//! Item `a` precedes `b` if their enqueues or their dequeues are so ordered in real time, or if `a` was dequeued before
+//! `b`'s enqueue began. With unique items, any order that respects this is valid (after Henzinger, Sezgin and
+//! Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4).
 
 use quorate_core::Rng;
 

@@ -1,4 +1,4 @@
-//! Decides what objects did that only grow: whoever saw the most tells in which order all of it came.
+//! Decision procedures for grow-only objects, whose largest read reveals the order of updates.
 
 use super::super::linear::intern::QuickMap;
 use super::super::model::{Decision, Span};

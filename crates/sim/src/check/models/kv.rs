@@ -8,14 +8,14 @@ use super::register::changes_nothing;
 use super::rope::{PIECE_BYTES, Rope};
 use super::{Call, bounds, growth, texts, told};
 
-/// One entry of a key-value map: [`Call::Read`], [`Call::Write`], [`Call::Cas`], and [`Call::Append`] of text.
-/// The map's keys are the keys of the operations.
+/// A key-value store model. Supports [`Call::Read`], [`Call::Write`], [`Call::Cas`] and [`Call::Append`] of text.
 ///
-/// An absent entry reads as [`Value::Nil`] or as empty text, whichever the map prefers, and appending to it
-/// begins a text. Writing [`Value::Nil`] takes the entry away.
+/// The operation's key selects the entry. An absent entry can read as [`Value::Nil`] or as an empty string, and
+/// appending creates it. Writing [`Value::Nil`] deletes it.
+#[doc(alias = "key-value")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Kv {
-    /// The value that an entry holds at first.
+    /// The initial value of each entry.
     pub initial: Value,
 }
 

@@ -3,7 +3,7 @@ use super::super::value::Value;
 use super::sequence::{self, Sequence};
 use super::{Call, growth};
 
-/// A list, empty at first: [`Call::Append`] and [`Call::Read`].
+/// An append-only list model, initially empty. Supports [`Call::Append`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct AppendList;
 

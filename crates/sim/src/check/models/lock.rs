@@ -2,8 +2,10 @@ use super::super::model::{Effect, Model};
 use super::super::value::Value;
 use super::Call;
 
-/// A lock, free at first: [`Call::Acquire`] is legal while it is free, [`Call::Release`] while it is held. Who
-/// holds it is not asked: after a crash a client often goes on under another process number.
+/// A mutex model, initially free. Supports [`Call::Acquire`] and [`Call::Release`].
+///
+/// Ownership is not checked, because a client often continues under a new process ID after a crash.
+#[doc(alias = "mutex")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lock;
 

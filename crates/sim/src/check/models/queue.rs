@@ -6,8 +6,9 @@ use super::super::value::Value;
 use super::sequence::{self, BASE, Sequence};
 use super::{Call, fifo};
 
-/// A first-in first-out queue, empty at first: [`Call::Enqueue`] and [`Call::Dequeue`]. [`Value::Nil`] can't be
-/// enqueued, because as the output of a dequeue it tells that the queue was empty.
+/// A FIFO queue model, initially empty. Supports [`Call::Enqueue`] and [`Call::Dequeue`].
+///
+/// [`Value::Nil`] cannot be enqueued, because a dequeue uses it to report an empty queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Queue;
 

@@ -2,15 +2,14 @@ use super::super::model::{Access, Decision, Effect, Model, Span};
 use super::super::value::Value;
 use super::{Call, bounds, told};
 
-/// A register: [`Call::Read`], [`Call::Write`] and [`Call::Cas`]. A plain register is one of which nobody asks a
-/// compare-and-set.
+/// A register model. Supports [`Call::Read`], [`Call::Write`] and [`Call::Cas`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Register {
-    /// The value that it holds at first.
+    /// The initial value. Default: [`Value::Nil`].
     pub initial: Value,
 }
 
-/// The register where it is asked to compare and set.
+/// A compare-and-set register: another name for [`Register`].
 pub type CasRegister = Register;
 
 impl Model for Register {

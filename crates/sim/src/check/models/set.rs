@@ -5,7 +5,7 @@ use super::super::value::Value;
 use super::trie::{PATH_BYTES, Trie};
 use super::{Call, additions, bounds, told};
 
-/// A set, empty at first: [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and [`Call::Read`].
+/// A set model, initially empty. Supports [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Set;
 

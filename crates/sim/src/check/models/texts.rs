@@ -1,4 +1,4 @@
-//! Who made which text of an entry to which others append: see [`Roles`].
+//! Infers which operation produced each version of an appended string; see [`Roles`].
 
 use std::collections::VecDeque;
 

@@ -1,24 +1,24 @@
 use std::error::Error;
 use std::fmt;
 
-/// Why a recorded history can't be used, and where.
+/// An error in a history file, with its position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadError {
-    /// The line, from 1.
+    /// The line number, from 1.
     pub line: u32,
-    /// The character in that line, from 1.
+    /// The column in characters, from 1.
     pub column: u32,
-    /// What is wrong there.
+    /// The cause.
     pub kind: ReadErrorKind,
 }
 
-/// What is wrong with a recorded history.
+/// The cause of a [`ReadError`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum ReadErrorKind {
-    /// Something else should stand here.
+    /// A syntax error. Holds a description of the expected input.
     Expected(&'static str),
-    /// The text ends in the midst of something that began here.
+    /// The input ends inside the named construct, which starts at this position.
     Unfinished(&'static str),
     /// Brackets are nested deeper than 64.
     TooDeep,
@@ -30,25 +30,25 @@ pub enum ReadErrorKind {
     Missing(&'static str),
     /// An event's type is none of `invoke`, `ok`, `fail` and `info`.
     UnknownType(String),
-    /// The model has no operation of this name.
+    /// The model does not support this operation.
     UnknownFunction {
-        /// The model.
+        /// The model's name.
         model: &'static str,
-        /// What was asked of it.
+        /// The operation's name.
         function: String,
     },
-    /// The operation can't have this value.
+    /// The value is invalid for the operation.
     BadValue {
-        /// The operation.
+        /// The operation's name.
         function: String,
-        /// Its value.
+        /// The rejected value, possibly truncated.
         value: String,
-        /// What it should be.
+        /// A description of the expected value.
         expected: &'static str,
     },
-    /// A process ends an operation that it did not begin, or another one than it began.
+    /// A completion does not match a pending invocation of its process.
     Orphan,
-    /// There is no event in it.
+    /// The input contains no events.
     NoEvents,
 }
 

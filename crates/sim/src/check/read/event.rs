@@ -4,54 +4,53 @@ use super::super::value::Value;
 use super::cursor::Cursor;
 use super::error::{ReadError, ReadErrorKind};
 
-/// A line of a recorded history.
+/// An invocation or completion in a history file.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Event<'a> {
-    /// Who.
+    /// The client's number or name.
     pub process: Value,
-    /// Whether an operation begins or how it ends.
+    /// The event's type.
     pub kind: EventKind,
-    /// What is asked, without a colon.
+    /// The operation's name, without a leading colon.
     pub function: Cow<'a, str>,
-    /// The object, where it is named apart from the value.
+    /// The `key` field, if present.
     pub key: Option<Value>,
-    /// The argument, or the answer.
+    /// The argument or the response.
     pub value: Value,
-    /// What is told of why it failed, beside the value.
+    /// The `error` field, or [`Value::Nil`].
     pub error: Value,
-    /// Where it stands, in bytes from the start.
+    /// The byte offset in the file.
     pub(super) offset: u32,
 }
 
-/// Whether an operation begins or how it ends.
+/// A Jepsen event type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EventKind {
-    /// It begins.
+    /// The operation was invoked.
     Invoke,
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It had no effect.
+    /// The operation had no effect.
     Fail,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Info,
 }
 
-/// What a compare-and-set that failed tells of the register.
+/// How to interpret a failed compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailedCas {
-    /// It found another value than it expected. So porcupine reads Jepsen's text logs.
+    /// The register did not hold the expected value. Porcupine reads Jepsen text logs this way.
     Mismatch,
-    /// Nothing: it may have failed for another reason. So Knossos reads every history.
+    /// The failure says nothing about the register, as in Knossos.
     Nothing,
 }
 
-/// What a read of nil tells of a register or a map's entry.
+/// How to interpret a read of nil from a register or map entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NilRead {
-    /// That it holds nothing. A client that writes down the answer of an empty register means that, and so does one
-    /// that lost a write.
+    /// No value was present. This is the default, and it detects lost writes.
     Absent,
-    /// Nothing: the answer may not have been written down. So Knossos reads it, which then overlooks lost writes.
+    /// The response was not recorded and matches any state, as in Knossos. This can hide lost writes.
     Nothing,
 }
 

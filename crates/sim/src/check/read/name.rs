@@ -1,6 +1,6 @@
 use super::cursor::starts_remark;
 
-/// How a recorded history is written down.
+/// The format of a history file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Format {
     /// Jepsen's and Knossos' histories in EDN.
@@ -9,11 +9,11 @@ pub enum Format {
     JepsenLog,
     /// The key-value logs of porcupine's tests.
     PorcupineKv,
-    /// An object of JSON for each event.
+    /// One JSON object per event.
     JsonLines,
 }
 
-/// A model in the box.
+/// Identifies a built-in model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ModelName {
     /// [`Register`](crate::check::Register).
@@ -38,7 +38,7 @@ impl Format {
     /// All formats.
     pub const ALL: [Self; 4] = [Self::Edn, Self::JepsenLog, Self::PorcupineKv, Self::JsonLines];
 
-    /// The name by which `quorate-check` knows it.
+    /// Returns the name used by `quorate-check --format`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Edn => "edn",
@@ -48,12 +48,12 @@ impl Format {
         }
     }
 
-    /// The format of that name.
+    /// Looks up a format by its [`name`](Self::name).
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|format| format.name() == name)
     }
 
-    /// What the first characters of a file tell of its format.
+    /// Detects the format from the start of a file.
     pub(super) fn of(text: &str) -> Self {
         let blank = |c: char| c.is_whitespace() || c == ',';
         let mut start = text.trim_start_matches(blank);
@@ -97,7 +97,7 @@ impl ModelName {
         Self::AppendList,
     ];
 
-    /// The name by which `quorate-check` knows it.
+    /// Returns the name used by `quorate-check --model`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Register => "register",
@@ -111,7 +111,7 @@ impl ModelName {
         }
     }
 
-    /// The model of that name.
+    /// Looks up a model by its [`name`](Self::name).
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|model| model.name() == name)
     }

@@ -9,7 +9,7 @@ use super::error::{ReadError, ReadErrorKind};
 use super::event::{Event, EventKind, FailedCas, NilRead};
 use super::name::{Format, ModelName};
 
-/// The events of a recorded history.
+/// A parsed history file, returned by [`parse`](super::parse).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Recording<'a> {
     pub(super) text: &'a str,
@@ -19,53 +19,53 @@ pub struct Recording<'a> {
     pub(super) nil_read: NilRead,
 }
 
-/// A history with the lines that its operations stand on.
+/// A history with its source line numbers.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Recorded {
     /// The history.
     pub history: History,
-    /// For each operation the line of its invocation.
+    /// The line of each operation's invocation.
     pub lines: Vec<u32>,
-    /// Names of processes that have one instead of a number, by the numbers they were given.
+    /// The ID assigned to each named process, with its name.
     pub names: Vec<(u64, String)>,
 }
 
-/// Transactions with the lines that they stand on.
+/// Transactions with their source line numbers.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Transactions {
     /// The transactions.
     pub transactions: Vec<Transaction>,
-    /// For each the line of its invocation.
+    /// The line of each transaction's invocation.
     pub lines: Vec<u32>,
 }
 
 impl<'a> Recording<'a> {
-    /// How it was written down.
+    /// Returns the file's format.
     pub const fn format(&self) -> Format {
         self.format
     }
 
-    /// Its events, in order.
+    /// Returns the events in file order.
     pub fn events(&self) -> &[Event<'a>] {
         &self.events
     }
 
-    /// Sets what a failed compare-and-set tells.
+    /// Sets how failed compare-and-set operations are interpreted.
     #[must_use]
     pub fn failed_cas(mut self, tells: FailedCas) -> Self {
         self.failed_cas = tells;
         self
     }
 
-    /// Sets what a read of nil tells.
+    /// Sets how reads of nil are interpreted.
     #[must_use]
     pub const fn nil_read(mut self, tells: NilRead) -> Self {
         self.nil_read = tells;
         self
     }
 
-    /// Whether some events are those of transactions with another number of operations than one. The models
-    /// in the box have no place for these.
+    /// Returns whether any transaction has zero or several operations. Such a file needs
+    /// [`transactions`](Self::transactions) instead of [`history`](Self::history).
     pub fn has_wide_transactions(&self) -> bool {
         let is_wide = |event: &Event<'_>| {
             event.function == "txn" && event.value.items().is_some_and(|items| items.len() != 1)
@@ -73,7 +73,12 @@ impl<'a> Recording<'a> {
         self.events.iter().any(is_wide)
     }
 
-    /// The history as one of the model's operations.
+    /// Pairs invocations with completions to build a history for `model`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an operation or value that the model does not support, an unmatched completion, or a `drain` with an
+    /// unknown outcome.
     pub fn history(&self, model: ModelName) -> Result<Recorded, ReadError> {
         let shape = self.shape(model);
         let drains = model == ModelName::Queue
@@ -175,9 +180,13 @@ impl<'a> Recording<'a> {
         Ok((0..).zip(items).map(dequeue).collect())
     }
 
-    /// The history as one of transactions: events with the function `txn`, whose value is a list of
-    /// `[:append key value]`, `[:w key value]` and `[:r key value-or-nil]`. One that does what the `workload` does
-    /// not, or that read anything but lists where items are appended, is an error.
+    /// Builds transactions from `txn` events, whose values are lists of `[:append key value]`, `[:w key value]` and
+    /// `[:r key value-or-nil]`.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an operation outside `workload`, a list-append read that is not a list or nil, or an unmatched
+    /// completion.
     pub fn transactions(&self, workload: Workload) -> Result<Transactions, ReadError> {
         let mut processes = Processes::default();
         let mut transactions: Vec<Transaction> = Vec::new();

@@ -8,12 +8,10 @@ use super::super::thinning::Thinning;
 use super::super::value::Value;
 use super::{Search, decide};
 
-/// Takes from a history that is not [sequential](super::sequential()) whatever is not needed for that, as
-/// [`minimal`](super::super::minimal) does from one that is not linearizable.
+/// Minimizes a [sequential consistency](super::sequential()) violation, as [`minimal`](super::super::minimal) does for
+/// linearizability.
 ///
-/// An answer is forgotten as long as the rest remains without an order: that can only make a history easier to explain.
-/// Operations whose answers were forgotten are then left out where no other needs them to have happened. `effort` bounds the
-/// work, in operations and configurations that are looked at.
+/// `effort` limits the operations and search states visited.
 pub fn minimal_sequential<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,

@@ -9,12 +9,10 @@ use super::{
     cycle,
 };
 
-/// The anomalies of transactions that append to lists and read them. Of a list to which an item was appended twice few
-/// are told: see [`Report::repeated`].
+/// Finds anomalies in transactions that append to and read lists.
 ///
-/// A read tells a list's versions and their order, so every dependency among versions that were read is
-/// known. `ordering` adds the order in time, for which see [`Isolation::ordering`](super::Isolation::ordering).
-/// At most a few anomalies of each kind are told, the worst kinds first.
+/// A read reveals a list's version order, so all dependencies between observed versions are known. Items should be
+/// unique per list; see [`Report::repeated`]. Get `ordering` from [`Isolation::ordering`].
 pub fn list_append(transactions: &[Transaction], ordering: Ordering) -> Report {
     let (transactions, anomalies) = aborted::without_aborted(transactions);
     let transactions = &*transactions;

@@ -5,12 +5,12 @@ use super::{
     Access, Anomaly, AnomalyKind, Isolation, Ordering, Report, Status, Transaction, contradiction, cycle,
 };
 
-/// The anomalies of transactions that write registers and read them. [`Value::Nil`] is what one holds before its first
-/// write. Of a register that was set to a value twice few are told: see [`Report::repeated`].
+/// Finds anomalies in transactions that write and read registers.
 ///
-/// The order of versions is known in part: the initial one comes first, and a transaction that reads a version
-/// and writes another puts that one later. With an `ordering` in time, writes of a register are taken to come
-/// in that order too, as they must where it is promised.
+/// Registers start as [`Value::Nil`]. Values should be unique per register; see [`Report::repeated`].
+///
+/// The version order is only partly known: the initial version is first, a write follows the versions that its
+/// transaction read, and writes respect `ordering`. See the [module example](super).
 pub fn rw_register(transactions: &[Transaction], ordering: Ordering) -> Report {
     let mut registers = Registers { transactions, ..Registers::default() };
     let mut graph = Graph::new(transactions.len());

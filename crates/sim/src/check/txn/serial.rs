@@ -9,12 +9,15 @@ use super::super::value::Value;
 use super::contents::{Contents, Held};
 use super::{Access, Anomaly, AnomalyKind, Ordering, Status, Transaction, Workload, contradiction};
 
-/// Looks for an order in which all transactions could have run one at a time, which is what it means to be serializable;
-/// `ordering` says what else the order must keep. `None` if there is one; otherwise transactions that have none.
+/// Checks serializability by searching for a serial order that respects `ordering`.
 ///
-/// Objects that transactions have in common are taken for a single one, of which each transaction is an operation, and the
-/// checkers of operations do the rest. So this sees all that is wrong, and values may have been written more than once; but
-/// the problem is NP-complete, and the answer is an error when the `budget` is used up.
+/// Returns `None` if one exists, or else an anomaly with transactions that cannot be ordered. Values need not be
+/// unique. Keys connected by transactions are checked as one object, with each transaction as one operation.
+///
+/// # Errors
+///
+/// Fails if `budget` runs out. The problem is NP-complete, and a few dozen unknown outcomes can be enough.
+#[doc(alias = "serializability")]
 pub fn serial(
     transactions: &[Transaction],
     workload: Workload,

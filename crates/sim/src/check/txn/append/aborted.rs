@@ -1,4 +1,4 @@
-//! Reads of what was taken back.
+//! Detects aborted reads (G1a).
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! What a transaction must find of its own doings.
+//! Checks that reads are consistent with a transaction's own operations.
 
 use super::super::super::linear::intern::QuickMap;
 use super::super::super::value::Value;
