@@ -17,7 +17,7 @@ use crate::{Accepted, Acceptor, Connector, Stream};
 /// before an address counts as good, put [`Names`](crate::Names) in front.
 ///
 /// Nagle's algorithm is off, since frames are gathered before they are written. The kernel takes no more than
-/// 64 KiB that it can't send yet (where it has `TCP_NOTSENT_LOWAT`), so that what is urgent can still
+/// 64 KiB that it can't send yet (`TCP_NOTSENT_LOWAT`, on Linux and Android), so that what is urgent can still
 /// overtake what waits. Keepalive finds peers that vanished.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tcp;
@@ -67,7 +67,7 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(&stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
-    #[cfg(any(target_os = "linux", target_os = "android", target_os = "macos"))]
+    #[cfg(any(target_os = "linux", target_os = "android"))]
     socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
     let (reader, writer) = stream.into_split();
     Ok(Stream::from_halves(reader, writer))
@@ -76,5 +76,5 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
 /// Both the idle time before the first probe and the pause between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// How many bytes the kernel may hold that it hasn't begun to send.
-#[cfg(any(target_os = "linux", target_os = "android", target_os = "macos"))]
+#[cfg(any(target_os = "linux", target_os = "android"))]
 const UNSENT_MAX: u32 = 64 << 10;
