@@ -30,6 +30,7 @@ pub use dotted::DottedSet;
 pub use error::Error;
 pub use hybrid::{BoundProposal, HybridClock, HybridConfig, HybridStamp};
 pub use lamport::{LamportClock, LamportStamp, SharedLamportClock};
+pub use quorate_core::{NodeId, Outcome, StoreId, Time};
 pub use source::{CachedSource, ManualSource, TimeSource};
 #[cfg(feature = "std")]
 pub use source::{MonotonicSource, WallSource};

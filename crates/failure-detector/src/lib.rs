@@ -31,6 +31,7 @@ pub use method::{AnyDetector, Method};
 pub use monitor::{Heard, Monitor};
 pub use phi::{Model, Phi, PhiConfig};
 pub use quality::{Estimate, Quality};
+pub use quorate_core::{BootId, Core, Fingerprint, Liveness, NodeId, Outcome, Rng, Time};
 pub use watcher::Watcher;
 
 #[doc = include_str!("../docs/choosing.md")]

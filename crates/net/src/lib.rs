@@ -37,6 +37,7 @@ pub use config::EndpointConfig;
 pub use endpoint::{Builder, Endpoint};
 pub use error::StartError;
 pub use names::{Answer, Names, Resolve, SystemResolver, Target};
+pub use quorate_core::{BootId, ClusterId, NodeId, Outcome};
 pub use stream::{Accepted, Acceptor, Connector, Stream};
 pub use tcp::{Tcp, TcpAcceptor};
 

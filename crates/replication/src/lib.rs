@@ -56,6 +56,9 @@ pub use manner::{Keyspace, Manner, MergeFn};
 pub use message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
 pub use node::{Node, Status};
 pub use operation::{Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success};
+pub use quorate_core::{
+    BootId, ClusterId, Core, Fingerprint, Liveness, NodeId, Outcome, Placement, Rng, StoreId, Time,
+};
 pub use session::{Dependencies, Token};
 pub use staleness::AnswerTimes;
 #[cfg(feature = "redb")]

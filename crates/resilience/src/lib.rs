@@ -77,7 +77,7 @@ pub use pipeline::{
 };
 pub use priority::{Dagor, DagorConfig, Priority};
 pub use quantile::Quantile;
-pub use quorate_core::{Backoff, Jitter};
+pub use quorate_core::{Backoff, Jitter, Liveness, NodeId, Outcome, Rng, Time};
 pub use rate::Rate;
 pub use readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use recorder::{Event, EventKind, Observer, Recorder};

@@ -29,10 +29,10 @@ pub use hash::{KeyHash, PlacementId};
 pub use jump::{Jump, jump};
 pub use maglev::Maglev;
 pub use node::{Change, Node};
-pub use quorate_core::NodeId;
 /// While a plan of [`Slots`] is under way, nodes that leave count, and are named for the slots that they hold still.
 #[doc(inline)]
 pub use quorate_core::Placement;
+pub use quorate_core::{NodeId, Outcome};
 pub use rendezvous::Rendezvous;
 pub use replicas::Replicas;
 pub use ring::{Diff, Moved, ReplicaMove, Ring, RingConfig, Walk, diff, diff_owners};

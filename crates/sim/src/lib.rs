@@ -32,6 +32,7 @@ pub use network::{Link, Network};
 pub use node::{Action, Event, NO_FINGERPRINT, Node, Start};
 pub use partition::{Partition, PartitionKind};
 pub use promise::{ClockPromise, DiskPromise, Promise};
+pub use quorate_core::{Core, Fingerprint, NodeId, Rng, Time};
 pub use recorder::{Recorder, Ticket};
 pub use reduction::{Reduction, ReductionError, Strike, StrikeKind};
 pub use seeds::{Failure, Run, Seeds, SeedsError, Shrunk, Summary};

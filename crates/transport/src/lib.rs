@@ -15,6 +15,7 @@ pub use error::{CallError, Mistrust, Reason, Refusal, RegisterError, SendError, 
 pub use events::{PeerEvent, PeerEventSender, PeerEvents};
 pub use handler::{Handler, Incoming};
 pub use message::{Lane, Message, NodeIdentity, ProtocolId};
+pub use quorate_core::{BootId, ClusterId, NodeId, Outcome};
 pub use registry::{Registration, Registry};
 pub use transport::{BODY_MAX_LEAST, Transport};
 
