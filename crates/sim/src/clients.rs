@@ -192,7 +192,7 @@ impl<I, O> Clients<I, O> {
 
     fn take_answers(&mut self, now: Time) {
         for (request, output) in self.answers.0.take() {
-            // Nobody waits for a late answer: the request stays unknown, as it is to its client.
+            // Ignore a late response: the client already saw an unknown outcome.
             let Some(client) = self.open.remove(&request).and_then(|place| self.clients.get_mut(place))
             else {
                 continue;
@@ -217,7 +217,7 @@ impl<I, O> Clients<I, O> {
         let nodes: Vec<NodeId> = world.alive().map(|(id, _)| id).collect();
         client.next = world.now() + soon(self.rng.duration(self.think.clone()));
         if nodes.is_empty() {
-            // Somebody must be there again some time.
+            // Wait for a node to restart.
             client.next = client.next.max(world.now() + NOBODY);
             return;
         }

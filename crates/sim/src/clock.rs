@@ -92,7 +92,7 @@ impl Clock {
     pub(crate) fn set_drift(&mut self, now: Time, drift_ppm: i64) {
         self.local = self.local(now);
         self.world = now;
-        // A clock that stands still would keep its deadlines for ever.
+        // A stopped clock would never reach its deadlines.
         self.drift_ppm = drift_ppm.clamp(-DRIFT_MAX_PPM, DRIFT_MAX_PPM);
         self.is_true = self.drift_ppm == 0 && self.local == self.world;
     }

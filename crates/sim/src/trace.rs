@@ -40,10 +40,10 @@ struct Inner {
     strikes: Vec<Strike>,
     tasks: u64,
     undecided: u64,
-    // Whether faults were let loose, and something was demanded since.
+    // Whether fault injection started, and whether a liveness check followed.
     unleashed: bool,
     demanded: bool,
-    // A fault that was let loose and that nothing carries out.
+    // An enabled fault that the nodes do not support.
     ignored: Option<String>,
     events_max: u64,
 }
@@ -201,7 +201,7 @@ impl Trace {
         if lines_max == 0 {
             return;
         }
-        // Not within the borrow: whoever makes it may look at the trace.
+        // Called outside the borrow, because the closure may read the trace.
         let what = what();
         let mut inner = self.0.borrow_mut();
         if inner.records.len() == RECORDS_MAX {

@@ -75,7 +75,7 @@ pub struct World<N: Node> {
     clocks: BTreeMap<NodeId, Clock>,
     network: Network,
     faults: Option<Faults>,
-    // Counts the reigns of faults, so that a fault that was scheduled before a heal does not strike after it.
+    // The generation of the fault settings. Faults scheduled under an earlier one are skipped.
     reign: u64,
     // How many faults of each kind there were.
     strikes: BTreeMap<StrikeKind, u64>,
@@ -91,7 +91,7 @@ pub struct World<N: Node> {
     seed: u64,
     trace: Trace,
     reduction: Arc<Reduction>,
-    // How many events have happened in this very instant: a world in which time stands still is broken.
+    // Events at the current time, for livelock detection.
     instant_events: u32,
 }
 
@@ -104,7 +104,7 @@ struct Slot<N: Node> {
     life: u64,
     paused_until: Time,
     stalled_until: Time,
-    // What was due while it stood still, and what its disk was to do while that stood still.
+    // Events deferred by a pause, and tasks deferred by a disk stall.
     held: Waiting<Held<N>>,
     stalled: Waiting<N::Task>,
     // The earliest timer in the queue for this node; later ones are stale.

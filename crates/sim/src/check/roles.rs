@@ -30,7 +30,7 @@ pub enum Role {
 }
 
 impl Roles {
-    /// The roles that [`Model::access`] tells.
+    /// Derives roles from [`Model::access`].
     pub(super) fn by_access<M: Model + ?Sized>(
         model: &M,
         operations: &[Span<'_, M::Input, M::Output>],

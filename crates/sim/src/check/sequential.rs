@@ -176,7 +176,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Whether every operation that surely happened has.
+    /// Whether all successful operations have been ordered.
     fn is_done(&self) -> bool {
         self.left == 0
     }

@@ -148,7 +148,7 @@ impl<'a> Log<'a> {
         let mut sessions: BTreeMap<u64, Vec<Step<'a>>> = BTreeMap::new();
         let mut ids: Vec<usize> = (0..operations.len()).collect();
         if order == VersionOrder::Sessions {
-            // Nobody knows here what other calls leave: it may be a value that was there before.
+            // Other calls have unknown effects and could restore an earlier value.
             let others = operations.iter().filter(|operation| {
                 operation.reply != Reply::Failed && !matches!(operation.call, Call::Read | Call::Write(_))
             });

@@ -6,7 +6,7 @@ use super::history::{Operation, OperationId};
 use super::linear::Item;
 use super::model::{Effect, Model};
 
-/// Who can tell whether a part of a history has an order, and so can thin it out.
+/// Minimization for any checker that can test a subset of a history.
 pub(super) trait Thinning<M: Model> {
     fn model(&self) -> &M;
 
@@ -61,7 +61,7 @@ pub(super) trait Thinning<M: Model> {
             this.has_order(&this.without_answers(items, |place| !answers.contains(&items[place].id)))
         };
         let mut groups = vec![vec![blamed], needed.into_iter().filter(|id| *id != blamed).collect()];
-        // A read of what nobody wrote has no explanation to lose.
+        // A read of an unwritten value depends on no other operation.
         groups.retain(|answers| explains(self, items, answers) != Some(false));
         self.by_pieces(items, |this, items, piece| {
             let stays = |place: &usize| !piece.contains(place) || this.is_needed(items[*place]);

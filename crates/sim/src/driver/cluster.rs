@@ -232,7 +232,7 @@ impl<P: Program> Cluster<P> {
             let Some(slot) = slots.get_mut(&node) else { return };
             match std::mem::replace(&mut slot.state, State::Down) {
                 State::Up(handle) => (handle, std::mem::take(&mut slot.tasks)),
-                // A start under way finds its place taken, and must not be: it is left alone.
+                // Leave a node that is still starting untouched.
                 other => {
                     slot.state = other;
                     return;

@@ -8,7 +8,7 @@ use quorate_transport::{Cut, Faults};
 use crate::network::{Link, Network};
 use crate::partition::Partition;
 
-/// What is wrong with some links, until it is mended.
+/// An active fault on a set of links.
 pub(super) enum LinkFault {
     Cut(Partition),
     Slow(Partition, u32),

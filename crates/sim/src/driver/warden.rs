@@ -15,7 +15,7 @@ use crate::partition::{Partition, PartitionKind};
 use crate::reduction::{Reduction, Strike, StrikeKind};
 use crate::violation::Violation;
 
-/// The faults that are loose, and what of them is to come.
+/// The active fault settings and the scheduled faults.
 pub(super) struct Plot {
     faults: Option<Faults>,
     queue: BTreeMap<(Time, u64), Fault>,
@@ -48,7 +48,7 @@ impl Plot {
     }
 
     pub(super) fn begin(&mut self, now: Time, faults: Faults) {
-        // A restart or a mending that an earlier reign of faults has promised is still to come.
+        // Keep restarts and heals scheduled under earlier settings.
         self.queue.retain(|_, fault| !matches!(fault, Fault::Rhythmic(_)));
         self.faults = Some(faults);
         for kind in RHYTHMIC {
@@ -108,7 +108,7 @@ impl Plot {
     }
 }
 
-/// Sees to the faults and checks the promises, until it is aborted or one is broken.
+/// Injects faults and checks invariants until aborted or until one is violated.
 pub(super) async fn watch<P: Program>(cluster: Cluster<P>) {
     loop {
         if let Err(violation) = turn(&cluster) {
@@ -226,12 +226,12 @@ fn crash_for<P: Program>(cluster: &Cluster<P>, now: Time, node: NodeId, lasting:
 }
 
 const RHYTHMIC: [StrikeKind; 4] = [StrikeKind::Cut, StrikeKind::Slow, StrikeKind::Clog, StrikeKind::Crash];
-/// How often the promises are checked at least.
+/// The maximum interval between invariant checks.
 const TICK: Duration = Duration::from_millis(5);
-/// What tokio's timers can tell apart.
+/// The resolution of Tokio's timers.
 const TICK_MIN: Duration = Duration::from_millis(1);
 // Odd numbers without a pattern, by which the draws for different purposes are kept apart.
 const KIND: u64 = 0xd6e8_feb8_6659_fd93;
 const NTH: u64 = 0xa076_1d64_78bd_642f;
-/// Tells the draw of when a fault comes from the draws of what it does.
+/// Separates the RNG for a fault's time from the RNG for its effect.
 const WHEN: u64 = 1 << 63;

@@ -21,7 +21,7 @@ struct Inner {
     began: Instant,
     messages: u64,
     log: Vec<Seen>,
-    /// What was sent and has not arrived: its number and when it was sent. Only kept where somebody wants to read it.
+    /// The IDs and send times of messages in flight. Kept only while the trace is recording.
     under_way: Option<BTreeMap<Key, VecDeque<(u64, Time)>>>,
     kept: usize,
 }
@@ -42,7 +42,7 @@ pub(super) enum Passage {
     Sent {
         message: u64,
     },
-    /// The content is there if somebody wants to read it.
+    /// The content is present only while the trace is recording.
     Arrived {
         message: u64,
         sent: Time,
@@ -220,5 +220,5 @@ fn digest<'a>(
     hash.finish()
 }
 
-/// So many messages under way are told apart.
+/// The maximum number of in-flight messages tracked.
 const UNDER_WAY_MAX: usize = 100_000;

@@ -45,7 +45,7 @@ pub(super) struct Local<N> {
 /// What a node became, when it last heard of the time, in which of its lives, and what it wants done.
 type Acted<N> = (N, Time, u64, Vec<Action<N>>);
 
-/// What can be under way to a node.
+/// A pending message or task.
 pub(super) enum Parcel<N: Node> {
     Message { from: usize, to: usize, message: N::Message },
     Task { slot: usize, urgent: bool, task: N::Task },
@@ -64,7 +64,7 @@ pub(super) enum Cause {
 #[derive(Clone)]
 pub(super) struct Effect {
     pub(super) node: u32,
-    /// What was put under way.
+    /// The messages and tasks emitted.
     pub(super) parcels: Vec<u32>,
     /// Which of that are tasks that are done at once.
     pub(super) urgent: Vec<u32>,
@@ -180,7 +180,7 @@ where
         Scene { nodes: scene.collect(), history: &self.histories[history as usize] }
     }
 
-    /// What tells a parcel from all others.
+    /// The text that identifies a message or task.
     pub(super) fn text(&self, parcel: u32) -> String {
         match &self.parcels[parcel as usize] {
             Parcel::Message { from, to, message } => message_text(*from, *to, message),
@@ -350,7 +350,7 @@ where
     }
 }
 
-/// What tells a message from all others.
+/// The text that identifies a message.
 pub(super) fn message_text(from: usize, to: usize, message: &impl fmt::Debug) -> String {
     format!("{from} {to} {message:?}")
 }

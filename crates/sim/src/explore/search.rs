@@ -11,7 +11,7 @@ use super::state::{Item, State};
 use crate::node::Node;
 use crate::violation::Violation;
 
-/// Where each state came from, so that a path can be told: its parent, and which of the parent's steps.
+/// Each state's parent and step index, for reconstructing a path.
 #[derive(Default)]
 struct Origins {
     parents: Vec<u32>,
@@ -267,8 +267,8 @@ where
         state.items().map(Item::what).find(|parcel| self.is_spent(state, *parcel, ANSWERS_MAX))
     }
 
-    /// Whether a message does nothing, for ever: it lasts, and what it would send is under way for any number of
-    /// deliveries, or is spent itself.
+    /// Whether a message is permanently a no-op: `lasts` holds, and all it would send is obsolete or already in flight
+    /// with unlimited deliveries.
     fn is_spent(&mut self, state: &State, parcel: u32, answers: u32) -> bool {
         let node = state.nodes()[self.catalogue.receiver(parcel)];
         let Some(effect) = self.catalogue.lasting(node, parcel) else { return false };
@@ -314,7 +314,7 @@ where
         path
     }
 
-    /// Tells a path in words, and walks it once more.
+    /// Describes a path and replays it for confirmation.
     fn story(&mut self, path: Vec<u16>, violation: Violation) -> Box<CounterExample> {
         let (mut lines, mut causes, mut steps) = (Vec::new(), Vec::new(), Vec::new());
         if let Ok(mut state) = self.root() {

@@ -2,20 +2,17 @@ use std::hash::Hasher;
 
 use quorate_core::Fingerprint;
 
-/// A state as numbers: the nodes and the history by their places in the catalogue, what is used up, and what
-/// is under way, in order.
+/// A global state: interned nodes and history, used crashes and offers, and sorted pending items.
 ///
-/// Laid out as `nodes…, history, crashes, offers, items…`, so that a frontier of millions is one block.
+/// The flat layout `nodes…, history, crashes, offers, items…` keeps a large frontier in one allocation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct State {
     words: Vec<u32>,
     nodes: usize,
 }
 
-/// A message or a task under way: what it is, and how many deliveries it has left. Of equal ones the deliveries are
-/// added up.
-///
-/// Places in the catalogue stay below 2²⁷, because memory ends long before.
+/// A pending message or task with its remaining deliveries, summed over equal items. IDs stay below 2²⁷, because memory
+/// runs out long before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Item(u32);
 
@@ -85,8 +82,7 @@ impl State {
         self.words[self.nodes + FIXED..].iter().map(|word| Item(*word))
     }
 
-    /// Puts something under way, beside what is equal to it. False if there are too many of it to be counted: the
-    /// state then has fewer deliveries left than there can be.
+    /// Adds a pending item. Returns false if the delivery count saturates, which makes the search incomplete.
     pub(super) fn put(&mut self, item: Item) -> bool {
         let first = self.nodes + FIXED;
         match self.words[first..].binary_search_by_key(&item.what(), |word| Item(*word).what()) {
@@ -104,7 +100,7 @@ impl State {
         }
     }
 
-    /// Whether something is under way that may be delivered any number of times.
+    /// Whether `what` is pending with unlimited deliveries.
     pub(super) fn holds_any(&self, what: u32) -> bool {
         self.words[self.nodes + FIXED..].binary_search(&Item::new(what, ANY).0).is_ok()
     }

@@ -141,7 +141,7 @@ fn event(canvas: &mut Canvas, layout: &Layout, record: &Record, place: usize) {
     }
 }
 
-/// A message that was sent and has no end in the trace: nobody knows what became of it.
+/// Draws a message whose delivery or loss is not in the trace.
 fn stub(canvas: &mut Canvas, layout: &Layout, (message, from, to): (u64, NodeId, NodeId)) {
     let (Some(start), Some(a), Some(b)) =
         (layout.sent.get(&message), layout.columns.get(&from), layout.columns.get(&to))

@@ -13,7 +13,7 @@ type Clock = BTreeMap<NodeId, u64>;
 pub(super) fn log(records: &[Record]) -> String {
     let mut text = String::from("(?<host>\\S*) (?<clock>{.*})\\n(?<event>.*)\n\n");
     let mut clocks: BTreeMap<NodeId, Clock> = BTreeMap::new();
-    // What the sender knew when it sent each message that is under way.
+    // The sender's vector clock for each message in flight.
     let mut sent: BTreeMap<u64, Clock> = BTreeMap::new();
     for record in records {
         let (node, event) = match &record.what {

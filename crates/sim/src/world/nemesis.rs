@@ -88,7 +88,7 @@ impl<N: Node> World<N> {
             return Ok(());
         };
         slot.up = false;
-        // What had reached it while it stood still was with its process.
+        // Messages deferred during a pause are lost with the process.
         let unheard: Vec<_> = slot.held.drain().collect();
         drop(slot.stalled.drain());
         self.trace.event(self.now, StepKind::Crashed.code(), node.get());

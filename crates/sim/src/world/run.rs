@@ -38,7 +38,7 @@ impl<N: Node> World<N> {
             Item::Timer { node, life } => self.come_due(node, life, Held::Timer(at))?,
             Item::Wake { node, life } => self.wake(node, life)?,
             Item::Fault { reign, fault } => {
-                // What ends a fault is still to come, whatever other faults were let loose since.
+                // Heals and restarts still apply after the fault settings change.
                 let ends = matches!(fault, Fault::Mend(_) | Fault::Restart(..));
                 if ends || reign == self.reign {
                     self.strike(fault)?;

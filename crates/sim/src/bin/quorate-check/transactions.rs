@@ -88,7 +88,7 @@ fn from_nil(transactions: &[Transaction], initial: &Value) -> Vec<Transaction> {
     transactions
 }
 
-/// An entry that reads as empty text is `absent`, unless somebody writes that text to it.
+/// Treats a read of the empty string as `absent`, unless that string is written to the key.
 fn read_empty_as(transactions: &mut [Transaction], absent: &Value) {
     let empty = Value::from("");
     let emptied: BTreeSet<Value> = transactions

@@ -135,8 +135,7 @@ impl Accesses {
         }
     }
 
-    /// For each process, the order in which it must have seen the writes (happened-before of its last
-    /// operation), made by adding what its reads tell until they tell no more.
+    /// Computes each process's happened-before order by adding the edges that its reads imply, up to a fixed point.
     pub(super) fn memory(&self, causes: &Pasts) -> Option<(BadPatternKind, Vec<usize>)> {
         for (process, own) in self.processes.iter().enumerate() {
             let Some(last) = own.clone().last() else { continue };

@@ -6,11 +6,9 @@ use super::super::roles::Role;
 use super::prepare::Item;
 use super::sources::{NOBODY, OPEN, Sources, Time};
 
-/// Operations that must follow one another, with nothing in between but what changes nothing: whoever made a state, those
-/// who saw it, who made the next of it, and so on.
-///
-/// What matters of a block beside others is the first of its ends and the last of its beginnings, as Gibbons and Korach
-/// found for a write and its reads ("Testing Shared Memories", SIAM J. Comput. 1997, section 4).
+/// A chain of writes and their reads that no other write can interrupt. Only its earliest response and latest
+/// invocation matter for ordering blocks (Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997, section
+/// 4).
 #[derive(Clone, Copy, Debug)]
 struct Block {
     /// Its place in the sequence of all.
@@ -25,8 +23,8 @@ struct Blocks {
     sequence: Vec<u32>,
 }
 
-/// Decides a history from what its answers tell of who saw what: an order, or a few operations that have none. `None` if
-/// they tell too little.
+/// Decides a history from its reads-from relation: returns an order or a few conflicting operations. Returns `None` if
+/// the relation is ambiguous.
 pub(super) fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -138,7 +136,7 @@ impl Blocks {
             let version = &sources.versions[next as usize];
             let maker = (version.maker != NOBODY).then_some(version.maker);
             for group in [maker.as_slice(), readers.of(next)] {
-                // Whoever comes later must not have been over before whoever comes earlier began.
+                // The order must respect real time.
                 let before = start;
                 for op in group {
                     let time = times[*op as usize];

@@ -232,5 +232,5 @@ enum Restorer {
 const TRIED: u64 = 4;
 /// Operations that are looked through for one that restores a sight.
 const RESTORERS_MAX: u32 = 256;
-/// Events that are looked through for somebody who may see a state.
+/// How many events to scan ahead for a possible reader of a state.
 const AHEAD_MAX: u32 = 512;

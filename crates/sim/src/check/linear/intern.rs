@@ -1,8 +1,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// A hasher for tables that never leave the process and whose order nobody sees: a rotation, an exclusive-or
-/// and a multiplication a word. The last mix makes the low bits depend on all.
+/// A fast hasher for in-process tables whose iteration order is not observed: one rotate, XOR and multiply per word. A
+/// final mix spreads all bits into the low ones.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Quick(u64);
 

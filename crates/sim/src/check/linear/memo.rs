@@ -19,7 +19,7 @@ impl Memo {
         Self { keys: Seen::new(key), width: mask, heads: Vec::new(), masks: Vec::new(), nexts: Vec::new() }
     }
 
-    /// Adds a configuration unless it is no news. Tells whether it was, and how many masks were compared for it.
+    /// Adds a configuration unless a known one subsumes it. Also returns the number of masks compared.
     pub(super) fn insert(&mut self, key: &[u64], mask: &[u64]) -> (bool, u64) {
         if self.width == 0 {
             return (self.keys.insert(key), 0);

@@ -174,8 +174,7 @@ fn prefix<I, O>(operations: &[Operation<I, O>], whole: &[Item], blocked: usize) 
     whole.iter().copied().filter(|item| operations[item.id].invoked <= end).collect()
 }
 
-/// The places from which on the items may be told, the most hopeful first. Only from the first of all on do the deciders
-/// help.
+/// Candidate start indices for the counterexample, most promising first. Decision procedures apply only at 0.
 fn places<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], items: &[Item]) -> Vec<usize> {
     if items.len() <= SHORT_MAX {
         return vec![0];
@@ -189,7 +188,7 @@ fn places<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], it
     places
 }
 
-/// The last place at which nothing was under way but what never ended, and the last at which nothing at all was.
+/// The last index with only unknown operations in flight, and the last with none in flight.
 pub(super) fn last_moments<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
@@ -362,14 +361,14 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
 
 /// Configurations that one search of a part may look at.
 const SEARCH_MAX: u64 = 100_000;
-/// Operations that are few enough to be told as they are.
+/// A counterexample this short needs no later start point.
 const SHORT_MAX: usize = 32;
-/// States up to which all that an object could hold is told.
+/// The maximum number of possible states at a start point.
 const STATES_MAX: usize = 8;
-/// Operations that a person is told, and letters of what the object held before them.
+/// Print limits: operations, and characters of the starting state.
 const TOLD_MAX: usize = 40;
 const HELD_LETTERS_MAX: usize = 160;
-/// Operations without an answer that are told before those.
+/// The maximum number of pending operations to print.
 const PENDING_MAX: usize = 8;
 /// Letters that are shown before the one in which two texts differ.
 const CONTEXT_LETTERS: usize = 16;

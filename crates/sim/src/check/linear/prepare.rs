@@ -151,7 +151,7 @@ fn classify<M: Model>(
             classes.len() as u32 - 1
         });
         let known = &classes[class as usize];
-        // Nobody saw the answer, and the object is as it was: nothing is to be explained.
+        // A read with an unknown result constrains nothing.
         if known.unknown && known.effect == Effect::Observe {
             continue;
         }

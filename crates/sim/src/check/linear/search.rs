@@ -187,7 +187,7 @@ impl<'a, M: Model> Search<'a, M> {
         let is_split = !self.mask.is_empty();
         for (index, (done, open)) in self.done.iter().zip(&self.open).enumerate() {
             let done = done & open;
-            // In the word in which slots of both kinds meet, those of either are told by their place.
+            // In the word shared by both kinds of slot, the bit position gives the kind.
             let kept = match returning.saturating_sub(index * 64) {
                 _ if !is_split => u64::MAX,
                 64.. => u64::MAX,

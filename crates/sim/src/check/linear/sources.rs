@@ -14,7 +14,7 @@ pub(super) struct Time {
 /// One coming about of a state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Version {
-    /// Who made it; [`NOBODY`] of the initial one.
+    /// The writer, or [`NOBODY`] for the initial version.
     pub(super) maker: u32,
     /// What it was made of, if that matters and is known.
     pub(super) parent: u32,
@@ -27,7 +27,7 @@ pub(super) struct Version {
     zone: Time,
 }
 
-/// Which version each operation saw, as far as the times of all tell it.
+/// The reads-from relation, as far as real-time order determines it.
 pub(super) struct Sources {
     pub(super) versions: Vec<Version>,
     /// For each operation the version that it saw, or made its own of.
@@ -49,7 +49,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Finds out who saw what. `Err` names operations of which one saw what nobody can have left it.
+    /// Infers the reads-from relation. `Err` holds operations that show a read with no possible source.
     pub(super) fn new(times: &[Time], roles: &Roles) -> Result<Self, Vec<u32>> {
         let mut versions = vec![Version::new(NOBODY, Time { begin: 0, end: 0 })];
         let mut states = vec![0];
@@ -77,7 +77,7 @@ impl Sources {
             Self { versions, seen, made, unclear, states, needs, finished, unknown, past, effort: 0 };
         let mut lost = None;
         for op in 0..times.len() as u32 {
-            // What may not have happened needs nothing until somebody saw it.
+            // An unknown operation needs no source until its effect is observed.
             if times[op as usize].end != OPEN {
                 lost = lost.or(this.settle(times, op).err());
             }
@@ -105,7 +105,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Notes that an operation saw a version. Tells the maker, if only that shows that it happened.
+    /// Records a read of a version. Returns the writer if this read is the only evidence that it took effect.
     fn see(&mut self, times: &[Time], op: u32, version: u32) -> Option<u32> {
         self.seen[op as usize] = version;
         let (time, own) = (times[op as usize], self.made[op as usize]);
@@ -203,8 +203,7 @@ impl Sources {
         false
     }
 
-    /// Takes back that an operation saw a version; and then, if nobody else shows that its maker did anything, that that
-    /// one saw another, and so on.
+    /// Undoes a read and, transitively, the reads of writers for which it was the only evidence.
     fn forget(&mut self, times: &[Time], mut op: u32, mut version: u32) {
         loop {
             self.seen[op as usize] = NOBODY;
@@ -241,8 +240,7 @@ impl Sources {
 }
 
 impl Sources {
-    /// An operation that saw what nobody can have left it, with all who left such a state too early, and who came
-    /// after them.
+    /// A read with no possible source, the too-early writes of its value, and their successors.
     fn without_source(&self, times: &[Time], op: u32) -> Vec<u32> {
         let state = self.needs[op as usize];
         let makers = self
@@ -287,8 +285,7 @@ impl Sources {
         Vec::new()
     }
 
-    /// Operations together with all whose doing they depend on, and for each that may not have happened, or not there,
-    /// somebody who saw that it did.
+    /// Adds the operations' dependencies, and a witnessing read for each uncertain one.
     pub(super) fn with_support(&self, mut ops: Vec<u32>) -> Vec<u32> {
         let mut known: BTreeSet<u32> = ops.iter().copied().collect();
         let witnesses = Witnesses::new(self);
@@ -310,7 +307,7 @@ impl Sources {
     }
 }
 
-/// For each version somebody who saw it, if possible without making another of it, and for each state the same.
+/// One reader of each version and of each state, preferably one that does not also write.
 struct Witnesses {
     of_version: Vec<u32>,
     of_state: Vec<u32>,

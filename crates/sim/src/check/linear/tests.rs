@@ -163,7 +163,7 @@ fn texts_are_decided_as_by_search() {
     }
 }
 
-/// Whether the operations that a violation is told by have no order.
+/// Whether the counterexample has no valid order.
 fn is_broken<M>(model: &M, history: &[Operation], least: &Minimal) -> bool
 where
     M: Model<Input = Call, Output = Value>,
@@ -174,7 +174,7 @@ where
     search.run(u64::MAX, usize::MAX) == Progress::Stuck
 }
 
-/// What is violated is told by operations that have no order, also where nobody searched for one for long.
+/// Checks that a counterexample has no valid order, even after a short search.
 fn explains<M>(
     model: &M,
     seeds: u64,
@@ -255,7 +255,7 @@ where
     assert!(tried > 1_000, "{tried}");
 }
 
-/// The only answer that is right in a state, of those that tell something.
+/// The only informative response that is legal in a state.
 fn answered<M>(model: &M, state: &M::State, call: &Call) -> Value
 where
     M: Model<Input = Call, Output = Value>,

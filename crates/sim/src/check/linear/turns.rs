@@ -3,11 +3,11 @@ use super::super::model::{Effect, Model, Turn};
 use super::intern::QuickMap;
 use super::prepare::{NEVER, Prepared};
 
-/// What the takings tell of the order in which the items of a queue were put.
+/// The enqueue order implied by dequeues.
 ///
-/// If the taking of `a` was over before that of `b` began, `a` was put before `b`, where both were put but once
-/// (Henzinger, Sezgin and Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4). And the
-/// item that is put as the n-th is taken as the n-th, so it is one whose taking can have been that.
+/// For unique items, if `a`'s dequeue returned before `b`'s began, `a` was enqueued first (Henzinger, Sezgin and
+/// Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4). The n-th item enqueued must also have
+/// a dequeue that can be the n-th.
 #[derive(Clone, Debug)]
 pub(super) struct Turns {
     /// For each operation that puts an item, the event at which its taking began; [`NEVER`] if it was not taken,
@@ -30,7 +30,7 @@ pub(super) struct Turns {
 struct Put {
     from: u32,
     to: u32,
-    /// Whether every item like it was taken by somebody who told.
+    /// Whether all equal items were returned by known dequeues.
     is_told: bool,
 }
 
@@ -129,8 +129,7 @@ impl Turns {
         self.puts[operation as usize].is_some()
     }
 
-    /// Whether `operation` puts an item before its turn, when `count` items have been put, and `has_happened` tells
-    /// of the operations that put others.
+    /// Whether `operation` enqueues too early, given `count` earlier enqueues identified by `has_happened`.
     pub(super) fn is_early(
         &self,
         operation: u32,

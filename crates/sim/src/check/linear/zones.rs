@@ -108,7 +108,7 @@ fn gather<M: Model>(
     Some((clusters, members))
 }
 
-/// Whether the cluster need not have happened at all: nobody read it, and the write may never have come.
+/// Whether the cluster can be omitted: its write is unknown and was never read.
 fn is_void<I, O>(history: &[Operation<I, O>], cluster: &Cluster) -> bool {
     cluster.reads == 0
         && cluster.write.is_none_or(|write| write == NOBODY || history[write].returned().is_none())
@@ -195,6 +195,6 @@ pub(super) fn violation<M: Model>(
     Verdict::Violated(Violation { key, longest, blocked })
 }
 
-/// Configurations that are looked at to tell how far an order of a few operations comes.
+/// The search limit for finding the longest valid order of a few operations.
 const SEARCH_MAX: u64 = 100_000;
 const NOBODY: usize = usize::MAX;

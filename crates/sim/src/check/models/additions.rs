@@ -21,7 +21,7 @@ pub(super) fn decide(operations: Spans<'_, '_>) -> Decision {
         let mut last: &[&Value] = &[];
         let mut level: Vec<Item> = Vec::new();
         for (read, op) in &reads {
-            // Whoever came before it saw a part of it.
+            // Earlier reads saw a subset of this one.
             let mut old = last.iter().peekable();
             for item in read {
                 if old.next_if(|other| *other == item).is_none() {
@@ -48,9 +48,9 @@ pub(super) fn decide(operations: Spans<'_, '_>) -> Decision {
 /// The operations with one item, each in the order of their invocation.
 #[derive(Default)]
 struct Item {
-    /// Who added it, and told nothing of whether it was new.
+    /// Additions that did not report whether the item was new.
     adds: Vec<usize>,
-    /// Who surely was the first to add it.
+    /// Additions that reported the item as new.
     firsts: Vec<usize>,
     /// Who found it there.
     found: Vec<usize>,
@@ -87,11 +87,11 @@ struct Asked<'a> {
     items: QuickMap<&'a Value, Item>,
     /// What each read of the whole set saw.
     reads: Vec<(Vec<&'a Value>, usize)>,
-    /// Who was answered with nothing that tells anything.
+    /// Operations with uninformative responses.
     idle: Vec<usize>,
 }
 
-/// `None` if anything else is asked of the set than to add and to tell.
+/// Returns `None` unless all operations are additions or queries.
 fn gather<'a>(operations: Spans<'_, 'a>) -> Option<Asked<'a>> {
     let Asked { mut items, mut reads, mut idle } = Asked::default();
     for (op, span) in operations.iter().enumerate() {
@@ -128,7 +128,7 @@ struct Line<'s, 'a> {
 }
 
 impl Line<'_, '_> {
-    /// Lets an operation happen at `from` or after it, and tells when.
+    /// Linearizes an operation at or after `from`, and returns the time.
     fn happen(&mut self, op: usize, from: u64) -> Option<u64> {
         let span = &self.operations[op];
         let moment = span.invoked.max(from);
@@ -149,7 +149,7 @@ impl Line<'_, '_> {
                 [first] => first,
                 [] => match item.adds.first() {
                     Some(first) => *first,
-                    // Nobody added it, so it is not there.
+                    // An item that was never added is absent.
                     None if item.found.is_empty() => continue,
                     None => return None,
                 },

@@ -10,7 +10,7 @@ use super::Call;
 
 type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
 
-/// What an operation surely found there, if it is a single value.
+/// The single value that an operation is known to have observed.
 pub(super) fn found<'a>(span: &Span<'a, Call, Value>) -> Option<&'a Value> {
     match (span.call, span.output) {
         (Call::Read, output) => output,
@@ -19,7 +19,7 @@ pub(super) fn found<'a>(span: &Span<'a, Call, Value>) -> Option<&'a Value> {
     }
 }
 
-/// For each value when somebody first asked to set it.
+/// The earliest invocation of a write of each value.
 fn first_set<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, u64> {
     let mut first = QuickMap::default();
     for span in operations {
@@ -30,11 +30,10 @@ fn first_set<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, u64> {
     first
 }
 
-/// Of a register: a value that nobody had asked to set, or one that was surely overwritten once all who set it were
-/// done.
+/// Finds a register read of a value that was not yet written or was definitely overwritten.
 pub(super) fn values(initial: &Value, operations: Spans<'_, '_>) -> bool {
     let first = first_set(operations);
-    // Until when each value may have been set, and when those that surely set one were asked to.
+    // The latest time each value could be written, and the invocation times of definite writes.
     let mut until: QuickMap<&Value, u64> = QuickMap::default();
     let mut sets: Vec<(u64, u64)> = Vec::new();
     for span in operations {
@@ -66,7 +65,7 @@ pub(super) fn values(initial: &Value, operations: Spans<'_, '_>) -> bool {
     })
 }
 
-/// Of a map's entry: a value that nobody had asked to set, and that does not end as something that was appended.
+/// Finds a read of an entry that matches no write and ends in no appended suffix.
 pub(super) fn entries(initial: &Value, operations: Spans<'_, '_>) -> bool {
     let mut first = first_set(operations);
     let mut suffixes: BTreeMap<usize, QuickMap<&[u8], u64>> = BTreeMap::new();
@@ -146,7 +145,7 @@ struct Member {
     is_removed: bool,
 }
 
-/// Of a set: an item that nobody had asked to add, or one that was added, never removed, and is not there.
+/// Finds a set read that has an item not yet added, or lacks one that was added and never removed.
 pub(super) fn members(operations: Spans<'_, '_>) -> bool {
     let mut known: QuickMap<&Value, Member> = QuickMap::default();
     for span in operations {
@@ -184,5 +183,5 @@ pub(super) fn members(operations: Spans<'_, '_>) -> bool {
     })
 }
 
-/// Lengths of what is appended that are told apart.
+/// The maximum number of distinct suffix lengths.
 const LENGTHS_MAX: usize = 64;

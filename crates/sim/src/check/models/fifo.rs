@@ -95,7 +95,7 @@ impl Fifo {
         self.unknown.is_empty() && self.counts.iter().all(|(puts, _)| *puts <= 1)
     }
 
-    /// The queue as if only those items had gone through it that were put once, and taken by somebody who told.
+    /// The history restricted to items enqueued once and returned by a known dequeue.
     fn plain(&self) -> Self {
         let is_plain = |op: &usize| matches!(self.counts[self.items[*op] as usize], (0 | 1, 1..));
         Self {
@@ -109,8 +109,8 @@ impl Fifo {
         }
     }
 
-    /// Whether some item would have to be put at one place and taken at another. Its n-th put and its n-th taking have the
-    /// same place in the order of all, and how many came surely before and perhaps before an operation bounds its place.
+    /// Whether an item's enqueue and dequeue cannot have the same rank. The operations that definitely or possibly
+    /// precede an operation bound its rank.
     fn is_displaced(&self) -> bool {
         if !self.unknown.is_empty() {
             return false;
@@ -177,7 +177,7 @@ struct Run<'a> {
     latest: u64,
     /// Items as they came and went, and who found nothing between them.
     passed: Vec<Passed>,
-    /// For each item whoever is under way with it and returns first, with the effort at which that was noted.
+    /// For each item, the in-flight operation that returns first, stamped with the effort counter.
     firsts: Vec<(usize, usize)>,
     /// Operations that were looked at.
     effort: usize,
@@ -197,7 +197,7 @@ struct Line {
     /// In the order of their returns, and how many of the first are done.
     by_return: Vec<usize>,
     first: usize,
-    /// Those that are under way; then those that begin later, from `next` on.
+    /// Operations in flight. Those from `next` on begin later.
     begun: Vec<usize>,
     by_invocation: Vec<usize>,
     next: usize,
@@ -210,7 +210,7 @@ impl Line {
         Self { by_return, first: 0, begun: Vec::new(), by_invocation: ops.to_vec(), next: 0 }
     }
 
-    /// Forgets who is under way.
+    /// Clears the in-flight set.
     fn begin(&mut self) {
         (self.first, self.next) = (0, 0);
         self.begun.clear();
@@ -224,7 +224,7 @@ impl Line {
         self.by_return.get(self.first).map_or(u64::MAX, |op| times[*op].1)
     }
 
-    /// Notes who is under way at `limit`.
+    /// Adds the operations in flight at `limit`.
     fn advance(&mut self, times: &[Time], is_done: &[bool], limit: u64) {
         self.begun.retain(|op| !is_done[*op]);
         while let Some(op) = self.by_invocation.get(self.next).filter(|op| times[**op].0 <= limit) {
@@ -295,7 +295,7 @@ impl<'a> Run<'a> {
         (self.puts.deadline(times, is_done).min(take), take)
     }
 
-    /// Lets somebody find nothing, if there is a moment for it before the next item comes.
+    /// Linearizes an empty dequeue, if it fits before the next enqueue.
     fn find_empty(&mut self) -> bool {
         let (put, _) = self.limits();
         self.empties.advance(&self.queue.times, &self.is_done, put);
@@ -349,7 +349,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// Lets somebody who did not tell take an item that nobody else will, and that is in the way of the others.
+    /// Uses an unknown dequeue to remove a blocking item that no known dequeue returns.
     fn lose(&mut self) -> bool {
         let (_, limit) = self.limits();
         let queue = self.queue;
@@ -366,7 +366,7 @@ impl<'a> Run<'a> {
         true
     }
 
-    /// Everybody at the first moment at which they can be. Items that nobody took stay in the queue.
+    /// Orders each operation as early as possible. Items never dequeued stay in the queue.
     fn order(&self) -> Vec<usize> {
         let times = &self.queue.times;
         let (mut put, mut take) = (0, 0);
@@ -391,7 +391,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The item of an operation that tells of none.
+/// Marks an operation without an item.
 const NO_ITEM: u32 = u32::MAX;
 /// One item in so many comes earlier than it should, where items are alike.
 const TURNS: usize = 32;

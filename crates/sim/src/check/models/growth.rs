@@ -118,7 +118,7 @@ fn delta(span: &Span<'_, Call, Value>) -> Option<i64> {
     if let Call::Increment(delta) = span.call { Some(*delta) } else { None }
 }
 
-/// What an operation tells of the sum after it, if it is one that a counter can have.
+/// The total that an operation reported, if valid for a counter.
 fn told(span: &Span<'_, Call, Value>) -> Result<Option<i128>, ()> {
     match (span.call, span.output) {
         (_, Some(Value::Int(sum))) => Ok(Some(i128::from(*sum))),
@@ -164,5 +164,5 @@ fn alike(operations: Spans<'_, '_>, step: i128) -> Decision {
     decided(operations, Some(parts), &changes)
 }
 
-/// Lengths of what is appended that are told apart.
+/// The maximum number of distinct suffix lengths.
 const LENGTHS_MAX: usize = 64;

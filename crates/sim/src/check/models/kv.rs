@@ -122,7 +122,7 @@ impl Model for Kv {
 
     fn access(&self, input: &Call, output: Option<&Value>) -> Access<Entry> {
         match (input, output) {
-            // Empty text may tell of an absent entry too, so it does not name one state.
+            // An empty string can also mean an absent entry, so the state is ambiguous.
             (Call::Read, Some(Value::Text(text))) if text.is_empty() => Access::Other,
             (Call::Read, Some(read)) => Access::Read(Entry::new(read)),
             (Call::Write(value), _) => Access::Write(Entry::new(value)),

@@ -18,7 +18,7 @@ pub struct Queue;
 pub struct Waiting {
     items: Sequence,
     taken: usize,
-    /// The hash of what was taken, by which that of the rest is told from that of all.
+    /// The hash of the dequeued prefix, used to derive the hash of the remainder.
     taken_hash: u64,
 }
 

@@ -65,7 +65,7 @@ impl Model for Register {
     }
 }
 
-/// Whether it is a compare-and-set that surely found another value, or one that sets what it expects.
+/// Whether this is a failed compare-and-set, or one that stores its expected value.
 pub(super) fn changes_nothing(input: &Call, output: Option<&Value>) -> bool {
     match input {
         Call::Cas { expected, new } => output == Some(&Value::Bool(false)) || expected == new,

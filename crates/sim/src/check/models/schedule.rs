@@ -16,12 +16,11 @@ pub(super) enum Part {
 /// happened.
 pub(super) type Time = (u64, u64);
 
-/// An order of the operations in which the object changes as `changes` tells, and then in any way; `None` if there is none.
-/// Operations come in the order of their invocation, and those that change nothing are not unknown.
+/// Finds an order whose first updates are `changes`, in O(n log n). Operations must be in invocation order, and reads
+/// must have known results.
 ///
-/// Nothing happens before somebody returns who needs it, because later more can be the ones to do it; and of several that
-/// can make a change the first to return does, because the others can still make a later one. So if this finds no order
-/// nothing does. O(n log n).
+/// The greedy choice is complete: each update is delayed until a response needs it, and goes to the candidate that
+/// returns first, which leaves the others available for later updates.
 pub(super) fn schedule(times: &[Time], parts: &[Part], changes: &[u32]) -> Option<Vec<usize>> {
     let kinds = changes.iter().copied().chain(parts.iter().filter_map(|part| match part {
         Part::Makes(kind) => Some(*kind),
@@ -73,9 +72,9 @@ pub(super) fn schedule(times: &[Time], parts: &[Part], changes: &[u32]) -> Optio
 struct Line<'a> {
     changes: &'a [u32],
     is_done: Vec<bool>,
-    /// For each kind who is under way and has not made a change, the first to return on top.
+    /// Unused in-flight updates of each kind, earliest response first.
     makers: Vec<BinaryHeap<Reverse<(u64, usize)>>>,
-    /// For each place who is under way and sees the object there.
+    /// The in-flight reads of each version.
     observers: Vec<Vec<usize>>,
     /// How many changes have been made.
     place: usize,

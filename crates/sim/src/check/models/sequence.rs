@@ -105,7 +105,7 @@ pub(super) fn extended(hash: u64, item: &Value) -> u64 {
 }
 
 impl Drop for Link {
-    // A list may be far longer than the stack is deep. Whoever is jumped to is held by those in between.
+    // Drops iteratively, because a long list would overflow the stack. Intermediate links keep jump targets alive.
     fn drop(&mut self) {
         self.jump = None;
         let mut next = self.before.take();

@@ -9,8 +9,8 @@ use super::super::value::Value;
 use super::Call;
 use super::bounds::found;
 
-/// The roles of operations on an entry that holds text. `None` if it may hold anything else, or if somebody empties it, so
-/// that an empty text tells nothing.
+/// The roles of operations on a string entry. Returns `None` if it can hold other types or is ever cleared, which makes
+/// an empty read ambiguous.
 pub(super) fn roles<'a>(initial: &'a Value, operations: &[Span<'a, Call, Value>]) -> Option<Roles> {
     let mut texts = Texts::new(text(initial)?);
     for span in operations {
@@ -127,8 +127,8 @@ impl<'a> Texts<'a> {
         (self.ends[number as usize] == text).then_some(number)
     }
 
-    /// The number of a text that a compare-and-set expected. If nobody saw it, it may have been there only if somebody
-    /// appended the end of it.
+    /// The version that a compare-and-set expected. A string that was never read can only have existed if its suffix
+    /// was appended.
     fn expected(&mut self, text: &[u8], suffixes: &Suffixes<'a>, certain: &mut bool) -> u32 {
         self.known(text).unwrap_or_else(|| {
             *certain &= suffixes.ending(text).next().is_none();

@@ -95,7 +95,7 @@ fn with(node: &Arc<Node>, hash: u64, item: &Value) -> Arc<Node> {
     }
 }
 
-/// A hash below the node, which tells all bits above its own.
+/// Any hash under the node. They all share the bits above the node's own.
 fn sample(mut node: &Arc<Node>) -> u64 {
     loop {
         match &**node {

@@ -76,8 +76,8 @@ pub(super) fn output(model: ModelName, call: &Call, told: &Value) -> Result<Valu
     })
 }
 
-/// Tells what additions to a counter were answered with: what was added, which tells nothing, or the new sum. One system
-/// answers all of them alike, so a single answer that can't be what was added shows that none is.
+/// Decides whether increment responses echo the argument or give the new total. A system is assumed to be uniform, so
+/// one response that is not an echo decides for all.
 pub(super) fn settle_sums(operations: &mut [Operation], asked: &[(usize, Value)]) {
     let is_sum = |(id, value): &(usize, Value)| {
         let Operation { call: Call::Increment(delta), reply: Reply::Returned { output, .. }, .. } =
@@ -85,7 +85,7 @@ pub(super) fn settle_sums(operations: &mut [Operation], asked: &[(usize, Value)]
         else {
             return false;
         };
-        // Without a value the call alone tells what was added.
+        // Without a value, only the call holds the amount.
         *output != Value::Nil && output != value && *output != Value::Int(*delta)
     };
     let are_sums = asked.iter().any(is_sum);

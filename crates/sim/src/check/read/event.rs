@@ -89,7 +89,7 @@ impl Event<'_> {
         }
     }
 
-    /// Whether it tells of an operation: the nemesis' do not. It is an error if anything is missing that must be there.
+    /// Whether this is a client event rather than a nemesis event. Fails if a required field is missing.
     #[inline]
     pub(super) fn counts(&self, met: &Met, cursor: &Cursor<'_>) -> Result<bool, ReadError> {
         let missing = |field| Err(cursor.error_at(self.offset as usize, ReadErrorKind::Missing(field)));

@@ -6,8 +6,8 @@ use super::edn;
 use super::error::{ReadError, ReadErrorKind};
 use super::event::{Event, EventKind, is_nemesis};
 
-/// All events of a Jepsen log. A line tells of an event if a type stands in it after a process, as in
-/// `… jepsen.util - 3 :ok :read 1`; other lines are another program's.
+/// Parses a Jepsen log. An event line has a process followed by a type, as in `… jepsen.util - 3 :ok :read 1`. Other
+/// lines are skipped.
 pub(super) fn events(text: &str) -> Result<Vec<Event<'_>>, ReadError> {
     let mut events = Vec::with_capacity(text.len() / 32);
     let (mut start, mut has_nemesis) = (0, false);

@@ -148,8 +148,7 @@ impl<'a> Recording<'a> {
         Ok(Recorded { history, lines: self.lines(&offsets), names: processes.names })
     }
 
-    /// A dequeue for each item of a drain, each over before the next begins, if the drain was `alone`. Beside
-    /// others no moments can be told for them, and their order is left open.
+    /// Expands a drain into dequeues: sequential if it ran `alone`, otherwise mutually concurrent.
     fn drained(
         &self,
         shape: Shape,
@@ -369,7 +368,7 @@ impl<'a> Recording<'a> {
             }
             EventKind::Fail if calls::is_timeout(asked, event) => Ok(Reply::Unknown),
             EventKind::Fail => {
-                // Refused for another reason, it tells nothing of the value.
+                // A failure with another cause says nothing about the value.
                 let is_plain = event.error == Value::Nil && event.value == asked.value;
                 Ok(
                     if is_plain
@@ -428,7 +427,7 @@ enum Shape {
     Single,
 }
 
-/// The operation that each process has under way.
+/// Each process's operation in flight.
 #[derive(Default)]
 struct Processes {
     open: QuickMap<u64, usize>,

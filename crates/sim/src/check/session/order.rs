@@ -150,5 +150,5 @@ impl<'a> Order<'a> {
     }
 }
 
-/// Cycles that are told.
+/// The maximum number of cycles to report.
 const CYCLES_MAX: usize = 64;

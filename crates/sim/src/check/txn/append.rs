@@ -55,7 +55,7 @@ struct Lists<'a> {
     transactions: &'a [Transaction],
     lists: Vec<List<'a>>,
     anomalies: Vec<Anomaly>,
-    /// Of each list who appended what nobody read, where there are several.
+    /// For each list with several, the transactions whose appends were never read.
     unseen: Vec<Vec<usize>>,
 }
 
@@ -219,7 +219,7 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// For each transaction whether it surely took effect: it was told, or somebody read what it appended.
+    /// Whether each transaction is known to have committed: it was acknowledged, or its write was read.
     fn happened(&self) -> Vec<bool> {
         let mut happened: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
         for list in self.lists.iter().filter(|list| !list.is_broken) {
@@ -232,8 +232,8 @@ impl<'a> Lists<'a> {
         happened
     }
 
-    /// Whether two transactions on one cycle appended to one list what nobody read. Any other two can be taken to have
-    /// done so in an order that adds no cycle; these may have been rivals, which breaks snapshot isolation.
+    /// Whether two transactions on one cycle made unread appends to one list. That may be a write conflict, which
+    /// snapshot isolation forbids. Other pairs can be ordered without adding a cycle.
     fn may_hide_conflicts(&self, components: &[u32]) -> bool {
         self.unseen.iter().any(|writers| {
             let mut met: QuickMap<u32, ()> = QuickMap::default();
@@ -313,7 +313,7 @@ impl<'a> Lists<'a> {
         Some((reader, format!("read {earlier} {how} {later} in {key}")))
     }
 
-    /// The reader comes before whoever wrote next. If that is itself, then before whoever came after it.
+    /// Orders the reader before the next writer other than itself.
     fn read_write(&self, graph: &mut Graph, reader: usize, after: usize, later: &[Option<usize>], key: u32) {
         if reader != after {
             graph.add(reader, after, Kind::ReadWrite, key);
@@ -327,5 +327,5 @@ fn appends(transaction: &Transaction, list: &Value) -> bool {
     transaction.accesses.iter().filter_map(Access::written).any(|(key, _)| key == list)
 }
 
-/// Anomalies of one kind that are told.
+/// The maximum number reported per kind of anomaly.
 const TOLD_MAX: usize = 16;

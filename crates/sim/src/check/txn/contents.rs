@@ -71,7 +71,7 @@ fn hash_of(object: usize, held: &Held) -> u64 {
 }
 
 impl Held {
-    /// What it holds after an access; `None` if the access can't have had its answer. Answers that are not told fit.
+    /// The contents after an access, or `None` if its result is illegal. An unknown result is always legal.
     pub(super) fn after(&self, access: &Access, is_told: bool) -> Option<Self> {
         Some(match (self, access) {
             (_, Access::Read { .. }) if !is_told => self.clone(),

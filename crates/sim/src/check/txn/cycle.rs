@@ -9,7 +9,7 @@ use super::{Anomaly, AnomalyKind, Edge};
 pub(super) struct Cycles {
     /// At most a few of each kind.
     pub(super) anomalies: Vec<Anomaly>,
-    /// Whether the effort sufficed to tell all G-singles from other cycles.
+    /// Whether all cycles were classified within the effort limit.
     pub(super) complete: bool,
     /// For each transaction a number that it shares with those with which it lies on a cycle.
     pub(super) components: Vec<u32>,
@@ -261,7 +261,7 @@ fn named(edges: &[Edge]) -> AnomalyKind {
     }
 }
 
-/// Cycles of one kind that are told.
+/// The maximum number reported per kind of anomaly.
 const CYCLES_MAX: usize = 16;
 /// Edges that the searches for G-singles may walk over together.
 const EFFORT: u64 = 50_000_000;

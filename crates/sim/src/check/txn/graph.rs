@@ -2,8 +2,8 @@ use super::super::linear::intern::{Interner, QuickMap};
 use super::super::value::Value;
 use super::{Edge, Ordering, Status, Transaction};
 
-/// Dependencies among transactions. Nodes past the transactions are hubs: a hub stands for all edges from
-/// whoever leads into it to whoever it leads to, so that many readers and many writers need not be paired.
+/// The transaction dependency graph. Extra hub nodes connect all their predecessors to all their successors, which
+/// avoids a quadratic number of reader-writer edges.
 pub(super) struct Graph {
     pub(super) transactions: usize,
     nodes: usize,
@@ -191,8 +191,7 @@ pub(super) fn process_pairs(transactions: &[Transaction]) -> Vec<(usize, usize)>
     pairs
 }
 
-/// Pairs of transactions the first of which was over before the second began, without those that follow from
-/// others: at most as many for each transaction as are under way at one time.
+/// The transitive reduction of the real-time order. The concurrency bounds the pairs per transaction.
 pub(super) fn real_time_pairs(transactions: &[Transaction], ids: &[usize]) -> Vec<(usize, usize)> {
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for &id in ids {
@@ -206,7 +205,7 @@ pub(super) fn real_time_pairs(transactions: &[Transaction], ids: &[usize]) -> Ve
         }
     }
     events.sort_unstable();
-    // The last to be over: whoever was over before one of them began is implied by it.
+    // The latest completed transactions. Earlier ones follow by transitivity.
     let mut frontier: Vec<(u64, usize)> = Vec::new();
     let mut pairs = Vec::new();
     for (moment, is_end, id) in events {

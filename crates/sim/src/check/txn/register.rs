@@ -76,15 +76,15 @@ struct Held<'a> {
 }
 
 impl Register<'_> {
-    /// Whether the order of all versions that came about is known: each was written by who had read another one, or is
-    /// the first, and no two were written after the same. Or there is a cycle among them, which is told.
+    /// Whether the version order is fully known: committed writes form one read-modify-write chain, or a cycle that is
+    /// reported.
     fn is_ordered(&self, happened: &[bool]) -> bool {
         let is_last = |version: &&Version| {
             !version.is_intermediate && version.writer.is_some_and(|writer| happened[writer])
         };
         let writers = self.versions.iter().filter(is_last).count();
         let updaters: usize = self.versions.iter().map(|version| version.updaters.len()).sum();
-        // Who read nothing before can have been the first, if nobody else was.
+        // A blind write can be first if no other write is.
         let first = self.versions[0].updaters.len() + writers.saturating_sub(updaters);
         first <= 1 && self.versions.iter().all(|version| version.updaters.len() <= 1)
     }
@@ -233,7 +233,7 @@ impl<'a> Registers<'a> {
         }
     }
 
-    /// For each transaction whether it surely took effect: it was told, or somebody read what it wrote.
+    /// Whether each transaction is known to have committed: it was acknowledged, or its write was read.
     fn happened(&self) -> Vec<bool> {
         let mut happened: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
         for version in self.registers.iter().flat_map(|register| &register.versions) {
@@ -258,7 +258,7 @@ impl<'a> Registers<'a> {
         let writer = |version: &Version| {
             version.writer.filter(|writer| self.transactions[*writer].status != Status::Aborted)
         };
-        // Everything that surely happened comes after the initial version.
+        // Every committed write follows the initial version.
         let written = register.versions[1..].iter().filter_map(|version| version.writer);
         let all: Vec<usize> = written.filter(|writer| happened[*writer]).collect();
         let initial: Vec<(usize, Kind)> =
@@ -297,5 +297,5 @@ impl<'a> Registers<'a> {
     }
 }
 
-/// Anomalies of one kind that are told.
+/// The maximum number reported per kind of anomaly.
 const TOLD_MAX: usize = 16;

@@ -35,7 +35,7 @@ impl Canvas {
             text,
             r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0} {height:.0}" width="{width:.0}" height="{height:.0}" font-family="system-ui, sans-serif" class="spacetime">"#
         );
-        // In a page, its classes are nobody else's.
+        // Scope the CSS so that it does not affect an embedding page.
         let scoped: String = STYLE.split_inclusive('}').map(|rule| format!(".spacetime {rule}")).collect();
         let _ = writeln!(text, "<style>{scoped}</style>");
         let _ = writeln!(text, "{ARROW_HEAD}");

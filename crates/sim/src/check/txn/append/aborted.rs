@@ -7,8 +7,8 @@ use super::super::super::value::Value;
 use super::super::{Access, Anomaly, AnomalyKind, Status, Transaction, contradiction};
 use super::{TOLD_MAX, items};
 
-/// The transactions as if nobody had read what only aborted ones appended, and the reads that did. Such an item may stay in
-/// its list or vanish from it, so it tells nothing of the order of versions.
+/// Reports reads of aborted appends and removes those items from the reads. Such an item can stay or vanish, so it says
+/// nothing about the version order.
 pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transaction]>, Vec<Anomaly>) {
     let aborted = aborted(transactions);
     let (mut clean, mut anomalies) = (Cow::Borrowed(transactions), Vec::new());
