@@ -1,4 +1,19 @@
-#![doc = include_str!("../README.md")]
+//! Types shared by the quorate crates: node IDs, time, a seeded RNG and the sans-IO [`Core`] trait.
+//! The crate is `no_std`, has no dependencies, and needs no allocator by default.
+//!
+//! | Task | Type |
+//! |---|---|
+//! | Write a protocol as a sans-IO state machine | [`Core`] |
+//! | Represent real or simulated monotonic time | [`Time`] |
+//! | Identify a node or cluster | [`NodeId`], [`ClusterId`] |
+//! | Identify a process incarnation or its durable state | [`BootId`], [`StoreId`] |
+//! | Decide whether a failed request is safe to retry | [`Outcome`] |
+//! | Compute exponential backoff with jitter | [`Backoff`], [`Jitter`] |
+//! | Generate reproducible random numbers | [`Rng`] |
+//! | Hash state identically across runs | [`Fingerprint`] |
+//! | Accept any failure detector | [`Liveness`] |
+//! | Accept any mapping from keys to nodes | `Placement` (feature `alloc`) |
+
 #![no_std]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -28,3 +43,7 @@ pub use placement::Placement;
 pub use protocol::Core;
 pub use rng::Rng;
 pub use time::Time;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
