@@ -1,16 +1,16 @@
-//! A register on a real log, on a disk that fails, fills up and loses what was not synced: crashes come between a write
-//! and its sync, and what clients were told must be true for ever. Try `QUORATE_SEED=3 cargo run --example hello_disk`.
+//! Checks a register for linearizability. It is stored in a write-ahead log on a simulated disk that fails, fills up
+//! and loses unsynced writes in a crash.
 //!
-//! Acknowledge in `Task::Ask` instead of `Task::Sync` and see what is found.
+//! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_disk`. To see a failure report,
+//! acknowledge writes in `Task::Ask` instead of `Task::Sync`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_core::{Rng, Time};
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::{
     Action, Allowance, Answers, Asked, Clients, DiskPromise, Disks, Event, Faults, Node, Promise, RequestId,
-    Seeds, Start, Violation, World,
+    Rng, Seeds, Start, Time, Violation, World,
 };
 use quorate_wal::{Chances, Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
 
@@ -29,7 +29,7 @@ struct Server {
 #[derive(Debug)]
 enum Task {
     Ask(RequestId, Call),
-    /// What was written is made durable, and then acknowledged.
+    /// Syncs the pending writes, then acknowledges them.
     Sync,
 }
 
@@ -70,7 +70,7 @@ impl Server {
                 let delay = self.rng.duration(Duration::ZERO..most);
                 self.actions.push_back(Action::After { delay, task: Task::Sync });
             }
-            // A value that may yet be lost must not be told.
+            // Reads must not return a value that is not yet durable.
             Task::Ask(request, Call::Read) if self.waiting.is_empty() => {
                 self.answers.done(request, self.value.clone());
             }
@@ -91,7 +91,7 @@ impl Node for Server {
     fn handle(&mut self, _: Time, event: Event<Self>) {
         let Event::Task(task) = event else { return };
         if self.work(task).is_err() {
-            // A log that has failed is final: the process ends, and another recovers.
+            // A failed log is unusable, so crash and recover on restart.
             self.actions.push_back(Action::Crash { lasting: Duration::from_millis(20) });
         }
     }
@@ -121,7 +121,7 @@ impl Node for Server {
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let promise = Promise { disks: Server::disk_faults(), ..Promise::default() };
-    Seeds::from_env(0..200, "cargo run --example hello_disk")?.check(|run| {
+    Seeds::from_env(0..200, "cargo run -p quorate-sim --example hello_disk")?.check(|run| {
         let faults = Faults::draw_within(&mut run.swarm, &promise);
         let mut clients = Clients::new(&mut run.swarm, 3);
         let (answers, disks) = (clients.answers(), faults.disks.clone());

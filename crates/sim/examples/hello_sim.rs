@@ -1,10 +1,10 @@
-//! Nodes tell each other the largest number they know of, through a network that loses and delays: safe at
-//! every moment, and agreed once the faults end. Try `QUORATE_SEED=3 cargo run --example hello_sim`.
+//! Five nodes gossip a maximum under random faults, with a safety invariant and a liveness check.
+//!
+//! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_sim`.
 
 use std::time::Duration;
 
-use quorate_core::{NodeId, Rng, Time};
-use quorate_sim::{Action, Event, Faults, Node, Seeds, World};
+use quorate_sim::{Action, Event, Faults, Node, NodeId, Rng, Seeds, Time, World};
 
 struct Gossip {
     largest: u64,
@@ -37,7 +37,7 @@ impl Node for Gossip {
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let seeds = Seeds::from_env(0..200, "cargo run --example hello_sim")?;
+    let seeds = Seeds::from_env(0..200, "cargo run -p quorate-sim --example hello_sim")?;
     seeds.check(|run| {
         // Numbers are in memory only: a node that crashes starts again with its own.
         let mut world = World::new(&mut run.swarm, &run.trace, |start| {

@@ -1,4 +1,23 @@
-#![doc = include_str!("../README.md")]
+//! Deterministic simulation testing for distributed systems: run a cluster in one thread with seeded fault injection,
+//! then shrink and replay any failure.
+//!
+//! | Task | Use |
+//! |---|---|
+//! | Simulate a sans-IO protocol | [`Node`] and [`World`]; [`Wiring`] adapts a [`Core`] |
+//! | Simulate async Tokio code | the `driver` module (feature `tokio`, off by default) |
+//! | Run, shrink and replay many seeds | [`Seeds`] |
+//! | Declare a fault model and inject faults | [`Promise`], [`Faults`], [`World::unleash`] |
+//! | Check safety and liveness | [`World::invariant`], [`World::demand`] |
+//! | Generate requests and record a history | [`Clients`], [`Recorder`] |
+//! | Model-check a small cluster | [`Explorer`] |
+//! | Check linearizability, weaker models or transaction isolation | [`check`], or the `quorate-check` binary |
+//!
+//! The crate's `README.md` covers installation, limits and guarantees. See also `docs/simulation.md`,
+//! `docs/checker.md` and `docs/design.md`.
+//!
+//! # Example
+//!
+#![doc = concat!("```\n", include_str!("../examples/hello_sim.rs"), "```")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -41,3 +60,7 @@ pub use trace::{Loss, Record, Trace, What};
 pub use violation::Violation;
 pub use wired::{Wired, Wiring};
 pub use world::{Allowance, Step, StepKind, World};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
