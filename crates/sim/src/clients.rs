@@ -21,9 +21,8 @@ use crate::world::World;
 /// Give each node a clone of [`answers`](Self::answers) to respond through.
 ///
 /// ```
-/// use quorate_core::Time;
 /// use quorate_sim::check::{Budget, Call, Register, Value};
-/// use quorate_sim::{Action, Answers, Asked, Clients, Event, Node, RequestId, Seeds, World};
+/// use quorate_sim::{Action, Answers, Asked, Clients, Event, Node, RequestId, Seeds, Time, World};
 /// /// One node with a number in memory.
 /// struct Server { number: Value, answers: Answers }
 /// impl Node for Server {

@@ -21,8 +21,7 @@ use crate::violation::Violation;
 /// shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
 ///
 /// ```
-/// use quorate_core::{NodeId, Time};
-/// use quorate_sim::{Action, Event, Explorer, Node};
+/// use quorate_sim::{Action, Event, Explorer, Node, NodeId, Time};
 /// /// Two nodes that both take the lock if they hear nothing from the other: never right.
 /// #[derive(Clone)]
 /// struct Lock { peer: NodeId, holds: bool, asks: bool }
@@ -216,7 +215,7 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         task: impl Fn() -> N::Task + 'static,
         fits: impl Fn(&N) -> bool + 'static,
     ) -> Self {
-        assert!(self.offers.len() < OFFERS_MAX, "at most {OFFERS_MAX} offers");
+        assert!(self.offers.len() < OFFERS_MAX, "an Explorer supports at most {OFFERS_MAX} offers");
         self.offers.push(Offer { name, task: Box::new(task), fits: Box::new(fits) });
         self
     }

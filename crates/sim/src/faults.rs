@@ -178,7 +178,7 @@ impl Disks {
             (self.lost_max > declared.lost_max, "lost_max"),
         ];
         let (_, fault) = all.into_iter().find(|(is_beyond, _)| *is_beyond)?;
-        Some(format!("`{fault}` was drawn for disks beyond what {method} declares"))
+        Some(format!("`{fault}` exceeds the disk faults in {method}; declare it or disable it"))
     }
 }
 

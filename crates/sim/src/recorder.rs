@@ -28,7 +28,7 @@ pub struct Recorder<I = Call, O = Value>(Arc<Mutex<Inner<I, O>>>);
 
 /// A handle to a recorded operation in flight. Dropping it leaves the outcome unknown.
 #[derive(Debug)]
-#[must_use = "a ticket that is dropped leaves its request unknown"]
+#[must_use = "dropping a ticket leaves the request's outcome unknown"]
 pub struct Ticket(Option<check::OperationId>);
 
 #[derive(Debug)]
@@ -123,13 +123,13 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
             }
             // A smaller part takes long to find, and is for those who read it: a run that fails is run again for them.
             Verdict::Violated(found) if !trace.is_verbose() => {
-                let detail = format!("no order explains the history of key {}", found.key);
+                let detail = format!("no valid operation order for key {}", found.key);
                 Err(Violation::new("history is linearizable", detail))
             }
             Verdict::Violated(found) => {
                 let minimal = check::minimal(model, history, &found, MINIMAL_EFFORT);
                 let told = minimal.lines(|id| told(&history.operations()[id])).join("; ");
-                let detail = format!("no order explains of key {}: {told}", found.key);
+                let detail = format!("no valid operation order for key {}: {told}", found.key);
                 Err(Violation::new("history is linearizable", detail))
             }
         }

@@ -173,7 +173,11 @@ fn read_span(text: &str) -> Option<std::ops::RangeInclusive<u64>> {
 
 impl fmt::Display for ReductionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "can't read {:?} in a reduction such as \"nodes=0 without-tasks=3-9\"", self.word)
+        write!(
+            f,
+            "invalid reduction token {:?}; expected a form like \"nodes=0 without-tasks=3-9\"",
+            self.word
+        )
     }
 }
 

@@ -228,7 +228,7 @@ impl Seeds {
                 return Ok(());
             }
             let detail = format!(
-                "{} events and hash {:016x}, the second time {events} and {hash:016x}",
+                "nondeterministic: first run had {} events (hash {:016x}), second had {events} (hash {hash:016x})",
                 first.events(),
                 first.hash()
             );
@@ -319,13 +319,15 @@ impl Seeds {
                     "seeds={start}..{end} run={seeds} events={events} hash={hash:016x} undecided={undecided}"
                 );
                 if undemanding > 0 {
-                    println!("note: {undemanding} runs let faults loose and demanded nothing afterwards");
+                    println!(
+                        "note: {undemanding} runs injected faults but never checked liveness; call `demand`"
+                    );
                 }
                 let allowed = u128::from(seeds) * u128::from(self.undecided_max);
                 if let Some(first) = undecided_first.filter(|_| u128::from(undecided) * 1_000_000 > allowed) {
                     panic!(
-                        "{undecided} of {seeds} runs were left undecided: a check used up its budget, or a recorder its \
-                         room. Give them more, or allow it by Seeds::with_undecided_max.\n  replay    {}",
+                        "{undecided} of {seeds} runs were left undecided: a check exhausted its Budget or a Recorder \
+                         overflowed. Raise those limits or Seeds::with_undecided_max.\n  replay    {}",
                         self.replay_of(first)
                     );
                 }
@@ -334,7 +336,10 @@ impl Seeds {
                 let out = self.out.clone().unwrap_or_else(|| std::env::temp_dir().join("quorate-sim"));
                 // A report without pictures is better than none.
                 if let Err(error) = failure.save(&out) {
-                    println!("no pictures in {}: {error}", out.display());
+                    println!(
+                        "cannot save diagrams in {}: {error}; set QUORATE_OUT to a writable directory",
+                        out.display()
+                    );
                 }
                 panic!("{failure}");
             }
@@ -478,12 +483,12 @@ impl From<ParseIntError> for Unreadable {
 
 impl fmt::Display for SeedsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: can't read {:?}; a number below 2^64 - 1, for QUORATE_SEEDS a range that holds one, such as 0..1000, for \
-             QUORATE_REDUCE what a report printed",
-            self.variable, self.value
-        )
+        let expected = match self.variable {
+            "QUORATE_SEEDS" => "a non-empty range such as 0..1000",
+            "QUORATE_REDUCE" => "a reduction copied from a failure report",
+            _ => "a non-negative integer below 2^64 - 1",
+        };
+        write!(f, "{}: invalid value {:?}; expected {expected}", self.variable, self.value)
     }
 }
 

@@ -65,7 +65,7 @@ impl Swarm {
     ///
     /// If `choices` is empty.
     pub fn pick<T: Clone + fmt::Display>(&mut self, name: &'static str, choices: &[T]) -> T {
-        assert!(!choices.is_empty(), "{name}: there is nothing to pick from");
+        assert!(!choices.is_empty(), "swarm option {name} needs at least one choice");
         let most = choices.len() as u64 - 1;
         self.choose(
             name,
@@ -131,7 +131,7 @@ impl Swarm {
         choices: &[T],
         millionths: u32,
     ) -> Vec<T> {
-        assert!(!choices.is_empty(), "{name}: there is nothing to pick from");
+        assert!(!choices.is_empty(), "swarm option {name} needs at least one choice");
         let choices = &choices[..choices.len().min(63)];
         let all = (1u64 << choices.len()) - 1;
         let draw = |rng: &mut Rng| {

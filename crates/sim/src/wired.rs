@@ -8,8 +8,7 @@ use crate::node::{Action, Event, Node};
 ///
 /// ```
 /// use std::collections::VecDeque;
-/// use quorate_core::{Core, NodeId, Time};
-/// use quorate_sim::{Action, Event, Wired, Wiring};
+/// use quorate_sim::{Action, Core, Event, NodeId, Time, Wired, Wiring};
 /// # #[derive(Clone)]
 /// struct Counter { sum: u64, out: VecDeque<Output> }
 /// enum Input { Add { number: u64 }, Told(u64), Deadline }

@@ -36,8 +36,7 @@ use crate::violation::Violation;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::{NodeId, Time};
-/// use quorate_sim::{Action, Event, Node, Swarm, Trace, World};
+/// use quorate_sim::{Action, Event, Node, NodeId, Swarm, Time, Trace, World};
 ///
 /// struct Counter(u32);
 /// impl Node for Counter {
@@ -312,7 +311,7 @@ impl<N: Node> World<N> {
         if self.run_while(self.now + within, reached)? {
             return Ok(());
         }
-        let violation = Violation::new(liveness, format!("it did not come within {within:?}"));
+        let violation = Violation::new(liveness, format!("condition not met within {within:?}"));
         self.tell(None, &violation);
         Err(violation)
     }

@@ -112,11 +112,17 @@ fn a_fault_that_no_driver_has_is_not_tested() {
     let corrupting = Link { corruption: 1, ..Link::quiet() };
     let skewed = Clocks { skew_max: Duration::from_secs(1), ..Clocks::default() };
     for (faults, ignored) in [
-        (Faults { link: corrupting, ..Faults::none() }, "a driver's messages are not damaged"),
-        (Faults { clocks: skewed, ..Faults::none() }, "a driver's clocks are right"),
+        (
+            Faults { link: corrupting, ..Faults::none() },
+            "the async driver does not support message corruption; use driver::promise()",
+        ),
+        (
+            Faults { clocks: skewed, ..Faults::none() },
+            "the async driver does not support clock faults; use driver::promise()",
+        ),
         (
             Faults { disks: Disks { failures: 1, ..Disks::default() }, ..Faults::none() },
-            "`failures` was drawn for disks beyond what Program::disk_faults declares",
+            "`failures` exceeds the disk faults in Program::disk_faults; declare it or disable it",
         ),
     ] {
         let failure = fails(async |cluster| {

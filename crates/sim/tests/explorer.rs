@@ -270,7 +270,10 @@ fn a_fingerprint_that_leaves_something_out_is_not_confirmed() {
         .unwrap_err();
     assert_eq!(found.violation.invariant, "no secrets");
     assert_eq!(found.steps.len(), 2, "{found}");
-    assert!(!found.confirmed && found.to_string().contains("a fingerprint leaves something out"), "{found}");
+    assert!(
+        !found.confirmed && found.to_string().contains("Node::fingerprint omits relevant state"),
+        "{found}"
+    );
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn of_a_long_history_the_report_tells_what_was_held_before() {
         recorder.demand_linearizable(&Register::default(), &Budget::default(), &run.trace)
     };
     let failure = Seeds::exactly(0..1, "cargo test").run(stale).unwrap_err();
-    let told = "p1 write 39 -> nil [79, 80] (once this was over, the state was 39); p2 read -> 38 [81, 82]";
+    let told = "p1 write 39 -> nil [79, 80] (after this, the state was 39); p2 read -> 38 [81, 82]";
     assert!(failure.violation.detail.ends_with(told), "{failure}");
 }
 
@@ -335,7 +335,8 @@ fn a_fault_that_nobody_carries_out_is_not_tested() {
     assert_eq!(run(Disks::default(), || Small(0)), Ok(()));
     assert_eq!(run(rot.clone(), || Rotten), Ok(()));
     let ignored = |fault| {
-        let detail = format!("`{fault}` was drawn for disks beyond what Node::disk_faults declares");
+        let detail =
+            format!("`{fault}` exceeds the disk faults in Node::disk_faults; declare it or disable it");
         Err(format!("drawn faults are carried out: {detail}"))
     };
     assert_eq!(run(rot, || Small(0)), ignored("rot"));

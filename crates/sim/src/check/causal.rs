@@ -146,7 +146,7 @@ impl BadPatternKind {
     /// Returns a one-line explanation.
     pub const fn meaning(self) -> &'static str {
         match self {
-            Self::ThinAirRead => "a read of a value that nobody wrote",
+            Self::ThinAirRead => "a read of a value that was never written",
             Self::CyclicCO => "two operations that each come before the other",
             Self::WriteCOInitRead => "a read of the initial value by a process that knew of a write",
             Self::WriteCORead => "a read of a value that the process knew to be overwritten",
@@ -170,9 +170,15 @@ impl fmt::Display for CausalError {
         match self {
             Self::NotReadOrWrite(id) => write!(f, "operation {id} is neither a read nor a write"),
             Self::NotDifferentiated(first, second) => {
-                write!(f, "operations {first} and {second} can't be told apart by what they write")
+                write!(
+                    f,
+                    "operations {first} and {second} write a repeated or initial value; use unique values"
+                )
             }
-            Self::TooLarge(count) => write!(f, "{count} operations of so many processes are too many"),
+            Self::TooLarge(count) => write!(
+                f,
+                "history too large to check ({count} operations); use fewer operations or processes"
+            ),
         }
     }
 }

@@ -267,7 +267,10 @@ impl fmt::Display for SessionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotDifferentiated(first, second) => {
-                write!(f, "operations {first} and {second} can't be told apart by what they write")
+                write!(
+                    f,
+                    "operations {first} and {second} write a repeated or initial value; use unique values"
+                )
             }
         }
     }

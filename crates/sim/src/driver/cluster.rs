@@ -168,7 +168,7 @@ impl<P: Program> Cluster<P> {
     ) -> Result<T, Violation> {
         self.0.trace.note_demanded();
         let ended = timeout(within, future).await;
-        ended.map_err(|_| Violation::new(what, format!("not within {within:?}, at {}", self.now())))
+        ended.map_err(|_| Violation::new(what, format!("timed out after {within:?}, at {}", self.now())))
     }
 
     /// Starts fault injection, which lasts until [`heal`](Self::heal).
@@ -178,11 +178,11 @@ impl<P: Program> Cluster<P> {
     #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&self, faults: Faults) {
         let ignored = if faults.link.corruption > 0 {
-            Some("a driver's messages are not damaged")
+            Some("the async driver does not support message corruption; use driver::promise()")
         } else if faults.pauses.is_some() {
-            Some("a driver's nodes don't stand still")
+            Some("the async driver does not support process pauses; use driver::promise()")
         } else if !faults.clocks.are_true() {
-            Some("a driver's clocks are right")
+            Some("the async driver does not support clock faults; use driver::promise()")
         } else {
             None
         };
@@ -263,7 +263,9 @@ impl<P: Program> Cluster<P> {
         self.0.trace.record(|| What::Started { node, life });
         let failed = |detail| Violation::new("a node starts", format!("n{node}: {detail}"));
         let started = timeout(START_MAX, self.0.program.start(boot)).await;
-        let handle = started.map_err(|_| failed(format!("not within {START_MAX:?}")))?.map_err(failed)?;
+        let handle = started
+            .map_err(|_| failed(format!("Program::start timed out after {START_MAX:?}")))?
+            .map_err(failed)?;
         if let Some(slot) = self.0.slots.borrow_mut().get_mut(&node) {
             (slot.state, slot.tasks) = (State::Up(handle), tasks);
         }

@@ -29,7 +29,7 @@ pub fn simulate<P: Program>(
     program: P,
     scenario: impl AsyncFnOnce(Cluster<P>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
-    assert!(plan.nodes > 0, "a cluster has at least one node");
+    assert!(plan.nodes > 0, "Plan::nodes must be at least 1");
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.map_err(|error| Violation::new("a runtime starts", error.to_string()))?;
     let local = LocalSet::new();
@@ -44,7 +44,7 @@ pub fn simulate<P: Program>(
             biased;
             violation = cluster.violated() => Err(violation),
             ended = timeout(plan.limit, course) => ended.unwrap_or_else(|_| {
-                let detail = format!("it is still running after {:?}", plan.limit);
+                let detail = format!("still running after {:?}; look for a hang or raise Plan::limit", plan.limit);
                 Err(Violation::new("the scenario ends", detail))
             }),
         };

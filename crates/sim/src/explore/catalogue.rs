@@ -295,8 +295,10 @@ where
             }
         }
         if node.fingerprint() == NO_FINGERPRINT {
-            let detail =
-                format!("n{} has none, and states are told apart by nothing else", self.explorer.ids[slot]);
+            let detail = format!(
+                "n{} must implement Node::fingerprint so that states can be compared",
+                self.explorer.ids[slot]
+            );
             violation.get_or_insert(Violation::new("nodes have fingerprints", detail));
         }
         let node = self.local(slot, life, now, node);
@@ -361,7 +363,10 @@ pub(super) fn drain<N: Node>(node: &mut N) -> Result<Vec<Action<N>>, Violation> 
     while let Some(action) = node.poll() {
         actions.push(action);
         if actions.len() > POLLS_MAX {
-            return Err(Violation::new("polling ends", format!("{POLLS_MAX} outputs to one event")));
+            return Err(Violation::new(
+                "polling ends",
+                format!("Node::poll returned over {POLLS_MAX} actions for one event"),
+            ));
         }
     }
     Ok(actions)
@@ -370,7 +375,7 @@ pub(super) fn drain<N: Node>(node: &mut N) -> Result<Vec<Action<N>>, Violation> 
 /// A step that begets crashes or urgent tasks without end.
 pub(super) fn endless(node: NodeId) -> Violation {
     let detail =
-        format!("n{node} crashes or has urgent tasks {CASCADE_MAX} times in a row, one out of the other");
+        format!("n{node} chained {CASCADE_MAX} crashes or urgent tasks in one step; look for a loop");
     Violation::new("a step ends", detail)
 }
 

@@ -65,7 +65,10 @@ impl fmt::Display for CounterExample {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} after {} steps, {} states", self.violation, self.steps.len(), self.states)?;
         if !self.confirmed {
-            writeln!(f, "WARNING: the steps alone don't lead there: a fingerprint leaves something out")?;
+            writeln!(
+                f,
+                "WARNING: replay did not reproduce the violation: Node::fingerprint omits relevant state"
+            )?;
         }
         self.steps.iter().enumerate().try_for_each(|(place, step)| writeln!(f, "{:>4}  {step}", place + 1))
     }

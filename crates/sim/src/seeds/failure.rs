@@ -115,7 +115,7 @@ impl fmt::Display for Failure {
         writeln!(f, "  size      {} events, {} faults, {} tasks", self.events, self.faults, self.tasks)?;
         writeln!(f, "  replay    {}", self.replay)?;
         if !self.replayed {
-            writeln!(f, "  WARNING   a second run of the seed went differently: it is not deterministic")?;
+            writeln!(f, "  WARNING   the seed did not replay: the scenario is not deterministic")?;
         }
         if let Some(shrunk) = &self.shrunk {
             writeln!(

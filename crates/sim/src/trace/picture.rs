@@ -115,13 +115,13 @@ fn event(canvas: &mut Canvas, layout: &Layout, record: &Record, place: usize) {
         What::Crashed { node } => mark(canvas, column(node), y, "crash", "crash"),
         What::Started { node, life } if *life > 0 => mark(canvas, column(node), y, "start", "starts again"),
         What::Paused { node, lasting } => {
-            mark(canvas, column(node), y, "fault-mark", &format!("stands still {lasting:?}"))
+            mark(canvas, column(node), y, "fault-mark", &format!("paused {lasting:?}"))
         }
         What::Stalled { node, lasting } => {
             mark(canvas, column(node), y, "fault-mark", &format!("disk stalls {lasting:?}"))
         }
         What::Jumped { node, ahead, .. } => {
-            mark(canvas, column(node), y, "fault-mark", &format!("clock leaps {ahead:?}"))
+            mark(canvas, column(node), y, "fault-mark", &format!("clock jumps {ahead:?}"))
         }
         What::Role { node, role } if !role.is_empty() => {
             if let Some(x) = column(node) {

@@ -29,7 +29,11 @@ impl<N: Node> World<N> {
             self.count_instant()?;
         }
         if self.trace.events() > self.trace.events_max() {
-            let detail = format!("{} events, and it is {}", self.trace.events_max(), self.now);
+            let detail = format!(
+                "exceeded {} events at {}; see Seeds::with_events_max",
+                self.trace.events_max(),
+                self.now
+            );
             return Err(self.fail("a run ends", detail));
         }
         match item {
@@ -59,8 +63,9 @@ impl<N: Node> World<N> {
     fn count_instant(&mut self) -> Result<(), Violation> {
         self.instant_events += 1;
         if self.instant_events > INSTANT_EVENTS_MAX {
-            let detail =
-                format!("{INSTANT_EVENTS_MAX} events in one instant: something asks for itself without end");
+            let detail = format!(
+                "{INSTANT_EVENTS_MAX} events at one instant; look for a past deadline or a zero-delay loop"
+            );
             return Err(self.fail("time passes", detail));
         }
         Ok(())
@@ -226,7 +231,7 @@ impl<N: Node> World<N> {
         while let Some(action) = self.slots.get_mut(&id).and_then(|slot| slot.node.poll()) {
             polled += 1;
             if polled > POLLS_MAX {
-                let detail = format!("n{id} gave {POLLS_MAX} outputs to one event");
+                let detail = format!("n{id}: Node::poll returned over {POLLS_MAX} actions for one event");
                 let violation = Violation::new("polling ends", detail);
                 self.tell(Some(id), &violation);
                 return Err(violation);

@@ -93,10 +93,7 @@ fn a_count_is_explained_by_what_was_held_although_an_increment_was_lost() {
     let least = story.explained(&Counter);
     assert_eq!(least.operations.len(), 1, "{least:?}");
     let lines = least.lines(|id| format!("#{id}"));
-    assert_eq!(
-        lines,
-        ["#0 (it may have happened, or may yet)", "#60 (once this was over, the state was 60 or 61)", "#61"]
-    );
+    assert_eq!(lines, ["#0 (outcome unknown)", "#60 (after this, the state was 60 or 61)", "#61"]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn of_many_transactions_what_the_last_ones_start_from_is_told() {
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1));
     // Nobody asks for y.
-    let told = "T39 (once this was over, the state was {:x 0}); T40";
+    let told = "T39 (after this, the state was {:x 0}); T40";
     assert!(text.contains(told), "{text}");
     let svg = fs::read_to_string(&picture).expect("the picture");
     assert!(svg.contains(told) && svg.contains("stale.edn: not strict-serializable<"), "{svg}");

@@ -69,7 +69,7 @@ fn what_is_not_sequential_is_shrunk() {
     ] {
         let (text, code, _) = said(name, steps, &["--model", "register", "--consistency", "sequential"]);
         assert_eq!(code, Some(1), "{text}");
-        let part = text.split("a smallest part that is wrong by itself:\n").nth(1).expect("a smallest part");
+        let part = text.split("minimal counterexample:\n").nth(1).expect("a smallest part");
         let lines: Vec<&str> = part.lines().filter(|line| line.contains("process")).collect();
         assert_eq!(lines.len(), told.len(), "{text}");
         assert!(lines.iter().zip(told).all(|(line, told)| line.contains(told)), "{text}");
@@ -81,7 +81,7 @@ fn what_a_lock_was_is_said_after_the_call_that_left_it_so() {
     let turn = "0i acquire; 0o acquire; 0i release; 0o release; ".repeat(20);
     let steps = turn + "0i acquire; 0o acquire; 1i acquire; 1o acquire";
     let (text, _, _) = said("lock", &steps, &["--model", "lock"]);
-    assert!(text.contains("acquire -> true (once this was over, the state was held)"), "{text}");
+    assert!(text.contains("acquire -> true (after this, the state was held)"), "{text}");
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn what_a_long_read_lacks_is_named() {
     let items: Vec<String> = (0..60).filter(|item| *item != 33).map(|item| item.to_string()).collect();
     let steps = format!("{adds}1i read; 1o read [{}]", items.join(" "));
     let (text, _, _) = said("lacks", &steps, &["--model", "set"]);
-    assert!(text.contains("it lacks 33 (line 67)\n"), "{text}");
+    assert!(text.contains("missing: 33 (line 67)\n"), "{text}");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn what_is_wrong_in_the_middle_of_a_long_text_is_shown() {
     let appends: String =
         (0..90).map(|n| format!("0i append [k \"<{n}>\"]; 0o append [k \"<{n}>\"]; ")).collect();
     let whole: String = (0..90).map(|n| format!("<{n}>")).collect();
-    for (middle, shown) in [("<45>", "it lacks \"<44>\" (line 89)"), ("<45><44>", "<43><45><44><46>")] {
+    for (middle, shown) in [("<45>", "missing: \"<44>\" (line 89)"), ("<45><44>", "<43><45><44><46>")] {
         let steps = format!("{appends}1i get [k nil]; 1o get [k \"{}\"]", whole.replace("<44><45>", middle));
         let (text, _, svg) = said("middle", &steps, &["--model", "kv"]);
         assert!(text.contains(shown), "{text}");

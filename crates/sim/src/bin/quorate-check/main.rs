@@ -78,7 +78,7 @@ fn run(options: &Options) -> Result<ExitCode, String> {
             read::value(text, recording.format()).map_err(|error| format!("--initial {text}: {error}"))?
         }
         Some(_) => {
-            return Err("--initial is for register, cas-register, kv and rw-register".to_owned());
+            return Err("--initial applies only to register, cas-register, kv and rw-register".to_owned());
         }
         None => Value::Nil,
     };
@@ -89,7 +89,7 @@ fn run(options: &Options) -> Result<ExitCode, String> {
             ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
                 transactions::check(options, &recording, Workload::RwRegister, &initial)
             }
-            _ => Err(failed(&format!("holds transactions, which the model {} does not have", name.name()))),
+            _ => Err(failed(&format!("contains transactions, which model {} does not support", name.name()))),
         },
         What::Model(name) => {
             let recorded = recording.history(name).map_err(|error| failed(&error))?;
@@ -132,7 +132,7 @@ fn draw(options: &Options, svg: impl FnOnce() -> String) -> bool {
             true
         }
         Err(error) => {
-            warn(&format!("{}: {error}", path.display()));
+            warn(&format!("cannot write diagram {}: {error}", path.display()));
             false
         }
     }
@@ -150,25 +150,28 @@ const TOLD_MAX: usize = 40;
 const HELP: &str = "\
 quorate-check FILE --model MODEL [OPTIONS]
 
-Says whether a recorded history is linearizable, or which anomalies its transactions have.
-FILE may be - for the standard input.
+Checks a recorded history against a consistency model or isolation level.
+Pass - as FILE to read standard input.
 
   --model MODEL        register, cas-register, kv, counter, queue, set, lock or append-list;
-                       for transactions list-append or rw-register
-  --format FORMAT      edn, jepsen-log, porcupine-kv or json-lines; told from the file unless given
-  --picture OUT.SVG    draw the history, or the part of it that breaks
-  --consistency C      linearizable (default) or sequential; of reads and writes of values that are
-                       never written twice also causal, causal-convergent, causal-memory or session;
-                       for transactions strict-serializable (default), session-serializable,
+                       for transactions: list-append or rw-register
+  --format FORMAT      edn, jepsen-log, porcupine-kv or json-lines (default: detected)
+  --picture OUT.SVG    write a diagram of the history or its counterexample
+  --consistency C      linearizable (default) or sequential;
+                       for reads and unique writes, also: causal, causal-convergent,
+                       causal-memory or session;
+                       for transactions: strict-serializable (default), session-serializable,
                        serializable, snapshot-isolation, read-committed or read-uncommitted
-  --failed-cas WHAT    what a failed compare-and-set tells: mismatch (default for jepsen-log) or
-                       nothing (default for the others)
-  --nil-read WHAT      what a read of nil tells: absent, that there is no value (default), or nothing,
-                       as Knossos takes it
-  --initial VALUE      what a register or an entry holds at first, written as in the file; nil unless
-                       given, and called nil in the anomalies of transactions
-  --budget N           configurations to look at before the answer is unknown; 10000000 unless given
+  --failed-cas WHAT    meaning of a failed compare-and-set: mismatch (default for jepsen-log)
+                       or nothing (default for other formats)
+  --nil-read WHAT      meaning of a nil read: absent (default) or nothing, which matches
+                       any state, as in Knossos
+  --initial VALUE      initial value of a register or entry, in the file's syntax
+                       (default: nil); transaction anomalies print it as nil
+  --budget N           search states to visit before reporting unknown (default: 10000000)
 
-Exit status: 0 it holds, 1 it is violated, 2 it is unknown or can't be read,
-or it holds but the picture can't be written.
+Exit status:
+  0  the history passed
+  1  the history violates the model
+  2  unknown verdict, invalid input, or a pass whose diagram could not be written
 ";

@@ -52,7 +52,7 @@ pub(super) fn check<M: Model<Input = Call, Output = Value>>(
         }
         Verdict::Unknown(exhausted) => {
             say!(
-                "{file}: unknown; the budget of {} configurations was used up{}",
+                "{file}: unknown; the budget of {} search states ran out{}; try a larger --budget",
                 exhausted.configurations,
                 at_key(&exhausted.key)
             );
@@ -95,7 +95,7 @@ fn weaker(
         "session" => None,
         _ => {
             return Err(format!(
-                "--consistency is linearizable, sequential, causal, causal-convergent, causal-memory or session here, \
+                "--consistency must be linearizable, sequential, causal, causal-convergent, causal-memory or session, \
                  not {property}"
             ));
         }
@@ -103,7 +103,10 @@ fn weaker(
     let is_other =
         |one: &Operation| one.reply != Reply::Failed && !matches!(one.call, Call::Read | Call::Write(_));
     if let Some(id) = history.operations().iter().position(is_other) {
-        return Err(format!("{file}: what line {} asks is neither a read nor a write", line(recorded, id)));
+        return Err(format!(
+            "{file}: cannot check {property}: line {} is neither a read nor a write",
+            line(recorded, id)
+        ));
     }
     let broken: Vec<(String, Vec<usize>)> = match causality {
         Some(causality) => causal(history, causality)
@@ -156,10 +159,12 @@ fn alike(options: &Options, recorded: &Recorded, first: usize, second: usize) ->
     let (file, first, second) = (options.file.display(), line(recorded, first), line(recorded, second));
     if first == second {
         return format!(
-            "{file}: line {first} writes the initial value, so reads don't tell whether they saw it"
+            "{file}: line {first} writes the initial value; this check requires unique values per key"
         );
     }
-    format!("{file}: lines {first} and {second} write the same value, so reads don't tell which they saw")
+    format!(
+        "{file}: lines {first} and {second} write the same value; this check requires unique values per key"
+    )
 }
 
 fn at_key(key: &Value) -> String {
@@ -167,15 +172,15 @@ fn at_key(key: &Value) -> String {
 }
 
 fn tell(recorded: &Recorded, violation: &Violation, least: &Minimal) {
-    say!("  this operation{} has no place in any order:", at_key(&violation.key));
+    say!("  this operation{} cannot be ordered:", at_key(&violation.key));
     say!("    {}", describe(recorded, violation.blocked));
     for difference in
         difference(recorded, violation.blocked).into_iter().chain(least.contrast(&recorded.history))
     {
         say!("    {difference}");
     }
-    let part = if least.complete { "a smallest part" } else { "a part" };
-    say!("  {part} that is wrong by itself:");
+    let part = if least.complete { "minimal counterexample" } else { "counterexample" };
+    say!("  {part}:");
     for line in least.lines(|id| describe(recorded, id)) {
         say!("    {line}");
     }
@@ -230,11 +235,9 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
     };
     match (lacking.is_empty(), strange.is_empty()) {
         (true, true) => None,
-        (false, true) => Some(format!("it lacks {}", listed(&lacking))),
-        (true, false) => Some(format!("nobody added {}", listed(&strange))),
-        (false, false) => {
-            Some(format!("it lacks {}, and nobody added {}", listed(&lacking), listed(&strange)))
-        }
+        (false, true) => Some(format!("missing: {}", listed(&lacking))),
+        (true, false) => Some(format!("never added: {}", listed(&strange))),
+        (false, false) => Some(format!("missing: {}; never added: {}", listed(&lacking), listed(&strange))),
     }
 }
 

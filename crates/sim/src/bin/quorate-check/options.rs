@@ -44,7 +44,7 @@ impl Options {
         while let Some(argument) = arguments.next() {
             if only_files || argument == "-" || !argument.starts_with('-') {
                 if file.replace(PathBuf::from(argument)).is_some() {
-                    return Err(format!("one file at a time; {argument} is the second"));
+                    return Err(format!("unexpected argument {argument}; pass exactly one history file"));
                 }
                 continue;
             }
@@ -57,7 +57,7 @@ impl Options {
                 None => (argument.as_str(), None),
             };
             if !OPTIONS.contains(&name) {
-                return Err(format!("unknown option {name}; --help lists all"));
+                return Err(format!("unknown option {name}; see --help"));
             }
             let value = inline.or_else(|| arguments.next().cloned());
             let value = value.ok_or_else(|| format!("{name} needs a value"))?;
@@ -67,8 +67,8 @@ impl Options {
                 options.set(name, &value)?;
             }
         }
-        options.file = file.ok_or("name a file; --help tells how")?;
-        options.what = what.ok_or_else(|| format!("name a model: --model {}", models()))?;
+        options.file = file.ok_or("missing history file; see --help")?;
+        options.what = what.ok_or_else(|| format!("missing model; pass --model {}", models()))?;
         Ok(options)
     }
 
@@ -77,21 +77,22 @@ impl Options {
             "--format" => {
                 let names = Format::ALL.map(Format::name).join(", ");
                 let format = Format::named(value);
-                self.format = Some(format.ok_or_else(|| format!("unknown format {value}: one of {names}"))?);
+                self.format =
+                    Some(format.ok_or_else(|| format!("unknown format {value}; expected one of {names}"))?);
             }
             "--picture" => self.picture = Some(PathBuf::from(value)),
             "--failed-cas" => {
                 self.failed_cas = Some(match value {
                     "mismatch" => FailedCas::Mismatch,
                     "nothing" => FailedCas::Nothing,
-                    _ => return Err(format!("--failed-cas is mismatch or nothing, not {value}")),
+                    _ => return Err(format!("--failed-cas must be mismatch or nothing, not {value}")),
                 });
             }
             "--nil-read" => {
                 self.nil_read = Some(match value {
                     "absent" => NilRead::Absent,
                     "nothing" => NilRead::Nothing,
-                    _ => return Err(format!("--nil-read is absent or nothing, not {value}")),
+                    _ => return Err(format!("--nil-read must be absent or nothing, not {value}")),
                 });
             }
             "--initial" => self.initial = Some(value.to_owned()),
@@ -99,7 +100,7 @@ impl Options {
             _ => {
                 let number = value.parse();
                 let number =
-                    number.map_err(|_| format!("--budget is a number of configurations, not {value}"))?;
+                    number.map_err(|_| format!("--budget must be a non-negative integer, not {value}"))?;
                 self.budget.configurations = number;
             }
         }
@@ -114,7 +115,7 @@ impl What {
             "rw-register" => Ok(Self::Transactions(Workload::RwRegister)),
             _ => {
                 let model = ModelName::named(name).map(Self::Model);
-                model.ok_or_else(|| format!("unknown model {name}: one of {}", models()))
+                model.ok_or_else(|| format!("unknown model {name}; expected one of {}", models()))
             }
         }
     }

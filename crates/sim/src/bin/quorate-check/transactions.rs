@@ -18,7 +18,7 @@ pub(super) fn check(
     let level = options.consistency.as_deref().unwrap_or("strict-serializable");
     let level = Isolation::named(level).ok_or_else(|| {
         let names = Isolation::ALL.map(Isolation::name).join(", ");
-        format!("--consistency of transactions is one of {names}, not {level}")
+        format!("--consistency for transactions must be one of {names}, not {level}")
     })?;
     let read = recording.transactions(workload).map_err(|error| format!("{file}: {error}"))?;
     let mut checked = from_nil(&read.transactions, initial);
@@ -40,7 +40,7 @@ pub(super) fn check(
         // What has no place among the others is the last.
         let untold = anomaly.transactions.len().saturating_sub(TOLD_MAX);
         if untold > 0 {
-            say!("    {untold} more, and then");
+            say!("    ({untold} earlier omitted)");
         }
         for id in &anomaly.transactions[untold..] {
             let accesses: Vec<String> =
@@ -69,11 +69,11 @@ pub(super) fn check(
     }
     let why = match report.repeated.first() {
         Some(object) => {
-            format!("{object} got one value more than once, so that nobody can tell which of them was read")
+            format!("reads of {object} are ambiguous because a value was written more than once")
         }
-        None => "what was read does not tell in which order all was written".to_owned(),
+        None => "the reads do not determine the order of writes".to_owned(),
     };
-    say!("{file}: unknown; {why}, and no order of all {count} transactions was found");
+    say!("{file}: unknown; {why}, and no serial order of the {count} transactions was found");
     Ok(ExitCode::from(UNKNOWN))
 }
 

@@ -47,19 +47,20 @@ impl Minimal {
         let pending = self.start.as_ref().map_or(&[][..], |start| &start.pending);
         let more = pending.len().saturating_sub(PENDING_MAX);
         let pending = &pending[more..];
-        let more = (more > 0).then(|| format!("{more} more without an answer"));
-        let before = pending.iter().map(|id| format!("{} (it may have happened, or may yet)", name(*id)));
-        let start = self.start.as_ref().map(|start| {
-            format!("{} (once this was over, {})", name(start.after), start.told(HELD_LETTERS_MAX))
-        });
+        let more = (more > 0).then(|| format!("{more} more with an unknown outcome"));
+        let before = pending.iter().map(|id| format!("{} (outcome unknown)", name(*id)));
+        let start = self
+            .start
+            .as_ref()
+            .map(|start| format!("{} (after this, {})", name(start.after), start.told(HELD_LETTERS_MAX)));
         let operations: Vec<_> = self.operations.iter().filter(|id| !pending.contains(id)).collect();
         let untold = operations.len().saturating_sub(TOLD_MAX);
         let operations = operations[untold..].iter().copied().map(|id| {
-            let note = if self.optional.contains(id) { " (only what others saw of it matters)" } else { "" };
+            let note = if self.optional.contains(id) { " (only its effect matters)" } else { "" };
             name(*id) + note
         });
-        let untold = (untold > 0).then(|| format!("{untold} more, and then"));
-        let larger = "(fewer might do; no more effort was spent on taking some away)";
+        let untold = (untold > 0).then(|| format!("({untold} earlier omitted)"));
+        let larger = "(may not be minimal: the effort limit was reached)";
         let larger = (!self.complete).then(|| larger.to_owned());
         more.into_iter().chain(before).chain(start).chain(untold).chain(operations).chain(larger).collect()
     }
@@ -69,7 +70,7 @@ impl Minimal {
     pub fn contrast<I, O: Display>(&self, history: &History<I, O>) -> Vec<String> {
         let answer = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
         let Some(wrong) = self.operations.last().and_then(answer) else { return Vec::new() };
-        let answers = self.operations.iter().filter_map(answer).map(|text| ("an answer was:", text));
+        let answers = self.operations.iter().filter_map(answer).map(|text| ("other output: ", text));
         let held =
             self.start.iter().flat_map(|start| &start.held).map(|text| ("the state was:", text.clone()));
         let common =
@@ -80,7 +81,7 @@ impl Minimal {
             let rest: String = text.chars().skip(common(&other) - CONTEXT_LETTERS).collect();
             cut(&rest, 4 * CONTEXT_LETTERS)
         };
-        vec![format!("its answer is: …{}", around(&wrong)), format!("{name} …{}", around(&other))]
+        vec![format!("this output:   …{}", around(&wrong)), format!("{name} …{}", around(&other))]
     }
 }
 

@@ -31,9 +31,9 @@ pub(super) fn call(model: ModelName, function: &str, value: &Value) -> Result<Ca
             Value::Nil => Call::Increment(sign),
             Value::Int(delta) => match delta.checked_mul(sign) {
                 Some(delta) => Call::Increment(delta),
-                None => return Err(bad("an integer of 64 bits")),
+                None => return Err(bad("a 64-bit integer")),
             },
-            _ => return Err(bad("an integer of 64 bits")),
+            _ => return Err(bad("a 64-bit integer")),
         },
         Some(Verb::Enqueue) if *value == Value::Nil => return Err(bad("an item")),
         Some(Verb::Enqueue) => Call::Enqueue(value.clone()),

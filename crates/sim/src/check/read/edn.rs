@@ -261,7 +261,7 @@ fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
             Some('f') => built.push('\u{c}'),
             Some('u') => built.push(super::json::unicode(cursor)?),
             Some(plain @ ('"' | '\\' | '/' | '\'')) => built.push(plain),
-            Some(_) => return cursor.expected("an escape that EDN knows"),
+            Some(_) => return cursor.expected("a valid EDN escape"),
             None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("text"))),
         }
     }

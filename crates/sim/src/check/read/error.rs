@@ -62,20 +62,22 @@ impl fmt::Display for ReadErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Expected(what) => write!(f, "expected {what}"),
-            Self::Unfinished(what) => write!(f, "the {what} that begins here has no end"),
-            Self::TooDeep => f.write_str("nested deeper than 64"),
-            Self::NotUtf8 => f.write_str("not UTF-8"),
-            Self::TooLong => f.write_str("longer than 4 GiB"),
-            Self::Missing(field) => write!(f, "this event has no {field}"),
-            Self::UnknownType(name) => write!(f, "the type {name} is none of invoke, ok, fail and info"),
+            Self::Unfinished(what) => write!(f, "unterminated {what}"),
+            Self::TooDeep => f.write_str("nesting exceeds 64 levels"),
+            Self::NotUtf8 => f.write_str("invalid UTF-8"),
+            Self::TooLong => f.write_str("input exceeds the 4 GiB limit"),
+            Self::Missing(field) => write!(f, "event is missing the `{field}` field"),
+            Self::UnknownType(name) => {
+                write!(f, "unknown event type {name}; expected invoke, ok, fail or info")
+            }
             Self::UnknownFunction { model, function } => {
-                write!(f, "the model {model} has no operation {function}")
+                write!(f, "model {model} does not support operation {function}")
             }
             Self::BadValue { function, value, expected } => {
                 write!(f, "the value {value} of {function} should be {expected}")
             }
-            Self::Orphan => f.write_str("ends an operation that its process did not begin"),
-            Self::NoEvents => f.write_str("holds no event of a history"),
+            Self::Orphan => f.write_str("completion does not match a pending invocation of its process"),
+            Self::NoEvents => f.write_str("no events found; check the file's format"),
         }
     }
 }

@@ -204,7 +204,7 @@ fn string<'a>(cursor: &mut Cursor<'a>) -> Result<Cow<'a, str>, ReadError> {
             Some('f') => built.push('\u{c}'),
             Some('u') => built.push(unicode(cursor)?),
             Some(plain @ ('"' | '\\' | '/')) => built.push(plain),
-            Some(_) => return cursor.expected("an escape that JSON knows"),
+            Some(_) => return cursor.expected("a valid JSON escape"),
             None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("string"))),
         }
     }

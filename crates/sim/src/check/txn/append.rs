@@ -183,8 +183,9 @@ impl<'a> Lists<'a> {
         let list = &self.lists[number as usize];
         if let Some((other, longest)) = list.longest {
             if !longest.starts_with(read) {
-                let detail =
-                    format!("T{id} and T{other} read versions of {key} that are no prefix of each other");
+                let detail = format!(
+                    "T{id} and T{other} read versions of {key} where neither is a prefix of the other"
+                );
                 self.lists[number as usize].is_broken = true;
                 self.report(AnomalyKind::IncompatibleOrder, vec![id, other], detail);
                 return;
@@ -205,7 +206,7 @@ impl<'a> Lists<'a> {
         let is_longest = list.longest.is_some_and(|(_, longest)| longest.len() == read.len());
         let looked: &[Value] = if is_longest { read } else { std::slice::from_ref(last) };
         if let Some(item) = looked.iter().find(|item| !list.writers.contains_key(item)) {
-            let detail = format!("T{id} read {item} in {key}, which nobody appended");
+            let detail = format!("T{id} read {item} in {key}, which was never appended");
             self.report(AnomalyKind::ThinAirRead, vec![id], detail);
         }
     }

@@ -181,7 +181,7 @@ impl<'a> Registers<'a> {
     fn read_from_others(&mut self, number: u32, id: usize, key: &Value, value: &Value) -> Option<usize> {
         let register = &mut self.registers[number as usize];
         let Some(version) = register.numbers.get(value).copied() else {
-            let detail = format!("T{id} read {value} from {key}, which nobody wrote");
+            let detail = format!("T{id} read {value} from {key}, which was never written");
             self.report(AnomalyKind::ThinAirRead, vec![id], detail);
             return None;
         };
@@ -192,13 +192,13 @@ impl<'a> Registers<'a> {
         let Version { writer, is_intermediate, .. } = register.versions[version];
         let Some(writer) = writer else { return Some(version) };
         if self.transactions[writer].status == Status::Aborted {
-            let detail = format!("T{id} read {value} from {key}, which T{writer} took back");
+            let detail = format!("T{id} read {value} from {key}, written by aborted transaction T{writer}");
             self.report(AnomalyKind::G1a, vec![id, writer], detail);
         } else if writer == id {
             let detail = format!("T{id} read {value} from {key} before it wrote it");
             self.report(AnomalyKind::Internal, vec![id], detail);
         } else if is_intermediate {
-            let detail = format!("T{id} read {value} from {key}, which T{writer} overwrote itself");
+            let detail = format!("T{id} read {value} from {key}, an intermediate write of T{writer}");
             self.report(AnomalyKind::G1b, vec![id, writer], detail);
         }
         Some(version)

@@ -57,7 +57,7 @@ pub fn serial(
         }
     };
     let told = least.lines(|id| format!("T{id}")).join("; ");
-    let detail = format!("no order explains what these read: {told}");
+    let detail = format!("no serial order matches the reads of: {told}");
     Ok(Some(contradiction(AnomalyKind::NoOrder, least.operations, detail)))
 }
 

@@ -18,7 +18,7 @@ pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transac
             let Some(writers) = aborted.get(key) else { continue };
             let Some(item) = items(value).iter().find(|item| writers.contains_key(item)) else { continue };
             if anomalies.len() < TOLD_MAX {
-                let detail = format!("T{id} read {item} in {key}, whose append was taken back");
+                let detail = format!("T{id} read {item} in {key}, appended by an aborted transaction");
                 anomalies.push(contradiction(AnomalyKind::G1a, vec![id, writers[item]], detail));
             }
             let value = Value::list(items(value).iter().filter(|item| !writers.contains_key(item)).cloned());

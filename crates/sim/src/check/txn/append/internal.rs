@@ -54,15 +54,15 @@ impl Lists<'_> {
                     let read = items(value);
                     let known = known.entry(key).or_default();
                     let (kind, what) = if !known.has_own(read) {
-                        (AnomalyKind::Internal, "did")
+                        (AnomalyKind::Internal, "appends")
                     } else if !known.agrees(read) {
-                        (AnomalyKind::NonRepeatableRead, "saw")
+                        (AnomalyKind::NonRepeatableRead, "read")
                     } else {
                         known.see(read);
                         continue;
                     };
                     known.see(read);
-                    let detail = format!("T{id} read a version of {key} that is not what it {what} before");
+                    let detail = format!("T{id} read a version of {key} that contradicts its earlier {what}");
                     self.report(kind, vec![id], detail);
                 }
             }
