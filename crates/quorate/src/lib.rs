@@ -1,12 +1,5 @@
-// The page's example needs these.
-#![cfg_attr(
-    all(feature = "wal", feature = "net", feature = "raft", feature = "sim"),
-    doc = include_str!("../README.md")
-)]
-#![cfg_attr(
-    not(all(feature = "wal", feature = "net", feature = "raft", feature = "sim")),
-    doc = "Everything, by feature."
-)]
+#![doc = include_str!("../README.md")]
+#![cfg_attr(feature = "guide", doc = "\nContinue with the [guide].")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -41,3 +34,6 @@ pub use quorate_transport as transport;
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use quorate_wal as wal;
+
+#[cfg(all(doc, feature = "guide"))]
+include!(concat!(env!("OUT_DIR"), "/guide.rs"));
