@@ -315,6 +315,10 @@ impl Transport for Endpoint {
     fn body_max(&self) -> usize {
         self.shared.config.body_max
     }
+
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.set_peer(node, address);
+    }
 }
 
 impl Drop for Endpoint {

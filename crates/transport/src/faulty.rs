@@ -170,6 +170,10 @@ impl Transport for Faulty {
     fn body_max(&self) -> usize {
         self.shared.inner.body_max()
     }
+
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.shared.inner.set_peer_address(node, address);
+    }
 }
 
 impl Drop for Faulty {

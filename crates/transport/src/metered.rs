@@ -107,6 +107,10 @@ impl Transport for Metered {
     fn body_max(&self) -> usize {
         self.inner.body_max()
     }
+
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.inner.set_peer_address(node, address);
+    }
 }
 
 impl Drop for Metered {

@@ -147,6 +147,13 @@ pub trait Transport: Send + Sync + 'static {
     fn body_max(&self) -> usize {
         BODY_MAX_LEAST
     }
+
+    /// Adds a peer or updates the address where it listens, without blocking. The local node is ignored.
+    ///
+    /// The default does nothing, which suits transports without addresses. A wrapper must forward this method.
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        let _ = (node, address);
+    }
 }
 
 /// The body length that every transport carries: 1 MiB. What is longer goes in chunks.
