@@ -1,11 +1,12 @@
-//! Two sites that both take writes, also while they can't reach each other: `cargo run --example hello_leaders`
+//! Multi-leader replication: two sites accept writes during a partition, then converge.
+//!
+//! `cargo run --example hello_leaders`
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{ClusterId, NodeId};
-use quorate_replication::MemoryStorage;
 use quorate_replication::multi_leader::{Config, Site};
+use quorate_replication::{ClusterId, MemoryStorage, NodeId};
 use quorate_transport::MemoryNetwork;
 
 #[tokio::main]
@@ -20,7 +21,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     lima.put("motto", "so many potatoes").await?;
     network.mend(NodeId::new(1), NodeId::new(2));
 
-    // The later one wins, at both.
+    // The later write wins at both sites.
     while vienna.get("motto").await? != lima.get("motto").await? {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -1,7 +1,8 @@
-//! Three replicas, of which any two are enough: `cargo run --example hello_replication`
+//! Leaderless replication with quorums of two out of three: `cargo run --example hello_replication`
 
-use quorate_core::{ClusterId, NodeId};
-use quorate_replication::{Config, Context, Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
+use quorate_replication::{
+    ClusterId, Config, Context, Keyspace, KeyspaceId, Member, MemoryStorage, NodeId, Start, Store, View,
+};
 use quorate_transport::MemoryNetwork;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut stores = Vec::new();
     for node in nodes {
         let config = Config::new(node, View::new(3, nodes.map(Member::new)));
+        // Use `Start::Found` on a new cluster's first start only.
         let config = Config { start: Start::Found, ..config.keyspace(carts, Keyspace::CAUSAL) };
         stores.push(Store::start(Arc::new(network.join(node)), MemoryStorage::drawn()?, config).await?);
     }
@@ -19,11 +21,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         store.filled().await?;
     }
 
-    network.isolate(nodes[2]); // The first two are a quorum. Neither writer has seen the other's item.
+    network.isolate(nodes[2]); // Nodes 1 and 2 form a quorum. Neither writer has seen the other's item.
     stores[0].causal(carts)?.put("alice", "a book", &Context::default()).await?;
     stores[1].causal(carts)?.put("alice", "a pen", &Context::default()).await?;
     network.mend_all();
-    network.isolate(nodes[0]); // The last two are another quorum, which overlaps: both items are there.
+    network.isolate(nodes[0]); // Nodes 2 and 3 form an overlapping quorum, which returns both siblings.
     println!("{:?}", stores[2].causal(carts)?.get("alice").await?.values);
     Ok(())
 }

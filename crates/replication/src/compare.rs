@@ -1,9 +1,8 @@
-//! Anti-entropy: owners compare what they have, and send each other what the other lacks.
+//! Anti-entropy: replicas compare their records and exchange the differences.
 //!
-//! A node keeps a [`Summary`] for each set of owners that it belongs to, of the keys which just these own, and changes it with
-//! every record. It asks the other owners of each set in turn, one session at a time; how a session finds the differences is the
-//! matter of [`reconcile`](crate::reconcile). Sums, questions and answers are all of the members of the view: while
-//! these change, those to be are filled.
+//! A node keeps one [`Summary`] per replica set that it belongs to, and updates it on each write. It runs one
+//! [`reconcile`](crate::reconcile) session at a time, with each peer in turn. Only current members take part; joining
+//! members get state transfer.
 
 mod session;
 #[cfg(test)]

@@ -10,69 +10,90 @@ use crate::key::KeyspaceId;
 use crate::manner::{Keyspace, Manner};
 use crate::view::{Strategy, View, ZonedRendezvous};
 
-/// How a node is built.
+/// Configuration of one node of a leaderless store.
+///
+/// Use the same `view`, `strategy` and `keyspaces` on all nodes. Nodes do not compare their configurations, and a
+/// mismatch can lose data.
+///
+/// ```
+/// use quorate_replication::{Config, Keyspace, KeyspaceId, Member, NodeId, Repair, View};
+///
+/// let nodes = [1, 2, 3].map(NodeId::new);
+/// let view = View::new(3, nodes.map(Member::new));
+/// let mut config = Config::new(nodes[0], view).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
+/// config.repair = Repair::Blocking;
+/// ```
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// The view to start with, unless the storage has a newer one.
+    /// The initial membership, used unless the storage holds a newer view. Do not edit it to add or remove nodes:
+    /// follow the two steps described at [`View`].
     pub view: View,
-    /// What an empty storage means. [`Start::Join`] unless told: the first nodes of a cluster need [`Start::Found`], or all
-    /// wait for each other for ever.
+    /// Whether a node with empty storage bootstraps a cluster or joins one. Default: [`Start::Join`]. The initial
+    /// members need [`Start::Found`], or they wait for each other forever.
     pub start: Start,
-    /// Which members own a key.
+    /// Replica placement. Default: [`ZonedRendezvous`].
     pub strategy: Box<dyn Strategy>,
-    /// The keyspaces. A request for another one is refused.
+    /// The keyspaces, at most 4,096. Requests for any other keyspace are rejected.
     pub keyspaces: BTreeMap<KeyspaceId, Keyspace>,
-    /// Whether reads repair owners that turn out to be behind.
+    /// Read repair policy. Default: [`Repair::Background`].
     pub repair: Repair,
-    /// Whether writes that an owner missed are kept for it.
+    /// Hinted handoff policy. Default: store a hint after 1 s.
     pub hand_off: HandOff,
-    /// How many hints are kept for an owner, for how long, and how fast they are handed over.
+    /// Size, age and rate limits of the hints for each replica.
     pub hints: HintLimits,
-    /// How many owners a read asks at first.
+    /// How many replicas a read contacts initially. Default: [`AskFirst::Everyone`].
     pub ask: AskFirst,
-    /// How long an owner that was asked is waited for before it is asked again. At least a millisecond; take ten times
-    /// the usual answer time. Too short, and slow owners get everything twice.
+    /// Retransmission interval, without backoff. Default: 100 ms; minimum: 1 ms.
+    ///
+    /// Use about ten times the usual response time, including the transfer of your largest value. A shorter interval
+    /// sends duplicates and can saturate a slow link.
     pub resend_after: Duration,
-    /// The longest an operation may take; later deadlines are cut to it. At least a millisecond.
+    /// Upper bound on an operation's timeout. Default: 30 s; minimum: 1 ms.
     pub operation_max: Duration,
-    /// How many operations may be under way at this node. From one on; each takes some hundred bytes and its value.
+    /// Maximum operations that this node coordinates at once. Each holds its value and a few hundred bytes. Default:
+    /// 16,384; minimum: 1.
     pub operations_max: usize,
-    /// How many requests of coordinators may wait at this node, among all keys. From one on.
+    /// Maximum coordinator requests queued at this replica, across all keys. Default: 65,536; minimum: 1.
     pub requests_max: usize,
-    /// The longest value, in bytes: at most 1 GiB. 512 KiB unless told, or less with more than three replicas.
+    /// Maximum value size in bytes, up to 1 GiB. Default: 512 KiB, or less with more than three replicas.
     pub value_bytes_max: usize,
-    /// The longest record, in bytes: a causal one holds all siblings. At most 1 GiB, and longer than the longest value by
-    /// 1 KiB or more. Causal writes that owners have admitted at the same time may add up to twice as many times as much as
-    /// there are replicas, and must still fit into a message: the transport's
-    /// [`body_max`](quorate_transport::Transport::body_max) is checked for that at the start. 640 KiB unless told, or less
-    /// with more than three replicas.
+    /// Maximum record size in bytes, including all siblings. Range: `value_bytes_max` + 1 KiB to 1 GiB. Default: 640
+    /// KiB, or less with more than three replicas.
+    ///
+    /// Concurrent causal writes can merge into a record of `2 * replicas` times this size. Startup checks that such a
+    /// record fits the transport's [`body_max`](quorate_transport::Transport::body_max).
     pub record_bytes_max: usize,
-    /// How many siblings a key may have; a write that would make one more is refused. From one on. Merged keyspaces never
-    /// come near it.
+    /// Maximum siblings per key; a write that would add more is rejected. A merge function keeps the count low.
+    /// Default: 64; range: 1 to 65,535.
     pub siblings_max: usize,
-    /// How far ahead of the own wall clock a last-writer stamp may be: one further ahead is refused, for it would win
-    /// over everything until the clock has come that far. A node whose clock is wrong by more can still store such a write
-    /// itself, and reads that ask it find that; once its clock is right again, it takes what the other owners have instead, and
-    /// what it alone had acknowledged at [`Level::ONE`](crate::Level::ONE) is lost. After a restart, a node waits for up to this and 200 ms
-    /// before its first such write. At most an hour.
+    /// Maximum clock skew for last-writer-wins timestamps. Default: 500 ms; maximum: 1 hour.
+    ///
+    /// Replicas reject a timestamp further in the future, because it would win over all writes until that time. A node
+    /// with a faster clock can still store such a write locally and return it to readers. Once its clock is corrected,
+    /// it takes the other replicas' value, and a write that only it acknowledged at [`Level::ONE`](crate::Level::ONE)
+    /// is lost.
+    ///
+    /// After a restart, the first last-writer-wins write waits up to this long plus 200 ms.
+    #[doc(alias = "clock skew")]
     pub drift_max: Duration,
-    /// How owners find what they lack of each other. `None` leaves it to reads and hints.
+    /// Background replica synchronization, on by default. `None` relies on read repair and hints.
     pub anti_entropy: Option<AntiEntropy>,
-    /// How old a tombstone must be before it is removed, once all owners have it: the horizon. Longer than anything may live
-    /// on elsewhere that holds what was deleted: hints, operations, messages under way, and clocks may differ. At least a
-    /// second, and longer than [`operation_max`](Self::operation_max).
+    /// Tombstone grace period: the minimum age at which a tombstone that all replicas hold is purged.
+    ///
+    /// It must outlast anything that can still carry the deleted value: hints, operations and messages in flight, plus
+    /// clock skew. Default: 24 hours. Must be at least 1 s and longer than [`operation_max`](Self::operation_max).
+    #[doc(alias("gc_grace_seconds", "tombstone grace period"))]
     pub tombstones_after: Duration,
-    /// How many bytes a second a node that is being filled pulls, and reads of its own storage when it looks through that.
-    /// From 1 KiB on.
+    /// Rate limit for incoming state transfer and for scans of the local storage. Default: 32 MiB/s; minimum: 1 KiB/s.
     pub fill_bytes_per_second: u64,
-    /// How many bytes of records one pull asks for.
+    /// Record bytes per state transfer request. Default: 256 KiB; minimum: 1 KiB.
     pub fill_bytes_max: u32,
 }
 
 impl Config {
-    /// A node of a cluster, with defaults that suit a data centre.
+    /// Creates a configuration with no keyspaces and defaults for a single data centre.
     pub fn new(node: NodeId, view: View) -> Self {
         // All owners' siblings together fit into a message of 4 MiB.
         let record_bytes_max = (640 << 10).min((4000 << 10) / unions(view.replicas));
@@ -101,7 +122,7 @@ impl Config {
         }
     }
 
-    /// With a keyspace.
+    /// Adds a keyspace.
     #[must_use]
     pub fn keyspace(mut self, id: KeyspaceId, keyspace: Keyspace) -> Self {
         self.keyspaces.insert(id, keyspace);
@@ -136,7 +157,7 @@ impl Config {
             (
                 "hints.life",
                 outlives,
-                "must be shorter than `tombstones_after` by more than `operation_max` and the pause of `hand_off`",
+                "must be less than `tombstones_after` minus `operation_max` minus the `hand_off` delay",
             ),
             ("hints.bytes_per_second", self.hints.bytes_per_second >= 1024, "must be 1 KiB or more"),
             ("drift_max", self.drift_max <= Duration::from_secs(3600), "must be at most an hour"),
@@ -160,12 +181,16 @@ impl Config {
             ("requests_max", self.requests_max >= 1, "must be at least one"),
             ("value_bytes_max", self.value_bytes_max <= bytes_max, "must be at most 1 GiB"),
             ("record_bytes_max", self.record_bytes_max <= bytes_max, "must be at most 1 GiB"),
-            ("record_bytes_max", holds_a_value, "must hold a value and 1 KiB beside it"),
+            ("record_bytes_max", holds_a_value, "must be at least `value_bytes_max` plus 1 KiB"),
             ("siblings_max", (1..=65_535).contains(&self.siblings_max), "must be between 1 and 65,535"),
             ("fill_bytes_per_second", self.fill_bytes_per_second >= 1024, "must be 1 KiB or more"),
             ("fill_bytes_max", self.fill_bytes_max >= 1024, "must be 1 KiB or more"),
-            ("keyspaces", !self.keyspaces.values().any(merged), "only causal keyspaces are merged"),
-            ("keyspaces", self.keyspaces.len() <= 4096, "there may be 4,096 at most"),
+            (
+                "keyspaces",
+                !self.keyspaces.values().any(merged),
+                "only causal keyspaces can have a merge function",
+            ),
+            ("keyspaces", self.keyspaces.len() <= 4096, "must have at most 4,096 entries"),
         ];
         match checks.into_iter().find(|(_, holds, _)| !holds) {
             Some((field, _, reason)) => Err(ConfigError { field, reason }),
@@ -180,25 +205,28 @@ pub(crate) fn unions(replicas: u8) -> usize {
     2 * usize::from(replicas.max(1))
 }
 
-/// How owners compare what they have, and send each other what the other lacks.
+/// Anti-entropy settings: replicas periodically compare their records and exchange the differences.
 ///
-/// A node keeps sums for 16,384 sets of owners; keys of further sets are not compared, and are left to hints and reads. There
-/// may be more sets than that from some 180 members on with three replicas, and from some 28 on with five, if every combination of members
-/// owns keys, as with [`ZonedRendezvous`]. A [`Placed`](crate::Placed) ring or table of slots makes fewer.
+/// A node keeps summaries for at most 16,384 replica sets. Keys of further sets rely on hints and read repair.
+/// [`ZonedRendezvous`] can exceed the limit from about 180 members with three replicas, or 28 members with five. A
+/// [`Placed`](crate::Placed) ring or slot table produces fewer sets.
+#[doc(alias = "anti-entropy")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AntiEntropy {
-    /// How often each two owners compare all that they own together. Where they agree, that takes one message each
-    /// way for each set of owners. From a millisecond to a year.
+    /// Interval between comparisons of each pair of replicas. Replicas that agree exchange one message each way per
+    /// replica set. Default: 10 s; range: 1 ms to 1 year.
     pub every: Duration,
-    /// How many bytes of records a second this node sends to others that lack them, on the bulk lane. From 1 KiB on.
+    /// Rate limit for the records that this node sends, on the bulk lane. Default: 8 MiB/s; minimum: 1 KiB/s.
     pub bytes_per_second: u64,
-    /// How many bytes the sums take, roughly, beside some 60 for each record. Where two owners differ in more than the sums can
-    /// tell, others are worked out for that comparison, in turns of about a millisecond: it takes some 2 µs longer for each
-    /// record that the two share, and up to 11 bytes. Take more if an owner may miss that much. From 4 KiB on, 4 MiB unless
-    /// told.
+    /// Approximate memory for summaries, in addition to the key and about 60 bytes per record. Default: 4 MiB; minimum:
+    /// 4 KiB.
+    ///
+    /// If replicas differ by more than the summaries can decode, the comparison computes larger ones in slices of about
+    /// 1 ms. That costs CPU time and up to 11 bytes per shared record. Raise this if replicas often miss that many
+    /// writes.
     pub sums_bytes: usize,
-    /// Keys the hashes by which records are compared. The same at all nodes; drawn at random if keys or values come from
-    /// strangers, who could otherwise choose such as are taken for each other.
+    /// Key of the record hashes, which must be the same on all nodes. Default: zeros. Use random bytes if keys or
+    /// values are untrusted, to prevent crafted collisions.
     pub secret: [u8; 16],
 }
 
@@ -213,66 +241,72 @@ impl Default for AntiEntropy {
     }
 }
 
-/// What an empty storage means. A storage that isn't empty remembers what it is.
+/// Whether a node with empty storage bootstraps or joins. Ignored if the storage has been used before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
-    /// The cluster is being founded: nothing was stored yet, anywhere. Only for a node's very first start.
+    /// Bootstrap a new cluster. Use it only on the first start of the initial members.
+    #[doc(alias = "bootstrap")]
     Found,
-    /// The node is new, or has lost its storage: it is to be filled by the others before its word counts.
+    /// Join as a new node or after losing the storage. The node catches up by state transfer before it serves reads or
+    /// votes.
     Join,
 }
 
-/// What a read does about owners that turn out to be behind.
+/// Read repair policy: what a read does when it finds stale replicas.
+#[doc(alias = "read repair")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Repair {
-    /// It brings them up to date before it answers, as many as a quorum: what one quorum read has returned, every later
-    /// one does too. Costs a round trip whenever owners differ.
+    /// Update a quorum before returning, so that quorum reads are monotonic. Costs one more round trip when replicas
+    /// differ.
     Blocking,
-    /// It answers first.
+    /// Return first, then update the stale replicas.
     Background,
-    /// Nothing: anti-entropy will.
+    /// Leave stale replicas to hints and anti-entropy.
     Off,
 }
 
-/// How many owners a read asks at first.
+/// Read fan-out: how many replicas a read contacts initially.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AskFirst {
-    /// All: the fastest answer, at the price of the most work.
+    /// All replicas: the lowest latency and the highest load.
     Everyone,
-    /// As many as the level needs, and one more each time that an answer is late.
+    /// As many as the consistency level requires, and one more whenever a reply is late.
     Enough {
-        /// When it is.
+        /// When a reply counts as late.
         hedge: Hedge,
     },
 }
 
-/// When an answer is late, so that one more owner is asked (Dean and Barroso 2013, "The Tail at Scale").
+/// When a hedged read contacts one more replica (Dean and Barroso 2013, "The Tail at Scale").
+#[doc(alias("hedged read", "speculative retry"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hedge {
-    /// After this much.
+    /// After a fixed delay.
     After(Duration),
-    /// When it has taken longer than 95 % of the answers of the last half minute. Not 99 %: where one answer in a hundred
-    /// stalls, the stalls themselves would set the time.
+    /// After the 95th percentile of the last 30 s of response times. The 99th would be set by the stalls themselves
+    /// when 1% of replies stall.
     Live {
-        /// How many in a hundred reads may ask one more, 1 to 100: when all owners become slow, asking more makes it worse.
+        /// Maximum percentage of reads that hedge, from 1 to 100. It limits the extra load when all replicas are slow.
         percent_max: u8,
     },
 }
 
 impl Hedge {
-    /// At the live percentile, for at most fifteen reads in a hundred: of reads that ask two owners, one in ten has a late one.
+    /// Hedges at the 95th percentile, for at most 15% of reads. About 10% of reads from two replicas see a late reply.
     pub const LIVE: Self = Self::Live { percent_max: 15 };
 }
 
-/// What is kept of the writes that owners missed, for each of them.
+/// Hinted handoff limits, applied to each target replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HintLimits {
-    /// How many bytes; an owner for which there are more gets the rest by anti-entropy.
+    /// Maximum bytes of hints. Further writes reach the replica by anti-entropy. Default: 64 MiB.
     pub bytes_max: u64,
-    /// How long: then they are dropped. Shorter than [`Config::tombstones_after`] by more than [`Config::operation_max`] and the
-    /// pause of [`Config::hand_off`], or a hint could bring back what was deleted.
+    /// Age at which a hint is dropped, without an event or log message. Default: 3 hours.
+    ///
+    /// It must be less than [`Config::tombstones_after`] minus [`Config::operation_max`] minus the [`Config::hand_off`]
+    /// delay, or a hint could restore a deleted value.
     pub life: Duration,
-    /// How many bytes a second are handed over. From 1 KiB on.
+    /// Replay rate limit. Default: 4 MiB/s; minimum: 1 KiB/s.
     pub bytes_per_second: u64,
 }
 
@@ -282,11 +316,13 @@ impl Default for HintLimits {
     }
 }
 
-/// What is done about owners that have not acknowledged a write when it is answered.
+/// Hinted handoff policy for replicas that have not acknowledged a write when it returns.
+#[doc(alias("hinted handoff", "hinted_handoff"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HandOff {
-    /// Nothing: repair and anti-entropy bring it to them.
+    /// Store no hints; rely on read repair and anti-entropy.
     Never,
-    /// If they haven't by then, the coordinator keeps a hint for each, beside the level, to which it does not count.
+    /// The coordinator stores a hint for each replica that is still silent after this delay. Hints do not count toward
+    /// the consistency level.
     After(Duration),
 }

@@ -1,11 +1,11 @@
-//! The test kits for implementers of [`Storage`], and for authors of a [`MergeFn`]: [`merge`].
+//! Conformance tests for [`Storage`] implementations and [`MergeFn`] functions.
 //!
-//! Implement [`Subject`] for something that can open a storage, crash it and open it again, and call [`storage`] in a test. It
-//! checks the six rules of the trait: by written-out cases, and by random lives of several crashes beside a model. A failure
-//! panics with the rule's number and the seed.
+//! To test a storage, implement [`Subject`] and call [`storage`]. It checks the trait's contract with fixed cases and
+//! with random crash sequences compared against a model. A failure panics with the rule number and, for a random
+//! sequence, the seed. To test a merge function, call [`merge`].
 //!
 //! ```
-//! use quorate_core::StoreId;
+//! use quorate_replication::StoreId;
 //! use quorate_replication::conformance::{self, Subject};
 //! use quorate_replication::{SimulatedStorage, StorageError};
 //!
@@ -35,59 +35,59 @@ use quorate_core::StoreId;
 
 use crate::{Key, KeyspaceId, MergeFn, StateName, Storage, StorageError, Write};
 
-/// A storage under test, over its crashes.
+/// A test fixture that opens, crashes and reopens one storage.
 pub trait Subject {
-    /// What is tested.
+    /// The storage under test.
     type Storage: Storage;
 
-    /// Opens the storage: empty at first, and with what survived after a crash.
+    /// Opens the storage: empty the first time, then with the data that survived the crash.
     ///
     /// # Errors
     ///
-    /// Fails the test, unless it follows [`arm`](Subject::arm).
+    /// An error fails the test unless [`arm`](Subject::arm) was called before.
     fn open(&mut self) -> Result<Self::Storage, StorageError>;
 
-    /// The power fails: what was not synced may be lost. The storage has been dropped before. A subject whose device keeps
-    /// what was not synced does nothing here; one whose storage never survives a crash says so by
-    /// [`survives`](Subject::survives).
+    /// Simulates a power failure, which may lose unsynced writes. The storage has already been dropped.
+    ///
+    /// Do nothing if the device keeps unsynced writes. For volatile storage, override [`survives`](Subject::survives).
     fn crash(&mut self);
 
-    /// Whether anything survives a crash at all. Not, for storages in memory: rules 2, 3 and 5 are then left out.
+    /// Whether data survives a crash. Return `false` for volatile storage to skip the crash checks of rules 2, 3 and 5.
     fn survives(&self) -> bool {
         true
     }
 
-    /// From now on, an operation of the storage may fail as if its device had: the kit then crashes it. Does nothing unless
-    /// overridden.
+    /// Starts fault injection: later storage calls may fail, after which the test crashes the storage. Does nothing by
+    /// default.
     fn arm(&mut self, seed: u64) {
         let _ = seed;
     }
 }
 
-/// Runs the whole kit: [`cases`], and a hundred [`lives`].
+/// Runs all storage tests: [`cases`], and [`lives`] with 100 seeds.
 ///
-/// `fresh` makes a subject that was never opened; its seed is for faults that the subject draws itself, and for its identity.
+/// `fresh` creates an unopened subject. It can use the seed for its store ID and injected faults.
 ///
 /// # Panics
 ///
-/// If a rule is broken.
+/// If the storage violates a rule.
 pub fn storage<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     cases(&mut fresh);
     lives(0..LIVES, fresh);
 }
 
-/// Tests a merge function with values of your own: that it is commutative, associative and idempotent, or replicas that merge in
-/// different orders would never agree again. It tries every three of them, and of what comes of merging two, so some ten
-/// values that differ in all that matters are enough.
+/// Checks that a merge function is commutative, associative and idempotent, which replicas need in order to converge.
+///
+/// It tests triples of the given values and their pairwise merges, so about ten varied values are enough.
 ///
 /// ```
 /// use bytes::Bytes;
 /// use quorate_replication::conformance;
 ///
-/// fn longest(one: &[u8], other: &[u8]) -> Bytes {
+/// fn maximum(one: &[u8], other: &[u8]) -> Bytes {
 ///     Bytes::copy_from_slice(one.max(other))
 /// }
-/// conformance::merge(longest, ["", "milk", "bread"]);
+/// conformance::merge(maximum, ["", "milk", "bread"]);
 /// ```
 ///
 /// ```should_panic
@@ -101,7 +101,7 @@ pub fn storage<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
 ///
 /// # Panics
 ///
-/// If it is not: with the law, and the values that break it.
+/// If a law is violated. The message gives the law and the values.
 pub fn merge(merge: MergeFn, values: impl IntoIterator<Item = impl Into<Bytes>>) {
     let mut values: Vec<Bytes> = values.into_iter().map(Into::into).collect();
     let given = values.clone();
@@ -124,11 +124,11 @@ pub fn merge(merge: MergeFn, values: impl IntoIterator<Item = impl Into<Bytes>>)
     }
 }
 
-/// Runs the written-out cases, one or more for each rule.
+/// Runs the fixed test cases for rules 1 to 5 of [`Storage`].
 ///
 /// # Panics
 ///
-/// If a rule is broken.
+/// If the storage violates a rule.
 pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     let cases: [Case<S>; 9] = [
         ("rule 1: an empty storage has nothing", empty_has_nothing),
@@ -148,11 +148,11 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     }
 }
 
-/// Leads a storage through a random life of some crashes for each seed, and compares what it has each time with a model.
+/// Runs one random sequence of writes, syncs and crashes per seed, and compares the storage against a model.
 ///
 /// # Panics
 ///
-/// If a rule is broken: with the seed, and what was found.
+/// If the storage violates a rule. The message gives the seed and the contents found.
 pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     for seed in seeds {
         life::check(&mut fresh(seed), seed);

@@ -1,8 +1,7 @@
-//! Coordinators: each carries one operation through its rounds.
+//! The coordinator, which takes each operation through its phases.
 //!
-//! An operation goes through phases; each phase is a round of requests to owners, whose answers a [`Tally`] counts. What is
-//! common to all rounds is here: sending, sending again, asking one more when an answer is late, the deadline. The phases
-//! are in [`read`], [`write`] and [`consensus`].
+//! A phase is one round of requests to replicas, whose replies a [`Tally`] counts. This module handles sending,
+//! retransmission, hedging and deadlines. The phases are in [`read`], [`mod@write`] and [`consensus`].
 
 mod consensus;
 mod errand;

@@ -1,6 +1,7 @@
-//! Damaged records: taken from the other owners again. So are those that this node has stamped while its clock was wrong.
+//! Refetches records that are corrupt, or that this node timestamped while its clock was wrong.
 //!
-//! An acceptor is not: what it has promised is known to nobody else. Its node has to be given a new storage, and be filled.
+//! Acceptor state cannot be refetched, because no other node knows its promises. The node needs new storage and state
+//! transfer.
 
 use std::collections::BTreeMap;
 

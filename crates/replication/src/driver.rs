@@ -1,5 +1,5 @@
-//! The core under tokio. It takes no decision of the protocol: it moves what comes in to the core, and what comes out to the
-//! transport, the storage and the callers.
+//! The Tokio driver. It connects the state machine to the transport, storage and callers, and makes no protocol
+//! decision.
 
 mod disk;
 pub(crate) mod host;
@@ -115,15 +115,18 @@ impl Driver {
         let reason = self.turns().await;
         let node = self.core.status().node;
         match &reason {
-            StopReason::Shutdown => tracing::info!(%node, "the node stops"),
-            reason => tracing::error!(%node, %reason, "the node stops"),
+            StopReason::Shutdown => tracing::info!(%node, "node stopping"),
+            reason => tracing::error!(%node, %reason, "node stopping"),
         }
         end.inbox.close();
         let Self { disk, around, waiting, status, .. } = self;
         // Who waits for an operation hears of the end by the loss of its sender.
         drop((around, waiting, status));
         if timeout(STOP_WAIT_MAX, disk.release()).await.is_err() {
-            tracing::error!(%node, "the storage did not come to an end in time");
+            tracing::error!(
+                %node,
+                "timed out waiting for a storage call during shutdown; the storage may still be open"
+            );
         }
         end.ended.send_replace(Some(reason));
     }
@@ -278,7 +281,10 @@ impl Driver {
                     // Once for each power of two.
                     if self.too_long.is_power_of_two() {
                         let bytes = message.body.len();
-                        tracing::error!(peer = %to, bytes, max, "a message is too long for the transport");
+                        tracing::error!(
+                            peer = %to, bytes, max,
+                            "dropped an oversized message; raise the transport's `body_max`"
+                        );
                     }
                 }
             }

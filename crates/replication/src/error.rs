@@ -3,65 +3,77 @@ use thiserror::Error;
 
 use crate::manner::Manner;
 
-/// Why an operation did not succeed, and what is known of its effect.
+/// Why a leaderless operation failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
+///
+/// In the counts below, replicas on one host count once while the consistency level needs more hosts.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Too few owners are alive to meet the level; for a sloppy write, too few owners and nodes that can stand in for them. Nothing
+    /// Too few replicas are alive to meet the consistency level. For a sloppy write, fallback nodes count too. Nothing
     /// was sent.
-    ///
-    /// Here and in the errors below, owners that share a machine count as one as long as the level needs more machines.
-    #[error("{alive} owners are alive, and {needed} are needed")]
+    #[error("not enough replicas: {alive} of {needed} required are alive; nothing was sent, so retry later")]
     Unavailable {
-        /// How many are not suspected.
+        /// Replicas not suspected of failure.
         alive: usize,
-        /// How many the level needs.
+        /// Replicas required by the consistency level.
         needed: usize,
     },
-    /// Too few owners acknowledged in time. The write may have taken effect, or may yet, when repair spreads it; it is
-    /// not undone. Read to find out.
-    #[error("{acked} owners have acknowledged, and {needed} are needed")]
+    /// Too few replicas acknowledged in time. The write is not rolled back: it may have taken effect, or repair may
+    /// spread it later. Read before retrying.
+    #[doc(alias = "write timeout")]
+    #[error(
+        "write outcome unknown: {acked} of {needed} required replicas acknowledged; it may still take effect, so \
+         read before retrying"
+    )]
     Indeterminate {
-        /// How many owners have it for certain.
+        /// Replicas known to hold the write.
         acked: usize,
-        /// How many the level needs.
+        /// Replicas required by the consistency level.
         needed: usize,
     },
-    /// Too few owners answered a read in time. It had no effect.
-    #[error("{answered} owners have answered, and {needed} are needed")]
+    /// Too few replicas answered a read, or the first phase of a write, in time. The operation had no effect.
+    #[doc(alias = "read timeout")]
+    #[error(
+        "only {answered} of {needed} required replicas answered in time; the operation had no effect and can be \
+         retried"
+    )]
     Unanswered {
-        /// How many owners have answered.
+        /// Replicas that answered.
         answered: usize,
-        /// How many the level needs.
+        /// Replicas required by the consistency level.
         needed: usize,
     },
-    /// No owner did it, and why. Nothing was changed.
-    #[error("refused: {0}")]
+    /// The request was rejected. Nothing was changed.
+    #[error("request rejected with no effect: {0}")]
     Refused(#[from] Refusal),
-    /// The operation can't be carried out as it is. Nothing was sent.
-    #[error("{field}: {reason}")]
+    /// The request is invalid. Nothing was sent.
+    #[error("request rejected: invalid {field}: {reason}")]
     Invalid {
-        /// Which part of it.
+        /// The invalid part of the request.
         field: &'static str,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: &'static str,
     },
-    /// So many operations are under way that this one was not begun.
-    #[error("{limit} operations are under way")]
+    /// Too many operations are in flight. This one was not started.
+    #[error(
+        "operation not started: {limit} are already in flight; retry later or raise `Config::operations_max`"
+    )]
     Overloaded {
-        /// The limit.
+        /// The configured limit.
         limit: usize,
     },
-    /// A newer write of a session was not found in time. Nothing was changed.
-    #[error("no owner that answered has what the session has seen")]
+    /// No replica returned in time a version as new as the session has seen. Nothing was changed.
+    #[error(
+        "no replica that answered has caught up with this session; the operation had no effect, so retry later"
+    )]
     Behind,
-    /// Its deadline had passed before it was begun. Nothing was sent.
-    #[error("the deadline had passed")]
+    /// The deadline passed before the operation started. Nothing was sent.
+    #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
     TooLate,
 }
 
 impl Error {
-    /// What is known of the operation's effect.
+    /// Whether the operation may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Indeterminate { .. } => Outcome::Unknown,
@@ -76,70 +88,76 @@ impl Error {
     }
 }
 
-/// Why an owner did not do what it was asked. It changed nothing.
+/// Why a replica rejected a request. The replica changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The coordinator's view is older; the owner sends its own along.
-    #[error("the view is out of date")]
+    /// The coordinator's view is older than the replica's. The replica sends it the newer one.
+    #[error("the coordinator's membership view is out of date; retry")]
     StaleView,
-    /// The owner's view is older than the coordinator's.
-    #[error("the owner's view is out of date")]
+    /// The replica's view is older than the coordinator's.
+    #[error("the replica's membership view is out of date; retry")]
     OwnerBehind,
-    /// The two know some node by different stores; the owner sends its roster along.
-    #[error("the roster is out of date")]
+    /// The two nodes disagree on a node's store ID. The replica sends its roster.
+    #[error("the coordinator and the replica disagree on a node's store ID; retry")]
     StaleRoster,
-    /// The owner is new or has lost what it stored, and has yet to be filled. If all owners say so, nobody has founded the
-    /// cluster: its first nodes are started with [`Start::Found`](crate::Start::Found).
-    #[error("the owner has yet to be filled; if all have, no node was started as a founder")]
+    /// The replica is new or lost its storage, and is waiting for state transfer. If all replicas of a new cluster
+    /// report this, bootstrap it with [`Start::Found`](crate::Start::Found).
+    #[error(
+        "the replica is waiting for state transfer; retry later, or bootstrap the cluster if it is new \
+         (`Start::Found`, first start only)"
+    )]
     Filling,
-    /// The node doesn't own the key.
-    #[error("the node is no owner of the key")]
+    /// The node is not a replica of the key.
+    #[error("the node is not a replica of the key; check that all nodes use the same `Config::strategy`")]
     NotOwner,
-    /// The keyspace is kept in another manner.
-    #[error("the keyspace is {0}")]
+    /// The replica keeps the keyspace in this other consistency mode.
+    #[error("the replica keeps this keyspace in {0} mode; use the same `Config::keyspaces` on all nodes")]
     Manner(Manner),
-    /// The keyspace is unknown.
-    #[error("the keyspace is unknown")]
+    /// The keyspace is not configured on the replica.
+    #[error("the replica does not have this keyspace; use the same `Config::keyspaces` on all nodes")]
     Keyspace,
-    /// So much is waiting there that this was not begun.
-    #[error("the owner is overloaded")]
+    /// The replica's queue is full.
+    #[error("the replica is overloaded; retry later")]
     Overloaded,
-    /// A stamp lies too far in the future: some clock is wrong.
-    #[error("a clock is too far ahead")]
+    /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future.
+    #[error("a timestamp is more than `Config::drift_max` in the future; synchronize the nodes' clocks")]
     Drift,
-    /// The key would have too many siblings, or its record would be too long.
-    #[error("the record would be too large")]
+    /// The record would have too many siblings or bytes.
+    #[error(
+        "the record would exceed `Config::record_bytes_max` or `Config::siblings_max`; write a smaller value, or \
+         replace the siblings by writing with the context of a read"
+    )]
     TooLarge,
-    /// The request or the record can't be read, or contradicts what is stored.
-    #[error("the request is malformed")]
+    /// The request or its record cannot be decoded, or contradicts the stored record.
+    #[error("the request cannot be decoded or contradicts the stored record")]
     Malformed,
-    /// What is stored there is damaged.
-    #[error("the owner's record is damaged")]
+    /// The replica's copy of the record is corrupt.
+    #[error("the replica's copy of the record is corrupt; retry, and replace its storage if this persists")]
     Damaged,
-    /// A writer claims to have seen more of this store's writes than it has made.
-    #[error("the context names writes that never were")]
+    /// The causal context refers to writes that this replica never made.
+    #[error("the context refers to writes that the replica never made; read the key to get a new context")]
     Context,
-    /// The owner lacks a write of the session on this key.
-    #[error("the owner is behind the session")]
+    /// The replica lacks one of the session's writes to this key.
+    #[error("the replica has not caught up with this session; retry later")]
     Behind,
-    /// The record changed meanwhile.
-    #[error("the record has changed")]
+    /// The record changed during the operation.
+    #[error("the record changed during the operation; retry")]
     Changed,
 }
 
-/// A configuration that can't work.
+/// An invalid configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("{field}: {reason}")]
+#[error("invalid `{field}`: {reason}")]
 pub struct ConfigError {
-    /// The field.
+    /// The invalid field, or `recovered` if the stored state is unusable.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// Why it is invalid.
     pub reason: &'static str,
 }
 
 impl ConfigError {
-    /// Not done: nothing was built.
+    /// Always [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

@@ -1,10 +1,10 @@
-//! Filling: a node that is new, or has lost its storage, pulls what it owns from the others.
+//! State transfer: a new or wiped node pulls its keys from the other members.
 //!
-//! It pulls from so many that no quorum of owners can have left it out: whatever a quorum has acknowledged before its new
-//! store was registered, or before the view was adopted, is on one of those it has pulled from. Each of them has registered
-//! the store, or adopted the view, before it answers, and acknowledges nothing in the old epoch from then on.
+//! It pulls from enough members to intersect every quorum, so it gets each write that a quorum acknowledged in the old
+//! epoch. A source registers the new store ID or adopts the new view before answering, and then acknowledges nothing in
+//! the old epoch.
 //!
-//! It does not leave out any that answers, though: a write at level ONE may be on that one alone.
+//! It also pulls from all other members that answer, because a write at level ONE may be on just one.
 
 mod progress;
 

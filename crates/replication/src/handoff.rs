@@ -1,8 +1,7 @@
-//! Handing over: writes that an owner missed are kept for it, by whoever wrote or stands in for it.
+//! Hinted handoff: the coordinator or a fallback node keeps the writes that a replica missed.
 //!
-//! Where they are kept is not the node's business: it hands them out ([`Output::KeepHint`]) and takes them back when the
-//! owner can be reached ([`Input::Replay`](crate::Input::Replay)). A hint never counts to a [`Level`](crate::Level); to a
-//! [`Sloppy`](crate::Sloppy) write it counts when it is kept.
+//! The driver stores hints ([`Output::KeepHint`]) and replays them ([`Input::Replay`](crate::Input::Replay)). A stored
+//! hint counts toward a [`Sloppy`](crate::Sloppy) write, but not toward a [`Level`](crate::Level).
 
 use std::collections::{BTreeMap, BTreeSet};
 

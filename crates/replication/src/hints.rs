@@ -1,4 +1,4 @@
-//! The shelf: hints that are kept for owners until these can be reached.
+//! The hinted-handoff queue.
 
 mod log;
 mod memory;
@@ -22,12 +22,14 @@ use crate::key::{Key, KeyspaceId};
 use crate::storage::StorageError;
 use crate::wire::{Reader, WireError};
 
-/// Keeps what [`Output::KeepHint`](crate::Output::KeepHint) hands out, and says what to bring back with
-/// [`Input::Replay`](crate::Input::Replay), and when: within [`HintLimits`], first one to see whether the owner is there, then
-/// as many as the rate allows. One that its owner refuses is put aside for five minutes, and dropped if others need the room.
-/// [`Store`](crate::Store) has one; a driver of your own may.
+/// The hinted-handoff queue, for custom drivers. [`Store`](crate::Store) has one built in.
 ///
-/// Time is told as the node's (`now`), and where hints age as the wall clock's (`wall`), which goes on over restarts.
+/// It stores hints from [`Output::KeepHint`](crate::Output::KeepHint) and schedules them for
+/// [`Input::Replay`](crate::Input::Replay) within [`HintLimits`]. It probes a replica with one hint, then replays at
+/// the configured rate. A rejected hint is retried after five minutes, or dropped if its space is needed.
+///
+/// `now` is the node's monotonic time. `wall` is the wall clock, which measures a hint's age across restarts.
+#[doc(alias("hinted handoff", "hint queue"))]
 pub struct Shelf {
     log: Box<dyn HintLog>,
     limits: HintLimits,
@@ -80,23 +82,23 @@ enum State {
     Done,
 }
 
-/// What became of a hint that was brought back.
+/// The result of replaying a hint.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Delivery {
-    /// The owner has it; if that owns the key no more, one of the owners of today has.
+    /// The target stored the record. If it no longer replicates the key, a current replica did.
     Done,
-    /// The owner is there and refuses this one, as it will again: it doesn't know the keyspace, or the record is too large.
+    /// The target rejected this hint and would do so again: the keyspace is unknown or the record is too large.
     Refused,
-    /// There was no answer, or the owner takes no hints for now.
+    /// The target did not answer, or cannot accept hints now.
     Unanswered,
 }
 
-/// A hint to bring back: the fields of [`Input::Replay`](crate::Input::Replay).
+/// A hint that is due for replay, with the fields of [`Input::Replay`](crate::Input::Replay).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Due {
-    /// To be handed back with [`Shelf::replayed`].
+    /// The ID to pass to [`Shelf::replayed`].
     pub id: HintId,
-    /// For whom.
+    /// The target replica.
     pub owner: NodeId,
     /// The key.
     pub key: Key,
@@ -105,11 +107,11 @@ pub struct Due {
 }
 
 impl Shelf {
-    /// With what a log still holds.
+    /// Creates a queue with the hints recovered from `log`.
     ///
     /// # Errors
     ///
-    /// If the log can't be read.
+    /// Fails if the log cannot be read.
     pub fn new(mut log: Box<dyn HintLog>, limits: HintLimits) -> Result<Self, StorageError> {
         let mut rows: BTreeMap<NodeId, Row> = BTreeMap::new();
         for KeptHint { owner, index, bytes } in log.recover()? {
@@ -126,12 +128,12 @@ impl Shelf {
         Ok(Self { log, limits, rows, flying: BTreeMap::new(), last: 0, next, has_failed: false })
     }
 
-    /// How many hints there are.
+    /// The number of undelivered hints.
     pub fn len(&self) -> usize {
         self.rows.values().map(|row| row.left).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -141,11 +143,12 @@ impl Shelf {
         self.log.blocks()
     }
 
-    /// Keeps a hint, if there is room for its owner. It survives a crash only after [`sync`](Self::sync).
+    /// Stores a hint, which is durable after [`sync`](Self::sync). Returns `false` if there is no space or the log
+    /// failed earlier.
     ///
     /// # Errors
     ///
-    /// If the log fails. The hint is not kept.
+    /// Fails if the log fails. The hint is not stored.
     pub fn keep(
         &mut self,
         wall: Time,
@@ -180,21 +183,23 @@ impl Shelf {
         Ok(true)
     }
 
-    /// Makes durable what was kept and dropped.
+    /// Makes earlier changes durable.
     ///
     /// # Errors
     ///
-    /// If the log fails: nothing that was kept since the last time counts. From then on nothing is kept.
+    /// Fails if the log fails. Treat hints since the last sync as not stored. After any error other than a full disk,
+    /// the queue accepts no more hints.
     pub fn sync(&mut self) -> Result<(), StorageError> {
         // A full disk may have room again.
         self.log.sync().inspect_err(|error| self.has_failed |= !matches!(error, StorageError::Full))
     }
 
-    /// Which hints are to be brought back now. To be asked about ten times a second; hints that are not due cost nothing.
+    /// Drops expired hints and returns those to replay now. Call it about every 100 ms. Hints that are not due add no
+    /// cost.
     ///
     /// # Errors
     ///
-    /// If the log fails.
+    /// Fails if the log fails.
     pub fn due(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
         if self.has_failed {
             return Ok(Vec::new());
@@ -235,7 +240,7 @@ impl Shelf {
         Ok(due)
     }
 
-    /// What became of a hint that was brought back.
+    /// Records the result of a replay.
     pub fn replayed(&mut self, now: Time, id: HintId, delivery: Delivery) {
         let Some((owner, index)) = self.flying.remove(&id) else { return };
         let Some(row) = self.rows.get_mut(&owner) else { return };

@@ -1,4 +1,4 @@
-//! What goes into a node and what comes out.
+//! Inputs and outputs of the sans-IO state machine.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId, Time};
@@ -10,173 +10,173 @@ use crate::operation::{Failure, Operation, OperationId, Success};
 use crate::storage::{Scanned, StateName, Write};
 use crate::view::View;
 
-/// What can happen to a [`Node`](crate::Node).
+/// An input to the sans-IO [`Node`](crate::Node).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
     Message {
-        /// From whom, as the transport knows.
+        /// The sender, as identified by the transport.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// Time has passed. Harmless when early or late.
+    /// The timer fired. Early or late delivery is safe.
     Deadline,
-    /// What the wall clock shows now, in time since the start of 1970. Tell it at first and then every second or so; in
-    /// between the node counts on. Last-writer writes are refused until it is known.
+    /// The wall clock, as time since the Unix epoch. Send it at startup and about once a second; the node extrapolates
+    /// in between. Last-writer-wins writes fail until the first reading.
     Wall(Time),
-    /// The application wants something done. Answered exactly once, by [`Output::Reply`].
+    /// A client operation, answered by exactly one [`Output::Reply`].
     Operate {
-        /// Chosen by the driver, unique within the boot.
+        /// An ID chosen by the driver, unique within this process incarnation.
         id: OperationId,
-        /// What.
+        /// The operation.
         operation: Operation,
     },
-    /// What an [`Output::Load`] asked for.
+    /// The result of an [`Output::Load`].
     Loaded {
-        /// As in the request.
+        /// Copied from the request.
         key: Key,
         /// The record; `None` if there is none.
         record: Option<Bytes>,
     },
-    /// What an [`Output::Scan`] asked for.
+    /// The result of an [`Output::Scan`].
     Scanned {
-        /// As in the request.
+        /// Copied from the request.
         id: ScanId,
         /// The records.
         scanned: Scanned,
     },
-    /// The write and all before it are durable. Completions may be skipped: the newest stands for all.
+    /// This write and all earlier ones are durable. It is enough to report the newest.
     Persisted(WriteId),
-    /// What became of an [`Output::KeepHint`]: whether it is kept, durably if hints are to survive.
+    /// The result of an [`Output::KeepHint`]. With a durable hint log, send it after the sync.
     HintKept {
-        /// As in the request.
+        /// Copied from the request.
         id: HintId,
-        /// Whether it is kept. Not, if there is no room.
+        /// Whether the hint was stored; `false` if there was no space.
         kept: bool,
     },
-    /// A hint whose owner may be reached: answered by [`Output::Replayed`].
+    /// Replays a hint to its target. Answered by [`Output::Replayed`].
     Replay {
-        /// Chosen by whoever keeps hints.
+        /// An ID chosen by the hint queue.
         id: HintId,
-        /// For whom it is.
+        /// The target replica.
         owner: NodeId,
         /// The key.
         key: Key,
         /// The record.
         record: Bytes,
     },
-    /// There is a new view. An older one changes nothing. One that ends a change is taken over when all members to be have been
-    /// filled.
+    /// A new membership view; older views are ignored. A view that completes a change takes effect once all its members
+    /// have caught up.
     View(View),
-    /// This node is to be filled without another, which has lost its storage for good, too: what only the two of them had is
-    /// lost, even if a quorum had acknowledged it.
+    /// Stop waiting for state transfer from a node that also lost its storage. Writes that only these two nodes held
+    /// are lost, even if a quorum acknowledged them.
     Forsake(NodeId),
-    /// A failure detector's opinion of a node has changed.
+    /// The failure detector's verdict on a node changed.
     Suspicion {
-        /// Of whom.
+        /// The monitored node.
         node: NodeId,
         /// Whether it is suspected to have failed.
         suspected: bool,
     },
 }
 
-/// What a [`Node`](crate::Node) wants done. To be carried out in the order given.
+/// An action that a [`Node`](crate::Node) requests from its driver. Execute outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.
     Send {
-        /// To whom; never to the node itself.
+        /// The recipient, which is never this node.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
-        /// How urgent it is.
+        /// The transport lane to use.
         urgency: Urgency,
     },
-    /// Write the batch, sync, then tell with [`Input::Persisted`]. Writes are done in order. If it fails, the node ends.
+    /// Write the batch, sync, then send [`Input::Persisted`]. Keep writes in order, and stop the node if one fails.
     Persist {
-        /// Its name.
+        /// The ID to report on completion.
         id: WriteId,
-        /// The batch, to be written wholly or not at all.
+        /// The writes to apply atomically.
         batch: Vec<Write>,
     },
-    /// Read the record of a key as of the writes that were handed out before, and tell with [`Input::Loaded`].
+    /// Read a record and send [`Input::Loaded`]. The read must see all earlier writes.
     Load {
         /// The key.
         key: Key,
     },
-    /// Read a part of a keyspace as of the writes that were handed out before, and tell with [`Input::Scanned`].
+    /// Scan part of a keyspace and send [`Input::Scanned`]. The scan must see all earlier writes.
     Scan {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         id: ScanId,
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The first key.
+        /// The first key, inclusive.
         from: Bytes,
-        /// How many bytes of records at the most, but at least one.
+        /// The size limit in bytes. The first record is returned even if it is larger.
         bytes_max: usize,
     },
-    /// Keep a record for a node that can't be reached, and tell with [`Input::HintKept`].
+    /// Store a hint for an unreachable replica and send [`Input::HintKept`].
     KeepHint {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         id: HintId,
-        /// For whom.
+        /// The target replica.
         owner: NodeId,
         /// The key.
         key: Key,
-        /// The record. A later one for the same owner and key is to be kept beside it, or merged with it.
+        /// The record. A later hint for the same replica and key must be stored too or merged, not substituted.
         record: Bytes,
     },
-    /// What became of an [`Input::Replay`].
+    /// The result of an [`Input::Replay`].
     Replayed {
-        /// As in the request.
+        /// Copied from the request.
         id: HintId,
-        /// Whether the owner has it. Otherwise it is to be tried again later.
+        /// Whether the hint was delivered. If not, retry later.
         delivered: Delivery,
     },
-    /// What came of an operation.
+    /// The result of a client operation.
     Reply {
-        /// Which.
+        /// The operation's ID.
         id: OperationId,
-        /// What.
+        /// The result.
         result: Result<Success, Failure>,
     },
-    /// Something that an observer would want to know.
+    /// An event for logs and metrics.
     Event(Event),
 }
 
-/// Which lane a message is for.
+/// The priority of a message, which selects its transport lane.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Urgency {
-    /// An operation waits for it.
+    /// Latency-sensitive traffic.
     Normal,
-    /// Streams of data.
+    /// Background data transfer.
     Bulk,
 }
 
-/// Names a write: no late completion of an earlier run counts for it.
+/// Identifies a storage write. Completions from an earlier process incarnation do not match it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WriteId {
-    /// The process.
+    /// The process incarnation.
     pub boot: BootId,
-    /// Counts its writes, from one on.
+    /// The sequence number, starting at 1.
     pub sequence: u64,
 }
 
-/// Names a scan within a boot.
+/// Identifies a scan within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ScanId(pub u64);
 
-/// Names a hint within a boot: the node's number for one that it hands out, the keeper's for one that comes back.
+/// Identifies a hint within a process incarnation. The node assigns it for storing, the hint queue for replay.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct HintId(pub u64);
 
-/// What a node is started from, as its storage tells it.
+/// The stored state from which a node starts.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The storage.
+    /// The store ID.
     pub store: StoreId,
-    /// All pieces of state that were written, in any order.
+    /// All metadata entries, in any order.
     pub states: Vec<(StateName, Bytes)>,
 }
 
@@ -198,64 +198,67 @@ pub(crate) const STATE_DOTS: StateName = StateName(7);
 /// How far a filling is.
 pub(crate) const STATE_FILLING: StateName = StateName(8);
 
-/// Something that an observer would want to know.
+/// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The node has another view.
+    /// The node adopted a new membership view.
     View {
-        /// Its epoch.
+        /// The view's epoch.
         epoch: u64,
     },
-    /// The node has all that it is to own in this view: its word counts, and a change can be completed.
+    /// State transfer finished: the node holds its keys for this view and no longer delays a membership change.
     Filled {
-        /// The epoch.
+        /// The view's epoch.
         epoch: u64,
     },
-    /// The node has lost its storage, or is new: it is being filled.
+    /// State transfer to this node started, because it is new or lost its storage.
     Filling {
-        /// The epoch.
+        /// The view's epoch.
         epoch: u64,
     },
-    /// A node has come back with another store.
+    /// A node returned with new storage.
     Replaced {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// The store it has now.
+        /// Its new store ID.
         store: StoreId,
     },
-    /// A read has found owners that were behind, and sent them what they lacked.
+    /// Read repair sent a record to stale replicas.
     Repaired {
         /// The key.
         key: Key,
-        /// How many owners.
+        /// The number of stale replicas.
         owners: usize,
     },
-    /// Two owners have compared what they have, and send each other what the other lacks. Told where they differ.
+    /// Anti-entropy found differences from a peer and is exchanging the records.
     Compared {
-        /// With whom.
+        /// The peer.
         peer: NodeId,
-        /// How many records only this node has, or has another version of.
+        /// The number of record versions that only this node holds.
         ours: usize,
-        /// How many the other.
+        /// The number that only the peer holds.
         theirs: usize,
     },
-    /// A record in the storage can't be read, or was stamped by this node while its clock was wrong. It is taken from the
-    /// other owners again.
+    /// A stored record is corrupt, or this node timestamped it while its clock was wrong. The node fetches it from the
+    /// other replicas.
+    ///
+    /// A consensus record cannot be repaired this way, because only this node knew its Paxos promises. Replace the
+    /// node's storage.
     Damaged {
         /// Its key.
         key: Key,
     },
-    /// The [`MergeFn`](crate::MergeFn) of a keyspace has panicked on the values of a key, which stay siblings.
+    /// The keyspace's [`MergeFn`](crate::MergeFn) panicked. The key's values remain siblings.
     Unmerged {
         /// The key.
         key: Key,
     },
-    /// A message made no sense, and was dropped.
+    /// An invalid message or view was dropped.
     Refused {
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// Why.
+        /// Why it was dropped.
         reason: &'static str,
     },
 }

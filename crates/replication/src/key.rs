@@ -6,20 +6,19 @@ use bytes::Bytes;
 use quorate_core::StoreId;
 use siphasher::sip::SipHasher13;
 
-/// Names a keyspace: all its keys are replicated in one manner, which is fixed when it is first used.
+/// Identifies a keyspace: a namespace of keys that share one consistency mode.
 ///
-/// Records carry the manner of their keyspace, and a replica refuses a request of another manner, so that two programs
-/// that disagree about a keyspace can't mix what must not be mixed.
+/// The mode cannot change after first use. Records carry it, and replicas reject requests that use another mode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct KeyspaceId(u32);
 
 impl KeyspaceId {
-    /// The keyspace of this number.
+    /// Creates an ID from a number.
     pub const fn new(id: u32) -> Self {
         Self(id)
     }
 
-    /// Its number.
+    /// Returns the number.
     pub const fn get(self) -> u32 {
         self.0
     }
@@ -31,7 +30,7 @@ impl fmt::Display for KeyspaceId {
     }
 }
 
-/// A key: its bytes, and the keyspace in which they stand. A clone costs a reference count.
+/// A key and its keyspace. Cloning does not copy the bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
     /// The keyspace.
@@ -41,10 +40,10 @@ pub struct Key {
 }
 
 impl Key {
-    /// The longest key.
+    /// The maximum key length in bytes.
     pub const BYTES_MAX: usize = 4096;
 
-    /// A key of a keyspace.
+    /// Creates a key in `keyspace`.
     pub fn new(keyspace: KeyspaceId, bytes: impl Into<Bytes>) -> Self {
         Self { keyspace, bytes: bytes.into() }
     }

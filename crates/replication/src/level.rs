@@ -1,4 +1,4 @@
-//! How many owners must have answered, as values that can be reasoned about.
+//! Consistency levels.
 
 mod analysis;
 
@@ -6,46 +6,45 @@ pub use analysis::{Levels, Shape};
 
 use crate::view::Zone;
 
-/// How many owners of a key must have answered before an operation counts.
+/// A consistency level: how many replicas of a key must answer for an operation to succeed.
 ///
-/// A level is strict: it is met by owners alone, each counted once, and never by a node that stands in for one. Standing
-/// in is [`Sloppy`], which is another type because it promises less. While the membership changes, a level is to be met
-/// among the old owners and among the new.
-///
-/// What the levels promise together is computed by [`Levels`].
+/// Levels are strict: each replica counts once, and fallback nodes count only for [`Sloppy`] writes. During a
+/// membership change, both the old and the new replicas must meet the level. [`Levels`] computes what a read level and
+/// a write level guarantee together.
+#[doc(alias("consistency level", "ConsistencyLevel", "tunable consistency"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
 pub enum Level {
-    /// This many, from one on. More than there are owners can't be met: the operation is unavailable.
+    /// This many replicas, at least one. If the key has fewer replicas, the operation fails as unavailable.
     AtLeast(u8),
-    /// More than half: with `n` owners, `n / 2 + 1`.
+    /// A majority: `n / 2 + 1` of `n` replicas.
     Quorum,
-    /// All.
+    /// All replicas.
     All,
-    /// This many of the coordinator's own zone.
+    /// This many replicas in the coordinator's zone.
     LocalAtLeast(u8),
-    /// More than half of those in the coordinator's own zone.
+    /// A majority of the replicas in the coordinator's zone.
     LocalQuorum,
-    /// More than half in each zone that has owners.
+    /// A majority in each zone that has replicas.
     EachQuorum,
 }
 
 impl Level {
-    /// Any one.
+    /// Any one replica.
     pub const ONE: Self = Self::AtLeast(1);
-    /// Any two.
+    /// Any two replicas.
     pub const TWO: Self = Self::AtLeast(2);
-    /// Any three.
+    /// Any three replicas.
     pub const THREE: Self = Self::AtLeast(3);
-    /// More than half.
+    /// A majority of the replicas.
     pub const QUORUM: Self = Self::Quorum;
-    /// All.
+    /// All replicas.
     pub const ALL: Self = Self::All;
-    /// Any one of the coordinator's own zone.
+    /// Any one replica in the coordinator's zone.
     pub const LOCAL_ONE: Self = Self::LocalAtLeast(1);
-    /// More than half of the coordinator's own zone.
+    /// A majority of the replicas in the coordinator's zone.
     pub const LOCAL_QUORUM: Self = Self::LocalQuorum;
-    /// More than half in each zone.
+    /// A majority in each zone that has replicas.
     pub const EACH_QUORUM: Self = Self::EachQuorum;
 
     /// How many it needs of so many owners, wherever they are; `None` if it depends on where.
@@ -63,7 +62,7 @@ impl Level {
         matches!(self, Self::LocalAtLeast(_) | Self::LocalQuorum)
     }
 
-    /// What the level demands of owners that are spread over zones as `shape` says.
+    /// Returns the replies required from replicas placed as `shape`, for a coordinator in zone `local`.
     pub fn demands(self, shape: &Shape, local: Zone) -> Vec<Demand> {
         let all = usize::from(shape.owners());
         let here = usize::from(shape.owners_in(local));
@@ -86,24 +85,27 @@ impl Level {
     }
 }
 
-/// A part of what a level demands: so many of the owners, in all or in one zone.
+/// One requirement of a consistency level: a number of replies, overall or from one zone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Demand {
     /// The zone; `None` for all.
     pub zone: Option<Zone>,
-    /// How many owners there are.
+    /// The number of replicas.
     pub owners: usize,
     /// How many of them must answer.
     pub needed: usize,
 }
 
-/// How many nodes must have taken a write, owners or not.
+/// A sloppy quorum: how many nodes must accept a write, whether or not they are replicas of the key.
 ///
-/// A node that is no owner keeps the write as a hint, and hands it over when the owner is back. Until then readers of the
-/// owners don't see it, at whatever level they read, and if the node is lost, so is the write. It is therefore no
-/// [`Level`], can't be compared with one, and its result says how many of those that answered were owners.
+/// A fallback node stores the write as a hint and delivers it when the replica returns. Reads at any [`Level`] do not
+/// see hints. The write's result reports how many true replicas hold it.
+///
+/// A write that exists only as hints is lost if the hints are lost or [expire](crate::HintLimits::life). By default
+/// hints are in memory, even with durable storage: use `HintsOnDisk` to keep them across restarts.
+#[doc(alias = "sloppy quorum")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Sloppy {
-    /// How many nodes, from one to as many as a key has owners.
+    /// The number of nodes, from 1 to the replication factor.
     pub nodes: u8,
 }

@@ -1,4 +1,41 @@
-#![doc = include_str!("../README.md")]
+//! Embeddable key-value replication: leaderless quorums, single-leader and multi-leader.
+//!
+//! The crate root holds the leaderless (Dynamo-style) store. Start a [`Store`] on each node, then get a handle for a
+//! keyspace. Each keyspace has one consistency mode ([`Manner`]).
+//!
+//! | Task | Use |
+//! |---|---|
+//! | Keep or merge concurrent writes | [`Causal`] |
+//! | Last-writer-wins | [`LastWriter`] |
+//! | Linearizable reads and writes | [`Register`] |
+//! | Compare-and-set | [`Consensus`] |
+//! | Tune consistency | [`Level`], [`Sloppy`], [`Session`] |
+//! | Tune hinted handoff, read repair and anti-entropy | [`HandOff`], [`Repair`], [`AntiEntropy`] |
+//! | Add or remove nodes | [`View`], [`Store::change`] |
+//! | One primary with read replicas | [`single_leader`] |
+//! | Local writes in several regions | [`multi_leader`] |
+//! | Another storage engine | [`Storage`], [`conformance`] |
+//! | Another runtime, or a simulator | the sans-IO [`Node`] |
+//!
+//! In API names, an *owner* is a replica of a key, *fill* is state transfer, and *found* is bootstrap. A *store ID*
+//! identifies one node's storage and changes when the storage is wiped.
+//!
+//! # Example
+//!
+#![doc = concat!("```\n", include_str!("../examples/hello_replication.rs"), "```")]
+//!
+//! # Before deploying
+//!
+//! Nodes trust all peers that the transport accepts. They do not detect swapped data files or mismatched
+//! configurations, and restoring a backup is unsafe: each can destroy data. See `docs/operations.md` in this crate.
+//! The same directory has `consistency.md`, `design.md` and `testing.md`.
+//!
+//! # Features
+//!
+//! - `driver` (default): [`Store`], [`single_leader::Replica`] and [`multi_leader::Site`] on Tokio.
+//! - `redb`: `Redb`, for records on disk. Requires Rust 1.90.
+//! - `wal`: `HintsOnDisk`, for hints that survive a restart.
+
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -79,3 +116,7 @@ pub use {
         Siblings, StartError, Store, StoreError,
     },
 };
+
+#[cfg(all(doctest, feature = "driver"))]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -3,28 +3,31 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-/// How the keys of a keyspace are kept, fixed for all of them and for good.
+/// The consistency mode of a keyspace, which cannot change.
 ///
-/// The four never mix on a key: a compare-and-set that a plain write can slip past is none. Every record and every request
-/// says its manner, and a replica refuses one that is not its own keyspace's.
+/// Modes do not mix, because a plain write could bypass a compare-and-set. Records and requests carry their mode, and
+/// replicas reject a mismatch.
+#[doc(alias("consistency mode", "consistency model"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Manner {
-    /// Concurrent writes are all kept, as siblings, until somebody who has seen them writes again. No acknowledged write
-    /// is lost, unless all owners that had acknowledged it are: at level ONE that may be a single one.
+    /// Concurrent writes are kept as siblings until a client that has read them writes again. An acknowledged write
+    /// survives as long as one replica that holds it does; at level `ONE` there may be only one.
     Causal,
-    /// The write with the latest hybrid time wins. Simple, small, and of two concurrent writes one is lost.
+    /// Last-writer-wins by hybrid logical clock. Records are small, and one of two concurrent writes is lost.
     ///
-    /// A write through a node whose clock is behind may be stamped earlier than one that was acknowledged before it. If owners tell
-    /// that they had a later value before the write was sent, it gets another stamp and is written once more, so that it is not lost. As
-    /// long as clocks differ, by [`Config::drift_max`](crate::Config::drift_max) at most, these exceptions remain:
+    /// A coordinator with a slow clock can give a write an earlier timestamp than an already acknowledged one. If
+    /// replicas report that they held a later value before the write was sent, it is repeated with a new timestamp.
+    /// With clock skew up to [`Config::drift_max`](crate::Config::drift_max), these anomalies remain:
     ///
-    /// * The write is lost all the same if the other one came to the owners so shortly before it that their answers take
-    ///   longer; and in a session also if an owner has missed the other one, or doesn't answer within
-    ///   [`Config::resend_after`](crate::Config::resend_after). It is never lost to what its own session has seen.
-    /// * Who reads a write that was made without a session before it has its last stamp, from fewer owners than a quorum, and
-    ///   writes the key then, may see the first write come again.
+    /// - The write is still lost if the earlier one reached the replicas less than one response time before. This also
+    ///   affects a delete in the same millisecond through another coordinator.
+    /// - In a session, it is also lost if a replica missed the earlier write or does not answer within
+    ///   [`Config::resend_after`](crate::Config::resend_after). It does not lose to a value that its own session has
+    ///   seen.
+    /// - A client can read a sessionless write from less than a quorum before it gets its final timestamp, overwrite
+    ///   it, and see it reappear.
     ///
-    /// Where that matters, take [`Causal`](Self::Causal) keys or registers.
+    /// If these matter, use [`Causal`](Self::Causal) keys or registers.
     LastWriter,
     /// A linearizable register, read and written without consensus (Attiya, Bar-Noy, Dolev 1995).
     Register,
@@ -64,15 +67,15 @@ impl fmt::Display for Manner {
     }
 }
 
-/// Makes one value of two that were written concurrently.
+/// Merges two concurrent values, like the join of a state-based CRDT.
 ///
-/// It must be commutative, associative and idempotent, or replicas that merge in different orders never agree again:
-/// [`conformance::merge`](crate::conformance::merge) tests that.
-/// A plain function, so that a node stays a plain value.
+/// It must be commutative, associative and idempotent, or replicas may not converge. Test it with
+/// [`conformance::merge`](crate::conformance::merge). It is a function pointer so that nodes can be cloned.
 ///
-/// It is given whatever was written, also by mistake, and must not panic. Values on which it does are not merged: they stay siblings,
-/// which readers get as such, and [`Event::Unmerged`](crate::Event::Unmerged) is told, until a write replaces them. Where panics abort,
-/// each such read ends a process.
+/// It receives any bytes that clients wrote, and should not panic. If it does, readers get the siblings and the node
+/// emits [`Event::Unmerged`](crate::Event::Unmerged) until a write replaces them. With `panic = "abort"`, each such
+/// read ends a process.
+#[doc(alias = "CRDT")]
 pub type MergeFn = fn(&[u8], &[u8]) -> Bytes;
 
 /// Merges all values into one; `None` if the function panics.
@@ -88,26 +91,26 @@ pub(crate) fn merge_all<'a>(
     })
 }
 
-/// How a keyspace is kept.
+/// A keyspace's consistency mode and optional merge function.
 #[derive(Clone, Copy, Debug)]
 pub struct Keyspace {
-    /// The manner.
+    /// The consistency mode.
     pub manner: Manner,
-    /// For causal keyspaces: merges siblings, so that readers see one value. `None` hands them out as they are.
+    /// Merges the siblings of a causal keyspace into one value. With `None`, readers get all siblings.
     pub merge: Option<MergeFn>,
 }
 
 impl Keyspace {
-    /// Causal, siblings are handed out.
+    /// A causal keyspace whose reads return siblings.
     pub const CAUSAL: Self = Self { manner: Manner::Causal, merge: None };
-    /// The latest write wins.
+    /// A last-writer-wins keyspace.
     pub const LAST_WRITER: Self = Self { manner: Manner::LastWriter, merge: None };
     /// A linearizable register.
     pub const REGISTER: Self = Self { manner: Manner::Register, merge: None };
     /// A linearizable register with compare-and-set.
     pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
 
-    /// Causal, siblings are merged.
+    /// A causal keyspace whose siblings are combined by `merge`.
     pub const fn merged(merge: MergeFn) -> Self {
         Self { manner: Manner::Causal, merge: Some(merge) }
     }

@@ -1,4 +1,4 @@
-//! What nodes say to each other.
+//! Messages of the leaderless protocol.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,41 +14,40 @@ use crate::session::Dependencies;
 use crate::version::Ordinal;
 use crate::view::View;
 
-/// What a node sends to another. Encoded by [`wire`](crate::wire).
+/// A message of the leaderless protocol, encoded by [`wire`](crate::wire).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The sender's store: what it promises is bound to it.
+    /// The sender's store ID, to which its acknowledgements are bound.
     pub store: StoreId,
-    /// What it takes the cluster to be.
+    /// The sender's epoch.
     pub epoch: Epoch,
-    /// What it says.
+    /// The payload.
     pub body: Body,
 }
 
-/// Which cluster a promise holds in: acknowledgements of different epochs are never added up.
+/// The version of the cluster configuration. Acknowledgements from different epochs are not counted together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Epoch {
-    /// The view's.
+    /// The epoch of the [`View`].
     pub view: u64,
     /// The hash of the [`Roster`].
     pub roster: u64,
 }
 
-/// Which store each node is known by.
+/// The registered store ID of each node.
 ///
-/// A node whose storage was wiped comes back with a new store and registers it at its peers, a generation later. As the
-/// roster's hash is part of the [`Epoch`], no operation can count a promise that went with the old store together with
-/// one that was made after.
+/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part of the
+/// [`Epoch`], so an acknowledgement from the lost storage cannot form a quorum with later ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
-    /// By node: generation and store.
+    /// The generation and store ID of each node.
     pub stores: BTreeMap<NodeId, (u32, StoreId)>,
 }
 
-/// Names a request, so that its answer is told from others: one round of one operation of one process.
+/// Matches a reply to its request: one round of one operation in one process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CallId {
-    /// The coordinator's process.
+    /// The coordinator's process incarnation.
     pub boot: BootId,
     /// The operation.
     pub operation: u64,
@@ -56,166 +55,166 @@ pub struct CallId {
     pub attempt: u32,
 }
 
-/// What a message says.
+/// The payload of a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
-    /// A coordinator asks an owner.
+    /// A request from a coordinator to a replica.
     Request {
-        /// Names the request.
+        /// The request ID.
         call: CallId,
-        /// About which key.
+        /// The key.
         key: Key,
-        /// What the coordinator takes its keyspace to be.
+        /// The consistency mode that the coordinator expects.
         manner: Manner,
-        /// What it asks.
+        /// The requested action.
         ask: Ask,
     },
-    /// The answer.
+    /// A replica's reply.
     Reply {
-        /// To which request.
+        /// The request ID.
         call: CallId,
-        /// The answer.
+        /// The result.
         answer: Answer,
     },
     /// A newer view.
     View(View),
-    /// The stores that the sender knows nodes by.
+    /// The sender's roster.
     Roster(Roster),
-    /// Registers the sender's store, in place of any that the node had before.
+    /// Registers the sender's store ID, replacing any earlier one.
     Register {
-        /// The generation it takes itself to be.
+        /// The generation that the sender claims.
         generation: u32,
     },
-    /// Asks for the records that the sender owns: it is being filled.
+    /// Requests a page of the sender's keys for state transfer.
     Pull {
-        /// Which of its fillings.
+        /// The state transfer's ID.
         fill: u64,
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The first key.
+        /// The first key, inclusive.
         from: Bytes,
-        /// How many bytes of records at the most, but at least one record.
+        /// The size limit in bytes. The first record is returned even if it is larger.
         bytes_max: u32,
     },
-    /// What was pulled.
+    /// A page of state transfer.
     Pulled {
-        /// Which filling.
+        /// The state transfer's ID.
         fill: u64,
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// Where it was asked to begin.
+        /// The requested first key.
         from: Bytes,
         /// Keys and records.
         records: Vec<(Bytes, Bytes)>,
-        /// Where to go on; `None` at the keyspace's end.
+        /// The start of the next page; `None` at the end of the keyspace.
         next: Option<Bytes>,
     },
-    /// How far the sender has been filled.
+    /// Reports the sender's state transfer progress.
     Standing {
-        /// The last epoch as of which it has all that it owns, or is to own.
+        /// The latest view epoch for which the sender has caught up.
         filled: u64,
-        /// Whether it wants to know the same of the other.
+        /// Whether the recipient should report its own progress.
         asks: bool,
     },
-    /// Two owners compare what they have of the keys that they own together.
+    /// An anti-entropy message about the keys of one replica set.
     Compare {
-        /// Which session of the one that asks.
+        /// The initiator's session ID.
         session: u64,
-        /// All owners of these keys, in order.
+        /// The replica set, sorted.
         set: Vec<NodeId>,
-        /// What it is.
+        /// The message's role in the session.
         say: Say,
-        /// In the layout of [`reconcile`](crate::reconcile).
+        /// The encoded [`reconcile`](crate::reconcile) message.
         bytes: Bytes,
     },
 }
 
-/// What is said in a comparison.
+/// The role of an anti-entropy message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Say {
-    /// By the one that asks.
+    /// A message from the initiator.
     Question,
-    /// By the other.
+    /// A reply from the responder.
     Answer,
-    /// By the one that asks, at the end: which records it wants.
+    /// The initiator's final request for the records that it lacks.
     Request,
 }
 
-/// What a coordinator asks an owner.
+/// A coordinator's request to a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ask {
-    /// The record.
+    /// Return the record.
     Read,
-    /// The record's digest.
+    /// Return the record's digest.
     Digest,
-    /// The tag of a register.
+    /// Return the register's tag.
     Tag,
-    /// To merge a record into its own.
+    /// Merge this record into the stored one.
     Write {
         /// The record.
         record: Bytes,
     },
-    /// To make a dot for a causal value, and put it.
+    /// Assign a dot (a unique version) to a causal write, and store it.
     Mint {
-        /// What the writer has seen.
+        /// The writer's causal context.
         context: Box<VersionVector>,
-        /// Of the writes that it has seen, those that may turn up again under another dot: 80 at the most.
+        /// IDs of up to 80 observed writes that may reappear under a second dot.
         writes: Vec<u64>,
         /// The value; `None` deletes.
         value: Option<Bytes>,
-        /// What the writer depends on.
+        /// The writer's session dependencies.
         dependencies: Dependencies,
-        /// Whether another owner was asked, too, and may make one.
+        /// Whether another replica was also asked and may assign a second dot.
         is_doubled: bool,
     },
-    /// To promise a ballot.
+    /// Paxos phase 1: promise a ballot.
     Prepare {
         /// The ballot.
         ballot: Ordinal,
     },
-    /// To accept a value.
+    /// Paxos phase 2: accept a proposal.
     Accept {
-        /// The value, with its ballot and the changes that led to it.
+        /// The value, its ballot, and the latest change of up to eight proposers.
         proposal: Bytes,
-        /// The ballot to promise with it, so that the same proposer needs no prepare next time.
+        /// The next ballot to promise, which lets the same proposer skip phase 1.
         promise: Option<Ordinal>,
     },
-    /// To keep a record for another node, which can't be reached.
+    /// Store a hint for an unreachable replica.
     Hint {
-        /// For whom.
+        /// The target replica.
         owner: NodeId,
         /// The record.
         record: Bytes,
     },
-    /// To remove a record that holds nothing any more, if it is still exactly this one.
+    /// Purge a tombstone if it is unchanged.
     Purge {
         /// The digest of the record.
         digest: u128,
     },
 }
 
-/// What an owner answers.
+/// A replica's reply to a coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// The record, if there is one. To [`Ask::Mint`], the record with the new value in it, which is durable.
+    /// The record, if any. For [`Ask::Mint`], the durable record that includes the new value.
     Record(Option<Bytes>),
     /// The record's digest; zero without one.
     Digest(u128),
-    /// The tag of a register.
+    /// The register's tag.
     Tag(Ordinal),
-    /// It is durable: written, accepted, kept as a hint, or purged.
+    /// The write, acceptance, hint or purge is durable.
     Done,
-    /// Promised; and what was accepted before, as a record.
+    /// The ballot is promised. Carries the previously accepted record, if any.
     Promised(Option<Bytes>),
-    /// Another ballot was promised.
+    /// The replica has promised this competing ballot.
     Outbid(Ordinal),
-    /// To [`Ask::Write`]: the last-writer value that is here has a later stamp.
+    /// For [`Ask::Write`]: the stored last-writer-wins value has a later timestamp.
     Later {
-        /// Its stamp.
+        /// The stored value's timestamp.
         stamp: HybridStamp,
-        /// How long it has been here at least.
+        /// A lower bound on how long the replica has held it.
         held: Duration,
     },
-    /// It was not done, and never will be.
+    /// The replica rejected the request.
     Refused(Refusal),
 }

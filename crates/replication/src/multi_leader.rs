@@ -1,8 +1,8 @@
-//! Several sites take writes, and pass them on to each other.
+//! Multi-leader (active-active) replication: each site accepts writes and replicates them asynchronously.
 //!
 //! ```
 //! use std::sync::Arc;
-//! use quorate_core::{ClusterId, NodeId};
+//! use quorate_replication::{ClusterId, NodeId};
 //! use quorate_replication::{MemoryStorage, multi_leader::{Config, Site}};
 //! use quorate_transport::MemoryNetwork;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -16,46 +16,50 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # What is guaranteed
+//! # Guarantees
 //!
-//! - A site answers by itself, whatever becomes of the others. What it has acknowledged is on its disk, and reaches
-//!   every site that a way of links leads to.
-//! - Sites that have heard of the same writes have the same records, in whatever order and however often these came. So
-//!   after a partition all agree again.
-//! - Of two writes of a key, one that knew of the other replaces it. If neither did, [`Conflicts`] decides, everywhere
-//!   alike: the later by hybrid clock unless told otherwise; both are kept; or a function of yours makes one of them.
-//! - Clocks decide conflicts and nothing else. What a site writes while its clock is ahead wins against what was written to the same keys
-//!   without knowing of it; it holds up no link, and is told ([`Event::Ahead`]). Once the clock is right, so are the stamps.
-//! - What was removed stays removed, however late an old copy comes along.
-//! - A record that can't be read any more is taken from the other sites, once all that are linked have answered. Until then
-//!   nothing that was written to the key elsewhere passes through this site, nor does what has changed after it.
-//! - A site whose disk was lost is a new origin: its old writes come back from the others, and new ones are never taken
-//!   for old. So never give it the old storage's number again, nor an older copy of the disk: what it writes before it has
-//!   heard from the others would pass for what they have already ([`Event::Rewound`]).
+//! - A site serves requests without contacting others. An acknowledged write is durable there, and eventually reaches
+//!   the sites connected to it by a path of links.
+//! - Sites that received the same writes hold the same records, regardless of order and duplicates, so they converge
+//!   after a partition.
+//! - A write replaces the versions that it has seen. [`Conflicts`] resolves concurrent writes, by default with
+//!   last-writer-wins.
+//! - Clocks only decide conflicts. A site whose clock is ahead wins them and causes [`Event::Ahead`], but blocks no
+//!   link. Timestamps recover when the clock is corrected.
+//! - A late copy of a deleted version does not restore it.
+//! - A record that cannot be decoded is repaired once all linked sites have answered. Until then, this site forwards
+//!   neither that key nor later changes.
+//! - A site that restarts with empty storage gets its replicated writes back. Its new store ID keeps new writes
+//!   distinct from them.
 //!
-//! There is nothing between keys: two writes of one client may be seen in either order elsewhere, and a reader who goes
-//! to another site can go back in time.
+//! # Limits
+//!
+//! - There is no order across keys, and a client that switches sites can read older values.
+//! - Do not restore a site from a backup or reuse its store ID. Peers would take its first new writes for ones they
+//!   already hold ([`Event::Rewound`]).
+//! - After a tombstone is evicted ([`Config::removed_max`]), a concurrent put can win over the delete despite an
+//!   earlier timestamp.
+//! - Records have no checksum, so corruption within a value goes undetected unless the storage reports it.
 //!
 //! # Topologies
 //!
-//! A ring, a star, a line, a mesh: each site passes on what it gets. A write is named by its origin and a number, and a
-//! site says with each question which writes it reflects; what it knows isn't sent, removals excepted. So nothing goes round in circles.
-//! With more links, fewer failures part the sites, and a change that is on its way by two of them at once comes twice.
+//! Sites forward what they receive, so a ring, star, line or mesh all work. Each pull request carries a version vector,
+//! and the peer omits the writes that it covers, except deletes. This prevents loops. More links tolerate more
+//! failures, but can deliver a change twice.
 //!
 //! # Filters
 //!
-//! A link may carry only the keys with certain [prefixes](Scope). A site then has what comes by all its links together.
-//! What it passes on is no more than it has: where A sends B all keys, and B sends C those of Europe, C has those of
-//! Europe; where A sends B only these, C can't get others by B. A filter is about sending, so the way back may carry
-//! more. Of a key that isn't sent, neither a change nor a removal is heard. When a filter becomes wider, the other site
-//! gets everything anew.
+//! A link can be limited to key [prefixes](Scope), separately for each direction. Neither writes nor deletes of other
+//! keys cross it. A site holds the union of what its links deliver and can forward only that: if A sends B only `eu/`
+//! keys, C cannot get A's other keys through B. Widening a filter resends all matching records.
 //!
-//! # Costs and bounds
+//! # Costs
 //!
-//! A change takes one sync at its own site and one at each other. A site keeps a list of its keys in the order of their
-//! last change, each once: some 30 bytes beside the key. How far another has come with it survives restarts of both.
-//! Removed keys are remembered up to [`Config::removed_max`]; who was away for longer compares all records, which costs
-//! one transfer of them, whatever is written and removed meanwhile. Each site that ever wrote takes some 25 bytes in the records that it wrote, wiped ones too.
+//! A write takes one sync at each site. A site indexes its keys by latest change, at about 30 bytes plus the key. A
+//! peer's position in that index survives restarts of both sites.
+//!
+//! A peer that misses more than [`Config::removed_max`] deletes does one full resynchronization, even while writes and
+//! deletes continue. Each store ID that ever wrote a record adds about 25 bytes to it.
 
 mod config;
 mod conflicts;

@@ -1,4 +1,4 @@
-//! A node: replica, coordinator, and what keeps replicas alike.
+//! The leaderless state machine: replica, coordinator and background repair.
 
 mod completing;
 mod epoch;
@@ -39,14 +39,15 @@ use crate::version::Ordinals;
 use crate::view::{View, Zone};
 use crate::wire::{put_roster, put_view};
 
-/// One node of a replicated store, without a clock, a socket or a disk: it keeps the records of the keys it owns, and
-/// coordinates the operations of its application, whoever owns their keys.
+/// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///
-/// Drive it as [`Core`] says. Its own duties:
+/// The node stores the keys that it replicates and coordinates operations on any key. In addition to the [`Core`]
+/// contract, a driver must:
 ///
-/// * carry out [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in the order given, and report a write with
-///   [`Input::Persisted`] only once it is durable; if one fails, end the node;
-/// * tell it the wall clock now and then, with [`Input::Wall`].
+/// - execute [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in order, and stop the node if one fails;
+/// - send [`Input::Persisted`] only after the write is durable;
+/// - send [`Input::Wall`] at startup and about once a second.
+#[doc(alias("sans-IO", "coordinator"))]
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) config: Config,
@@ -116,38 +117,38 @@ pub(crate) struct Standing {
     pub(crate) leftovers: Leftovers,
 }
 
-/// How a node stands.
+/// A snapshot of a node's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Which node.
+    /// The node ID.
     pub node: NodeId,
-    /// Its store.
+    /// The store ID.
     pub store: StoreId,
-    /// What it takes the cluster to be.
+    /// The current view epoch and roster hash.
     pub epoch: Epoch,
-    /// Whether its word counts; otherwise it is being filled.
+    /// Whether the node has caught up; `false` while it waits for its initial state transfer.
+    #[doc(alias = "caught up")]
     pub is_full: bool,
-    /// The last epoch for whose change it has been filled.
+    /// The latest view epoch for which state transfer finished.
     pub filled: u64,
-    /// How many operations are under way.
+    /// The number of operations in flight.
     pub operations: usize,
-    /// Which nodes it has yet to be filled by, or none. If one of them has lost its storage for good, too, see
-    /// [`Input::Forsake`].
+    /// Nodes from which state transfer is unfinished. If one of them also lost its storage, see [`Input::Forsake`].
     pub lacks: Vec<NodeId>,
-    /// How many requests wait for a record to be read, or for a write to be durable.
+    /// The number of requests waiting for a storage read or sync.
     pub requests: usize,
-    /// How many deletions wait until they can be removed, of keys of which this node is the first owner.
+    /// The number of tombstones awaiting purge, among keys whose first replica is this node.
     pub tombstones: usize,
 }
 
 impl Node {
-    /// A node that remembers what was recovered.
+    /// Creates a node from its recovered state.
     ///
-    /// `boot` must be new at each start. `seed` decides the jitter of retries and should differ between nodes.
+    /// `boot` must be new on each start. `seed` drives retry jitter and should differ between nodes.
     ///
     /// # Errors
     ///
-    /// If the configuration can't work, or if what was recovered can't be read.
+    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -158,7 +159,7 @@ impl Node {
         config.validate()?;
         let states = States::read(&recovered).map_err(|_| ConfigError {
             field: "recovered",
-            reason: "a piece of state can't be read: the storage is damaged, or of a later version",
+            reason: "stored metadata is corrupt or from a newer version",
         })?;
         let is_new = states.standing.is_none();
         let standing = states.standing.unwrap_or(Standing {
@@ -223,7 +224,7 @@ impl Node {
         Ok(node)
     }
 
-    /// How the node stands.
+    /// Returns the node's current status.
     pub fn status(&self) -> Status {
         Status {
             node: self.config.node,
@@ -238,12 +239,12 @@ impl Node {
         }
     }
 
-    /// How long owners took to answer this node of late.
+    /// Recent replica response times measured by this node.
     pub fn answer_times(&self) -> &AnswerTimes {
         &self.tail.times
     }
 
-    /// The view that the node has.
+    /// The current membership view.
     pub fn view(&self) -> &View {
         &self.view
     }

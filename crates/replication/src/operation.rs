@@ -1,4 +1,4 @@
-//! What an application asks of a node, and what it is told.
+//! Client operations and their results.
 
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
@@ -9,7 +9,7 @@ use crate::key::Key;
 use crate::level::{Level, Sloppy};
 use crate::session::Token;
 
-/// Names an operation within a boot. Chosen by the driver, and not used twice.
+/// Identifies an operation. The driver must not reuse it within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OperationId(pub u64);
 
@@ -24,39 +24,39 @@ pub(crate) enum Errand {
     Rebuild,
 }
 
-/// What is to be done. It is answered exactly once, no later than its deadline.
+/// A client operation for the sans-IO node. It gets exactly one reply, by its deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {
-    /// On which key.
+    /// The key.
     pub key: Key,
-    /// What.
+    /// The action to perform.
     pub action: Action,
-    /// By when. Cut to [`operation_max`](crate::Config::operation_max) from now.
+    /// The deadline, capped at [`operation_max`](crate::Config::operation_max) from now.
     pub deadline: Time,
-    /// The session it belongs to: what it has seen is seen again, and its writes follow each other.
+    /// The session token, if the operation needs session guarantees.
     pub session: Option<Token>,
 }
 
-/// What is to be done with a key. Which actions there are depends on the manner of its keyspace.
+/// An action on a key. It must match the keyspace's consistency mode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Reads at a level: causal and last-writer.
+    /// Reads a causal or last-writer-wins key.
     Read {
-        /// The level.
+        /// The consistency level.
         level: Level,
     },
-    /// Writes at a level: causal and last-writer.
+    /// Writes a causal or last-writer-wins key.
     Put {
-        /// The level.
+        /// The consistency level.
         level: Level,
         /// The value; `None` deletes.
         value: Option<Bytes>,
-        /// What the writer has read, which the value replaces. For last-writer keys, that the write comes after it.
+        /// The versions to replace. A last-writer-wins write gets a later timestamp than this context.
         context: Context,
     },
-    /// Writes to any nodes, owners if possible: causal and last-writer.
+    /// Writes a causal or last-writer-wins key to a sloppy quorum, preferring its replicas.
     PutSloppy {
-        /// How many nodes.
+        /// The number of nodes required.
         sloppy: Sloppy,
         /// The value; `None` deletes.
         value: Option<Bytes>,
@@ -74,25 +74,26 @@ pub enum Action {
     Change(Change),
 }
 
-/// A change of a consensus register: a function of its value.
+/// An operation on a consensus register.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// None: a linearizable read.
+    /// Reads the value linearizably.
     Read,
-    /// To this value; `None` deletes.
+    /// Sets the value; `None` deletes.
     Set(Option<Bytes>),
-    /// To a new value, if the old one is as expected.
+    /// Sets the value if it equals the expected one.
     CompareAndSet {
-        /// What the value must be; `None` for none.
+        /// The expected value; `None` means absent.
         expected: Option<Bytes>,
-        /// What it is to be; `None` deletes.
+        /// The new value; `None` deletes.
         new: Option<Bytes>,
     },
 }
 
-/// What a reader has seen of a key: hand it back with the next write of the key, which then replaces just that.
+/// A causal context: the versions of a key that a client has read. A write with this context replaces those versions.
 ///
-/// The default has seen nothing: a causal write with it stays beside all others.
+/// The default context is empty, so a causal write with it becomes a sibling of any existing values.
+#[doc(alias("causal context", "vclock"))]
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Context {
     pub(crate) seen: Seen,
@@ -108,22 +109,22 @@ pub(crate) enum Seen {
     Stamp(crate::version::Stamp),
 }
 
-/// What came of an operation.
+/// The reply to a successful operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Success {
-    /// What was done.
+    /// The result.
     pub done: Done,
-    /// The session's token from now on, if there was one.
+    /// The updated session token, if the operation had one.
     pub session: Option<Token>,
 }
 
-/// Why an operation did not succeed.
+/// The reply to a failed operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
-    /// Why.
+    /// The cause.
     pub error: Error,
-    /// The session's token from now on: a write that may yet take effect must come before those that follow it. `None` if
-    /// there was no session, or if nothing was begun, so that the token stays as it was.
+    /// The updated session token, which orders later writes after this one in case it takes effect. `None` if there was
+    /// no session or the operation did not start; keep the old token then.
     pub session: Option<Token>,
 }
 
@@ -133,28 +134,28 @@ impl From<Error> for Failure {
     }
 }
 
-/// What was done.
+/// The result of a successful [`Action`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Done {
-    /// Read.
+    /// A causal or last-writer-wins read.
     Read {
-        /// The values: none, one, or, of a causal key, siblings.
+        /// The values. Only a causal key can have more than one.
         values: Vec<Bytes>,
-        /// What was seen.
+        /// The context for a write that replaces these values.
         context: Context,
     },
-    /// Written at the level.
+    /// A write that met its consistency level.
     Written {
-        /// How many owners have acknowledged.
+        /// The number of replicas that acknowledged.
         acked: usize,
-        /// The write as a reader would see it: to write again without reading.
+        /// The context for writing again without a read.
         context: Context,
     },
-    /// Written to as many nodes as was asked, owners or not.
+    /// A write that met its sloppy quorum.
     WrittenSloppy {
-        /// How many owners have it.
+        /// The number of replicas that hold the write.
         owners: usize,
-        /// How many nodes keep it for owners that could not be reached.
+        /// The number of fallback nodes that hold it as a hint.
         hinted: usize,
         /// As in [`Done::Written`].
         context: Context,
@@ -165,19 +166,19 @@ pub enum Done {
     Set,
     /// A compare-and-set or change was decided.
     Changed {
-        /// Whether the value was as expected, and is now the new one.
+        /// Whether the comparison matched and the new value was set.
         applied: bool,
-        /// The value as it is now.
+        /// The value after the operation.
         value: Option<Bytes>,
     },
 }
 
 impl Done {
-    /// The one value of a read, `None` without any.
+    /// Returns the only value, or `None` if there is none.
     ///
     /// # Errors
     ///
-    /// The siblings, if there are several.
+    /// Returns a [`Conflict`] with the siblings if there are several.
     pub fn single(self) -> Result<Option<Bytes>, Conflict> {
         match self {
             Self::Read { mut values, context } => {
@@ -192,18 +193,18 @@ impl Done {
     }
 }
 
-/// There are several values where one was wanted: all of them, and the context to replace them with.
+/// A read found several concurrent values where the caller expected one.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{} values were written concurrently", .siblings.len())]
+#[error("the key has {} concurrent values; merge them and write the result with this context", .siblings.len())]
 pub struct Conflict {
     /// The values.
     pub siblings: Vec<Bytes>,
-    /// What replaces them all.
+    /// The context for a write that replaces all of them.
     pub context: Context,
 }
 
 impl Conflict {
-    /// Done: the read succeeded, and changed nothing.
+    /// Always `Outcome::Done`: the read itself succeeded.
     pub const fn outcome(&self) -> quorate_core::Outcome {
         quorate_core::Outcome::Done
     }

@@ -1,10 +1,9 @@
-//! Finds in which keys two replicas differ, at a cost that goes by the differences and not by the keys.
+//! Set reconciliation: finds the keys in which two replicas differ, with traffic proportional to the differences.
 //!
-//! Both sides keep a [`Summary`] of what they hold. When two compare theirs, equal ones cost one message each way. Where
-//! they differ, the first replies tell about how many differences there are, and then come as many coded symbols as that
-//! takes: some twelve bytes and a third for each difference, whatever the number of keys (Yang, Gilad and Alizadeh,
-//! "Practical Rateless Set Reconciliation", SIGCOMM 2024, arXiv 2402.02668). Where so much differs that listing is
-//! cheaper, fingerprints of 64 ranges of the ring leave out those that agree, and the others are listed.
+//! Each side maintains a [`Summary`]. Equal summaries cost one message each way. Otherwise a probe estimates the number
+//! of differences, and the responder sends enough 12-byte coded symbols to decode them, initially about 1.5 per
+//! difference (Yang, Gilad and Alizadeh, "Practical Rateless Set Reconciliation", SIGCOMM 2024, arXiv 2402.02668). If
+//! listing items is cheaper, the sides compare fingerprints of 64 hash ranges and list those that differ.
 //!
 //! ```
 //! use quorate_replication::reconcile::{Found, Initiator, Responder, Secret, Step, Steps, Summary};
@@ -39,23 +38,21 @@
 //!
 //! # Guarantees
 //!
-//! - An item is a key with one version of it. If both sides hold still, exactly the items that one side has and the other
-//!   has not are found; two items of one secret are taken for each other with a probability of 2^-58 a pair.
-//! - A session works on the summaries as they stood at its start. What changes meanwhile may be missed or be found for
-//!   nothing; the next session finds it.
-//! - Whoever chooses keys and values but doesn't know the secret can't choose items that collide, or that are costly to
-//!   tell apart. A peer that lies wastes the work of a session and no more: messages, symbols and rounds are bounded.
-//! - Any bytes are decoded without panic, and into no more memory than they have themselves.
+//! - An item is one version of a key. If neither summary changes, a successful session finds their symmetric
+//!   difference. Two items collide with probability 2^-58.
+//! - Changes made during a session may be missed or reported needlessly. The next session finds them.
+//! - Without the secret, a client cannot craft items that collide or are expensive to decode.
+//! - Messages, symbols and rounds are bounded, so a faulty peer wastes at most one session's work.
+//! - Decoding arbitrary bytes does not panic, and allocates in proportion to the input.
 //!
-//! # Cost
+//! # Costs
 //!
-//! Memory: 16 bytes for each kept coded symbol ([`Summary::with_symbols`], 32,768 unless told), and the index of items:
-//! a [`BTreeMap`](std::collections::BTreeMap) entry of 8 bytes and the handle that leads to the key. Inserting and
-//! removing touch some 20 coded symbols. A session shares the symbols and copies them only if an item changes meanwhile.
-//! One that needs more than are kept takes up to 11 bytes for each item, 32 MiB at the most, until it is over.
+//! A summary takes 16 bytes per coded symbol (32,768 by default; see [`Summary::with_symbols`]). Each item adds a
+//! [`BTreeMap`](std::collections::BTreeMap) entry of 8 bytes plus its key handle. An insert or removal updates about 20
+//! coded symbols.
 //!
-//! No call works for long, whatever the number of differences: each is given [`Steps`], and what is left is done by the
-//! next.
+//! Sessions share the symbols copy-on-write. A session that needs more symbols temporarily takes up to 11 bytes per
+//! item, and at most 32 MiB. A [`Steps`] budget bounds the work of each call.
 
 mod cells;
 mod error;

@@ -1,4 +1,4 @@
-//! The replica: keeps the records of the keys that this node owns.
+//! The replica role: stores this node's records.
 
 mod apply;
 mod arrivals;

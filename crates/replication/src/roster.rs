@@ -4,8 +4,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::message::Roster;
 
 impl Roster {
-    /// What stands for it in the [`Epoch`](crate::Epoch). Stores that nodes had from the founding on don't count: they are
-    /// learnt one by one, and nothing was promised before.
+    /// The hash used in the [`Epoch`](crate::Epoch). It omits the initial members' first stores, which nodes learn
+    /// gradually and which have no predecessor.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         for (node, (generation, store)) in self.stores.iter().filter(|(_, (generation, _))| *generation > 0) {

@@ -1,4 +1,4 @@
-//! Sending records to owners that lack them: on the bulk lane, at a bounded rate.
+//! Sends records to stale replicas on the bulk lane, with a rate limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Sessions: what a client has seen, in a token that stays small.
+//! Session guarantees, tracked in a token of at most 16 keys.
 
 mod context;
 mod forgotten;
@@ -16,58 +16,78 @@ use crate::operation::Seen;
 use crate::version::Stamp;
 use crate::wire::{Reader, WireError};
 
-/// What a session has seen and written. Hand it in with each operation of the session, and keep the one that comes back;
-/// give it to another process to have the session go on there, or to make that process's operations follow.
+/// A session token: the versions that a client has read and written.
 ///
-/// With it, at whatever level, a session reads its writes, never reads backwards, and its writes follow each other and
-/// what it has read (Terry et al. 1994, "Session Guarantees for Weakly Consistent Replicated Data"): a read that finds an
-/// owner behind goes on to others until it finds what the session has seen, or fails with
-/// [`Error::Behind`](crate::Error::Behind). Values carry what their writer's session had seen, and readers take that
-/// over, so that causes are seen before effects across keys (Bailis et al. 2013, "Bolt-on Causal Consistency").
+/// Pass it with each operation and keep the returned one; `Session` does this for you. Send it to another process to
+/// continue the session there. It covers causal and last-writer-wins keys only.
 ///
-/// A version that was seen longer ago than [`Config::tombstones_after`](crate::Config::tombstones_after) is given up if a quorum of
-/// owners answers without it, for it may have been deleted, and the deletion removed. So is one that never reached a quorum, because its
-/// owner is away, has lost its disk, or was silent while the members changed: the session may then read an older value.
-/// That is so at any level, for a quorum read, too, can see
-/// what a single owner has, unless all reads and writes are at quorums, with [`Repair::Blocking`](crate::Repair::Blocking).
+/// ```
+/// use quorate_replication::Token;
 ///
-/// It holds causal and last-writer keys alone: registers are linearizable, and need no token.
+/// let token = Token::new();
+/// let cookie = token.to_bytes();
+/// assert_eq!(Token::from_bytes(cookie)?, token);
+/// # Ok::<(), quorate_replication::wire::WireError>(())
+/// ```
+///
+/// # Guarantees
+///
+/// Within the limits below, a session has read-your-writes, monotonic reads, monotonic writes and writes-follow-reads
+/// at any consistency level (Terry et al. 1994, "Session Guarantees for Weakly Consistent Replicated Data"). A read
+/// that finds a stale replica tries others, or fails with [`Error::Behind`](crate::Error::Behind).
+///
+/// Values carry their writer's dependencies and readers inherit them, which gives causal order across keys (Bailis et
+/// al. 2013, "Bolt-on Causal Consistency").
+///
+/// # Limits
+///
+/// - A session stops waiting for a version seen more than [`Config::tombstones_after`](crate::Config::tombstones_after)
+///   ago if a quorum lacks it, because it may have been deleted and purged.
+/// - The session can therefore read an older value, without an error, if that version never reached a quorum: its
+///   replica is down, lost its disk, or was silent during a membership change. Even a quorum read can see such a
+///   version, unless all reads and writes use quorums with [`Repair::Blocking`](crate::Repair::Blocking).
+/// - If a causal key is deleted, purged and then written through another node, session reads of it can fail with
+///   `Behind` for one more grace period.
+/// - Register and consensus values carry no dependencies. A client that learns from one of a write to another key needs
+///   intersecting levels to be sure of reading it.
 ///
 /// # Size
 ///
-/// At most [`ENTRIES_MAX`](Self::ENTRIES_MAX) keys, of 37 bytes for a last-writer key, and for a causal one of 15 and 24 for each
-/// store that has ever written it: a node on [`MemoryStorage`](crate::MemoryStorage) has a new store at each start, and those of
-/// before are remembered as long as the key. A key that all owners are known to have is left out: the node that
-/// has carried out an operation learns that soon after it, and leaves the key out of the token of the next one.
+/// A token tracks at most [`ENTRIES_MAX`](Self::ENTRIES_MAX) keys. A last-writer-wins key takes 37 bytes. A causal key
+/// takes 15, plus 24 for each store ID that ever wrote it; [`MemoryStorage`](crate::MemoryStorage) has a new ID on each
+/// start. Once the coordinator learns that all replicas hold a version, its next operation drops that key from the
+/// token.
 ///
-/// # What it costs
+/// # Availability
 ///
-/// When more keys are needed, one is forgotten, if possible one that a quorum is known to have. What is left of forgotten keys is a
-/// mark of 68 bytes for all of them. A read in the session of a key that was forgotten, even if it is named again by now,
-/// or that the mark can't tell from one (one in a hundred, if 20 were forgotten; most, if 200), asks a
-/// [quorum](crate::Level::Quorum), whatever its level; or
-/// [all owners](crate::Level::All), if no quorum was known to have the key. While too few of them can be reached, such reads fail. That
-/// is passed on: who reads in a session what was written in one takes its keys over, and its mark. The mark is dropped when nothing was
-/// forgotten for as long as [`Config::tombstones_after`](crate::Config::tombstones_after). By then all owners have what was
-/// written, unless the only one that had it was away for longer, or has lost its disk.
+/// A full token evicts a key, preferably one that a quorum is known to hold, into a 68-byte filter. The filter's false
+/// positive rate is about 1% after 20 evictions, and over half after 200.
 ///
-/// Writes in a session are done at their own level. A causal value that follows a version of its key from beyond that time, which the
-/// owners that answer lack, is read by sessions from a quorum.
+/// A read of a key that matches the filter needs a [quorum](crate::Level::Quorum), or [all replicas](crate::Level::All)
+/// if no quorum was known to hold it, and fails while they are unreachable. This applies at any level, even if the
+/// token tracks the key again. Sessions that read this session's writes inherit its keys and filter.
+///
+/// The filter is cleared after one grace period without an eviction. By then all replicas hold the writes, unless their
+/// only holder was down for longer or lost its disk.
+///
+/// Writes keep their own level. Sessions read a causal value from a quorum if it follows a version older than the grace
+/// period that the answering replicas lack.
+#[doc(alias = "session token")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Token {
     pub(crate) dependencies: Dependencies,
 }
 
 impl Token {
-    /// The most keys that it names.
+    /// The maximum number of keys tracked individually.
     pub const ENTRIES_MAX: usize = 16;
 
-    /// A session that has seen nothing.
+    /// Creates an empty token.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// In bytes, of which `from_bytes` makes it again.
+    /// Encodes the token for [`from_bytes`](Self::from_bytes).
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(VERSION);
@@ -75,11 +95,11 @@ impl Token {
         out.freeze()
     }
 
-    /// Reads [`to_bytes`](Self::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// If the bytes are not a token.
+    /// Fails if the bytes are not a valid token.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes.into());
         match reader.u8()? {
@@ -97,7 +117,7 @@ impl Token {
     }
 }
 
-/// Versions of keys that must be seen by whoever has seen what depends on them.
+/// Causal dependencies: the versions of other keys that a value's readers must also see.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Dependencies {
     /// By key, each once.

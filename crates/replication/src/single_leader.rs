@@ -1,14 +1,15 @@
-//! One leader takes the writes and streams them to replicas, which are read from.
+//! Single-leader (primary-backup) replication: the leader accepts writes and streams its log to followers, which serve
+//! reads.
 //!
 //! ```
 //! use std::sync::Arc;
-//! use quorate_core::{ClusterId, NodeId};
+//! use quorate_replication::{ClusterId, NodeId};
 //! use quorate_replication::{MemoryStorage, single_leader::{Config, Freshness, Promotion, Replica}};
 //! use quorate_transport::MemoryNetwork;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let network = MemoryNetwork::new(ClusterId::new(1));
 //! let join = |node| Arc::new(network.join(NodeId::new(node)));
-//! // With `founded_by` at the first start only: a founder that has lost its storage would found another log.
+//! // Use `founded_by` on the first start only: after a disk loss it would create a second log.
 //! let config = |node: u64| Config::new(node, [1, 2]).founded_by(1);
 //! let leader = Replica::start(join(1), MemoryStorage::drawn()?, config(1)).await?;
 //! let replica = Replica::start(join(2), MemoryStorage::drawn()?, config(2)).await?;
@@ -18,75 +19,70 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The application's records and the log of changes lie in one [`Storage`](crate::Storage). Who leads is decided
-//! outside: by an operator, or by a program that watches the nodes. If that must be decided without either, or nothing
-//! may ever be lost, `quorate-raft` is the cure.
+//! The records and the log share one [`Storage`](crate::Storage).
+//!
+//! # Limits
+//!
+//! - There is no automatic failover. An operator or supervisor promotes a new leader. For leader election, use
+//!   `quorate-raft`.
+//! - Records and log entries have no checksum, so corruption within a value goes undetected unless the storage reports
+//!   it.
+//! - Do not restore a node from a backup: a restored leader can diverge from its followers. Rejoin with empty storage.
 //!
 //! # What a failover can lose
 //!
-//! | [`Acknowledge`] | a write is done when | what is lost if the leader dies | when replicas are missing |
+//! | [`Acknowledge`] | A write returns when it is durable on | Acknowledged writes lost with the leader | With followers down |
 //! |---|---|---|---|
-//! | `Asynchronous` | the leader has it on disk | whatever the new leader hadn't got: its [`Lag`], and what a leader that is only cut off takes until it hears of the new one; at most [`Config::exposed_max`] writes, if the most advanced replica takes over | it goes on |
-//! | `SemiSynchronous(k)` | k replicas have it on disk too | nothing, by [`Promotion::Lossless`]; by [`Promotion::Forced`] what the chosen one hadn't got | writes end as unknown, at their deadline, and then their keys can't be read at the leader; all others can |
-//! | `Synchronous` | all have it | nothing, whoever takes over | the same, with the first that is missing |
+//! | `Asynchronous` | the leader | the new leader's [`Lag`], and writes that a partitioned old leader still accepts; at most [`Config::exposed_max`] if the most advanced follower is promoted | writes continue |
+//! | `SemiSynchronous(k)` | the leader and `k` followers | none with [`Promotion::Lossless`]; those that the new leader lacks with [`Promotion::Forced`] | below `k`, writes time out with an unknown outcome |
+//! | `Synchronous` | all nodes | none | writes time out if any is down |
 //!
-//! That is about writes that are acknowledged by the configured rule. One for which a weaker rule was
-//! [chosen](Replica::acknowledged) can be lost as that rule says, in a lossless promotion too.
+//! A write that [overrides](Replica::acknowledged) the configured mode with a weaker one can be lost even in a lossless
+//! promotion.
 //!
-//! `cargo test -p quorate-replication --test integration single_leader::failovers::what_a_failover -- --nocapture` measures it: sixty times
-//! each, a leader that gets a write a millisecond dies, or is cut off from all but its clients, which go on; 100 ms
-//! later one of two replicas takes over, the near one (half a millisecond away) or the far one (some 4 to 10 ms).
+//! Epochs fence the old leader: a node that has seen a newer epoch acknowledges nothing from an older one. When the old
+//! leader returns, it finds where the logs diverge, emits [`Event::Lost`] for each lost write, rolls them back and
+//! refetches their keys.
 //!
-//! | mode | the leader | who takes over | acknowledged | lost | at most at once |
-//! |---|---|---|---|---|---|
-//! | asynchronous | dies | the near one, forced | 5951 | 0 | 0 |
-//! | asynchronous | dies | the far one, forced | 5951 | 389 | 17 |
-//! | asynchronous | is cut off | the near one, forced | 24000 | 18066 | 377 |
-//! | asynchronous, 10 exposed | is cut off | the near one, forced | 6421 | 487 | 10 |
-//! | semi-synchronous, 1 of 2 | dies | the far one, forced | 5821 | 272 | 16 |
-//! | semi-synchronous, 1 of 2 | dies | the far one, lossless | 5821 | 0 | 0 |
-//! | semi-synchronous, 1 of 2 | is cut off | the far one, lossless | 5821 | 0 | 0 |
-//! | synchronous | dies | the far one, forced | 4575 | 0 | 0 |
+//! # Failed promotions
 //!
-//! An epoch fences the old leader: whoever has heard of a later one acknowledges nothing of an earlier. When the old
-//! leader comes back, it finds where the logs part, hands out each write that was lost ([`Event::Lost`]), takes them
-//! back, and fetches the keys they had changed.
+//! A lossless promotion first checks with the peers that it can succeed, and otherwise changes nothing. If peers become
+//! unreachable after that check, the group temporarily has no leader ([`Error::Leaderless`]).
 //!
-//! # Promotions that fail
-//!
-//! A lossless promotion first asks the others whether it can succeed, and changes nothing if it can't: the old leader goes
-//! on. Only if others go out of reach in the moment between is there no leader for a while
-//! ([`Error::Leaderless`]). Then the old one offers itself again, after five times [`Config::idle`] and
-//! [`Config::resend_after`] together without a word of the new one; the node that has failed after ten times; and the
-//! others later. They too lead only if nothing is lost by it, and if nobody whom they reach has followed the new one: a
-//! leader that dies later is replaced by nobody but you.
+//! The old leader then tries to resume after five times the sum of [`Config::idle`] and [`Config::resend_after`]. The
+//! failed candidate tries after ten times, and the other nodes later. These attempts are lossless too, and proceed only
+//! if no reachable node has followed the new leader.
 //!
 //! # Reads
 //!
-//! A replica answers with what it has, unless [`Freshness`] demands more: to see a certain write or an earlier read, or
-//! to be no staler than some time. The bound needs no synchronized clocks: a replica knows when it asked, and the
-//! leader how far it was then, and by whom it was still followed. A write that was lost in a failover is told from one
-//! that is late ([`Error::Lost`]).
+//! A follower returns its local data unless [`Freshness`] requires a log position or a staleness bound. The bound is
+//! measured from the follower's own requests, so it needs no synchronized clocks. A read that waits for a write lost in
+//! a failover fails with [`Error::Lost`].
 //!
-//! The leader shows a write when its writer may hear that it is done. So a leader without replicas goes on to answer,
-//! also after a failover, but for keys whose last write it could not have acknowledged ([`Error::Unacknowledged`]).
-//! Linearizable reads stop with the writes. It remembers 8 MiB of such keys: with more, all
-//! others wait too.
+//! The leader shows a write once it is acknowledged. Without followers it still serves reads, also after a failover,
+//! except linearizable reads and keys with an unacknowledged write ([`Error::Unacknowledged`]). It tracks 8 MiB of such
+//! keys; beyond that, all reads wait.
 //!
-//! # Costs and bounds
+//! # Costs and catch-up
 //!
-//! A write takes one sync at the leader, then a message to each replica and a sync there; those that come in meanwhile
-//! share the next. A replica asks for one batch at a time, so one that is slow holds up nobody and fills no queue. One
-//! that was away for longer than the log ([`Config::log_bytes_max`]) fetches all records, part by part, while the log
-//! goes on. Until it has them it neither counts nor is read, and what it had is gone: to lose another disk meanwhile is
-//! to lose two. So does a node with a new storage; and its leader has to hear from all others, but for those that are
-//! new too, that it still is the right one. A dead node delays that until it is back, replaced by one with a new
-//! storage, or no member any more.
+//! A write takes one sync on the leader, then one message and one sync per follower. Concurrent writes share them.
+//! Followers pull one batch at a time, so a slow one builds no queue and does not delay the others.
 //!
-//! All members are configured. To change them, restart the nodes with another configuration, one after another, and
-//! promote none meanwhile. With more members, the leader comes last: before, it takes no word of the new ones, and
-//! whoever might replace it must ask enough of them. With fewer, it comes first, and the others only when they have
-//! caught up with it: what it had acknowledged with those that go is then on those that stay.
+//! A follower that falls behind the retained log ([`Config::log_bytes_max`]) discards its data and does a full state
+//! transfer while writes continue. Until that ends, it neither acknowledges writes nor serves reads, so the group has
+//! one copy fewer.
+//!
+//! A node with empty storage does the same. In addition, all other nodes that are not new must confirm the leader. A
+//! dead node delays this until it returns, is replaced or is removed.
+//!
+//! # Changing members
+//!
+//! Restart the nodes one at a time with the new [`Config::members`], and promote none meanwhile.
+//!
+//! - To add members, restart the leader last, so that any successor knows the new nodes before their acknowledgements
+//!   count.
+//! - To remove members, restart the leader first. Restart the others after they have caught up, so that the remaining
+//!   nodes hold all acknowledged writes.
 
 mod config;
 mod entry;

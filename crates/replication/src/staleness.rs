@@ -1,10 +1,10 @@
-//! How stale reads are likely to be, from how long owners take to answer.
+//! Probabilistically bounded staleness (PBS).
 
 use std::time::Duration;
 
 use quorate_core::Rng;
 
-/// How long owners took to answer this node of late: the samples from which [`staleness`](Self::staleness) estimates.
+/// Recent replica response times, from which [`staleness`](Self::staleness) estimates the probability of a stale read.
 ///
 /// ```
 /// use std::time::Duration;
@@ -16,10 +16,11 @@ use quorate_core::Rng;
 ///     times.written(Duration::from_micros(10 * micros));
 /// }
 /// let stale = |r, w, after| times.staleness(3, r, w, Duration::from_millis(after)).expect("there are samples");
-/// assert!(stale(1, 1, 0) > stale(1, 1, 1), "a while after the write it has reached more owners");
+/// assert!(stale(1, 1, 0) > stale(1, 1, 1), "later reads are less often stale");
 /// assert_eq!(stale(1, 1, 100), 0.0);
 /// assert_eq!(stale(2, 2, 0), 0.0, "quorums overlap");
 /// ```
+#[doc(alias("PBS", "latency"))]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AnswerTimes {
     reads: Samples,
@@ -34,22 +35,24 @@ struct Samples {
 }
 
 impl AnswerTimes {
-    /// An owner has answered a read after so long.
+    /// Records a replica's response time for a read.
     pub fn read(&mut self, took: Duration) {
         self.reads.add(took);
     }
 
-    /// An owner has acknowledged a write after so long.
+    /// Records a replica's response time for a write.
     pub fn written(&mut self, took: Duration) {
         self.writes.add(took);
     }
 
-    /// How likely a read misses a write that was acknowledged `after` before it began, if there is no other write: between
-    /// 0 and 1, of `n` owners with `r` answers to a read and `w` to a write. `None` while there are too few samples.
+    /// Estimates the probability that a read misses the only write, acknowledged `after` earlier, with `n` replicas,
+    /// read quorum `r` and write quorum `w`.
     ///
-    /// By simulating it ten thousand times with the latest answer times, half of each taken for the way there and half for the
-    /// way back (Bailis et al. 2012, "Probabilistically Bounded Staleness for Practical Partial Quorums", section 5.1). It
-    /// takes about a millisecond, knows nothing of owners that are down, and leaves out what repair makes good.
+    /// Returns `None` with fewer than 50 read or write samples, or if `r` or `w` is outside `1..=n`.
+    ///
+    /// It runs 10,000 Monte Carlo trials, taking half a response time for each direction (Bailis et al. 2012,
+    /// "Probabilistically Bounded Staleness for Practical Partial Quorums", section 5.1). This takes about 1 ms. The
+    /// model ignores replica failures and repair.
     pub fn staleness(&self, n: u8, r: u8, w: u8, after: Duration) -> Option<f64> {
         let (n, r, w) = (usize::from(n), usize::from(r), usize::from(w));
         let least = self.reads.latest.len().min(self.writes.latest.len());

@@ -17,46 +17,44 @@ pub use memory::MemoryStorage;
 pub use simulated::SimulatedStorage;
 pub use tenant::Tenant;
 
-/// Where a replica keeps its records.
+/// A node's storage engine: an ordered key-value store with atomic batches.
 ///
-/// A storage is plain: it knows bytes under keys, and nothing of versions or quorums. Calls come from one thread at a time.
-/// [`conformance`](crate::conformance) tests what a storage must keep to:
+/// Records are opaque bytes. Calls come from one thread at a time. Test an implementation with
+/// [`conformance`](crate::conformance). The contract:
 ///
-/// 1. [`write`](Self::write) applies a batch in order, wholly or not at all, and what it has written is read back at once.
-/// 2. Nothing is durable before [`sync`](Self::sync) returns; then everything written before is, in spite of any crash.
-/// 3. After a crash there is what was synced, and of the batches behind it the first few, none in part and none left out in
-///    between.
-/// 4. [`scan`](Self::scan) goes through a keyspace in the order of the keys' bytes, and leaves out nothing that was there
-///    throughout.
-/// 5. The [`StoreId`](quorate_core::StoreId) is drawn when the storage is made, survives every restart, and is another one if the storage was
-///    wiped.
-/// 6. An error of `write` leaves the storage as it was before, or says that it is unknown; after a failed `sync` every
-///    later call fails.
+/// 1. [`write`](Self::write) applies a batch atomically and in order, and reads see it immediately.
+/// 2. When [`sync`](Self::sync) returns, all earlier writes are durable. They need not be before.
+/// 3. A crash leaves all synced batches and a prefix of the later ones, each complete.
+/// 4. [`scan`](Self::scan) returns keys in byte order and skips none that existed throughout the scan.
+/// 5. The [`StoreId`](quorate_core::StoreId) is generated randomly at creation and survives restarts. Wiped storage
+///    gets a new one.
+/// 6. A failed `write` changes nothing or reports an unknown outcome. After a failed `sync`, later calls fail.
 pub trait Storage: Send + 'static {
-    /// Which storage this is, for acknowledgements and clock actors are bound to it; and all pieces of state that were
-    /// written and are not records. There are ten at the most, of some KiB together; now and then one has up to 2 MiB.
+    /// Returns the store ID and all metadata entries. Acknowledgements and versions are bound to the ID.
+    ///
+    /// There are at most ten entries. They usually total a few KiB, but one can reach 2 MiB.
     fn recover(&self) -> Result<Recovered, StorageError>;
 
-    /// The record of a key.
+    /// Returns the record of a key, if any.
     fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError>;
 
-    /// Records of a keyspace in the order of their keys, from the key `from` on, itself included: as many as `bytes_max`
-    /// holds and at least one, if there is one.
+    /// Returns records in key order, starting at `from` inclusive, up to `bytes_max` bytes. The first record is
+    /// returned even if it is larger.
     fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError>;
 
-    /// Applies a batch, wholly or not at all. Durable only after the next [`sync`](Self::sync).
+    /// Applies a batch atomically. It is durable after the next [`sync`](Self::sync).
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError>;
 
-    /// Makes durable all that was written before.
+    /// Makes all earlier writes durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// Whether calls may block for longer than a lock would: then a driver keeps them off its runtime's threads.
+    /// Whether calls may block on I/O, so that the driver must run them off the async threads. Default: `true`.
     fn blocks(&self) -> bool {
         true
     }
 }
 
-/// What a storage is to change.
+/// One change in a storage batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
     /// Sets the record of a key, or removes it.
@@ -66,52 +64,53 @@ pub enum Write {
         /// Its record; `None` removes it.
         record: Option<Bytes>,
     },
-    /// Sets a piece of state.
+    /// Sets a metadata entry.
     State {
-        /// Its name.
+        /// The entry's name.
         name: StateName,
         /// Its contents.
         value: Bytes,
     },
 }
 
-/// Names a piece of state that a storage keeps beside the records.
+/// The name of a metadata entry, which is stored separately from the records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StateName(pub u16);
 
-/// A part of a keyspace.
+/// One page of a scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Scanned {
     /// Keys and their records, in order.
     pub records: Vec<(Bytes, Bytes)>,
-    /// Whether the keyspace ends with the last of them.
+    /// Whether this page reaches the end of the keyspace.
     pub ended: bool,
 }
 
-/// Why a storage did not do what it was asked.
+/// Why a storage call failed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// There is no room.
-    #[error("the storage is full")]
+    /// The storage is out of space.
+    #[error("the storage is full and the write failed; free some space")]
     Full,
-    /// What was read is not what was written.
-    #[error("{what} is damaged: {reason}")]
+    /// Stored data is corrupt.
+    #[doc(alias = "corruption")]
+    #[error("{what} is corrupt: {reason}")]
     Damaged {
-        /// What was read.
+        /// The corrupt item.
         what: String,
-        /// In which way it is damaged.
+        /// The check that failed.
         reason: String,
     },
-    /// It holds the data of something else, which would be destroyed. Give each a storage of its own.
-    #[error("the storage is that of {0}")]
+    /// The storage belongs to another replication style, whose data would be destroyed. Give each node its own storage.
+    #[error("the storage holds the data of {0} and was not changed; give each node its own storage")]
     Taken(Tenant),
     /// The storage failed.
-    #[error("the storage failed {doing}: {reason}")]
+    #[error("the storage failed while {doing}: {reason}")]
     Failed {
-        /// What it was doing.
+        /// The activity that failed, such as `"writing"`.
         doing: &'static str,
-        /// What it says.
+        /// The underlying error message.
         reason: String,
         /// Whether a write took effect.
         outcome: Outcome,
@@ -119,7 +118,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether a write that failed with this took effect.
+    /// Whether the failed write may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Full | Self::Damaged { .. } | Self::Taken(_) => Outcome::NotDone,

@@ -1,4 +1,4 @@
-//! What an application holds: a node that runs, and handles on its keyspaces.
+//! The async API: a running node and its keyspace handles.
 
 mod handle;
 mod keyspaces;
@@ -25,13 +25,23 @@ use crate::node::Status;
 use crate::view::View;
 use crate::{AnswerTimes, Error};
 
-/// A node of a replicated store, running on the current tokio runtime. Clones are handles on the same node.
+/// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
 ///
-/// Every node takes every operation, whoever owns the key. Each call is answered, at the latest when its time is over, and
-/// the error says what is known of the effect. When the last handle is dropped, keyspaces and sessions included, or
-/// [`shutdown`](Store::shutdown) is called, the node's tasks end and its storage is let go.
+/// Any node can coordinate an operation on any key. Reads and writes return by their timeout, and
+/// [`StoreError::outcome`] tells whether a failed one may have taken effect.
 ///
-/// See the crate's page for an example.
+/// The node runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Store::shutdown), or
+/// when the last clone and keyspace handle are dropped. The [crate page](crate) shows how to start a cluster.
+///
+/// ```
+#[doc = include_str!("store/doctest_setup.txt")]
+/// let profiles = store.last_writer(PROFILES)?;
+/// profiles.put("alice", "admin").await?;
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// store.shutdown().await;
+/// # Ok(()) }
+/// ```
+#[doc(alias("leaderless", "Dynamo", "key-value store"))]
 #[derive(Clone)]
 pub struct Store(pub(crate) Arc<Shared>);
 
@@ -47,81 +57,83 @@ pub(crate) struct Shared {
 }
 
 impl Store {
-    /// A keyspace of the causal manner: concurrent writes are kept side by side.
+    /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
     ///
     /// # Errors
     ///
-    /// If [`Config::keyspaces`](crate::Config::keyspaces) has no such keyspace, or one of another manner.
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
         self.handle(keyspace, Manner::Causal).map(Causal)
     }
 
-    /// A keyspace of the last-writer manner: the latest write wins.
+    /// Returns a handle to a last-writer-wins keyspace.
     ///
     /// # Errors
     ///
-    /// If [`Config::keyspaces`](crate::Config::keyspaces) has no such keyspace, or one of another manner.
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
         self.handle(keyspace, Manner::LastWriter).map(LastWriter)
     }
 
-    /// A keyspace of linearizable registers.
+    /// Returns a handle to a keyspace of linearizable registers.
     ///
     /// # Errors
     ///
-    /// If [`Config::keyspaces`](crate::Config::keyspaces) has no such keyspace, or one of another manner.
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
         self.handle(keyspace, Manner::Register).map(Register)
     }
 
-    /// A keyspace of linearizable registers with compare-and-set.
+    /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
     ///
     /// # Errors
     ///
-    /// If [`Config::keyspaces`](crate::Config::keyspaces) has no such keyspace, or one of another manner.
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
     pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
         self.handle(keyspace, Manner::Consensus).map(Consensus)
     }
 
-    /// A session that has seen nothing yet.
+    /// Creates an empty session.
     pub fn session(&self) -> Session {
         Session::default()
     }
 
-    /// How the node stands, with counts as of the last tenth of a second. Costs a lock.
+    /// Returns the node's status. Its counts can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
         self.0.status.borrow().clone()
     }
 
-    /// The view that the node has: a change of the members begins with its [`joint`](View::joint). Costs a lock and a copy.
+    /// Returns a copy of the current membership view. Takes a lock.
     pub fn view(&self) -> View {
         self.0.view.borrow().clone()
     }
 
-    /// How long owners took to answer this node of late, up to a tenth of a second ago: how stale reads at a weak level are
-    /// likely to be can be estimated from it.
+    /// Returns recent replica response times, updated every 100 ms, for estimating stale reads.
     ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # fn of(store: &quorate_replication::Store) {
-    /// // Of three owners, with one answer to a read and one to a write, 10 ms after the write:
-    /// let stale = store.answer_times().staleness(3, 1, 1, Duration::from_millis(10));
-    /// # let _ = stale; }
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// // Three replicas, reads and writes at ONE, 10 ms after the write.
+    /// let stale = store.answer_times().staleness(3, 1, 1, std::time::Duration::from_millis(10));
+    /// assert_eq!(stale, None, "a new node has too few samples");
+    /// # Ok(()) }
     /// ```
     pub fn answer_times(&self) -> AnswerTimes {
         self.0.times.borrow().clone()
     }
 
-    /// Waits until the node's word counts: at once, unless it is being filled. For ever, if nobody has founded the cluster
-    /// ([`Start::Found`](crate::Start::Found)).
+    /// Waits until the node has caught up by state transfer or bootstrap.
+    ///
+    /// There is no timeout: it waits forever if the cluster was not bootstrapped with
+    /// [`Start::Found`](crate::Start::Found).
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// Why the node has stopped, if it does.
+    /// Returns the reason if the node stops first.
+    #[doc(alias("ready", "state transfer"))]
     pub async fn filled(&self) -> Result<Status, StopReason> {
         self.wait_for(|status| status.is_full).await
     }
@@ -136,67 +148,89 @@ impl Store {
         }
     }
 
-    /// Gives the node a newer view; see [`View`] for the two steps of a change, and [`viewed`](Self::viewed) to wait for it. An
-    /// older one changes nothing, and one that ends a change is taken over once all members to be have been filled. The other
-    /// nodes hear of it from this one.
+    /// Submits one step of a membership change (see [`View`]). This node passes it on to the others.
+    ///
+    /// A view that completes a change takes effect once all its members have caught up. Wait for that with
+    /// [`viewed`](Self::viewed), and submit the view again if this node restarts first. A view whose epoch is not newer
+    /// is ignored and returns `Ok`, even if its members differ.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// // Remove node 3 from a cluster of three.
+    /// let joint = store.view().joint([1, 2].map(NodeId::new).map(Member::new));
+    /// let complete = joint.complete();
+    /// store.change(joint).await?;
+    /// store.change(complete.clone()).await?;
+    /// store.viewed(complete.epoch).await?;
+    /// assert_eq!(store.view(), complete);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     ///
-    /// The view counts as given even if the future is dropped.
+    /// Once polled, the view is submitted even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the view can't be, or can't follow the one that the node has: nothing changes.
+    /// [`Error::Invalid`] if the view is invalid or cannot follow the current one. Nothing is changed.
+    #[doc(alias("membership change", "add node", "remove node", "reconfigure"))]
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
         view.validate().map_err(|error| refused(error.reason))?;
         let (reply, answer) = oneshot::channel();
         self.0.inbox.view(view, reply)?;
         let is_taken = answer.await.map_err(|_| StoreError::Stopped)?;
-        if is_taken { Ok(()) } else { Err(refused("it can't follow the one that the node has")) }
+        if is_taken {
+            Ok(())
+        } else {
+            Err(refused("cannot follow the current view; build it with `View::joint` or `View::complete`"))
+        }
     }
 
-    /// Waits until the node has the view of this epoch, or a later one: for ever, if none comes.
+    /// Waits, without a timeout, until the node has adopted a view of at least this epoch.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// Why the node has stopped, if it does.
+    /// Returns the reason if the node stops first.
     pub async fn viewed(&self, epoch: u64) -> Result<Status, StopReason> {
         self.wait_for(|status| status.epoch.view >= epoch).await
     }
 
-    /// Has this node be filled without another one, which has lost its storage for good, too: two such wait for each other,
-    /// as [`Status::lacks`] says, because what only the two of them had is lost. It is given up with this.
+    /// Stops waiting for state transfer from a lost replica, accepting data loss.
+    ///
+    /// Two nodes that both lost their storage wait for each other, as [`Status::lacks`] shows. This call gives up the
+    /// writes that only those two held, even if a quorum acknowledged them.
+    #[doc(alias = "accept data loss")]
     pub fn forsake(&self, node: NodeId) {
         self.0.inbox.input(Input::Forsake(node));
     }
 
-    /// Tells the node what a failure detector thinks of another: operations that can't be met without suspected nodes are
-    /// refused at once. [`Builder::liveness`] does it by itself.
+    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
+    /// does this automatically.
     pub fn suspect(&self, node: NodeId, suspected: bool) {
         self.0.inbox.input(Input::Suspicion { node, suspected });
     }
 
-    /// Ends the node, and waits until its storage has been let go. Operations under way end with
+    /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
     /// [`StoreError::Stopped`].
     ///
     /// # Cancel safety
     ///
-    /// The node ends even if the future is dropped.
+    /// Once polled, the node stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
         self.0.inbox.stop(StopReason::Shutdown);
         self.ended().await
     }
 
-    /// Waits until the node has ended, and says why.
+    /// Waits until the node stops and returns the reason.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     pub async fn ended(&self) -> StopReason {
         let mut ended = self.0.ended.clone();
         let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
@@ -227,18 +261,18 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Why an operation did not succeed, and what is known of its effect.
+/// Why a [`Store`] operation failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The node says why.
+    /// The node returned an error.
     #[error(transparent)]
     Failed(#[from] Error),
-    /// The node had stopped before.
-    #[error("the node is not running")]
+    /// The node had already stopped. The operation was not started.
+    #[error("request not started: the node is not running; restart it or use another node")]
     NotRunning,
-    /// The node stopped meanwhile.
-    #[error("the node has stopped")]
+    /// The node stopped during the operation. The outcome is unknown.
+    #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
     Stopped,
 }
 
@@ -252,7 +286,7 @@ impl From<PushError> for StoreError {
 }
 
 impl StoreError {
-    /// What is known of the operation's effect.
+    /// Whether the operation may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Failed(error) => error.outcome(),
@@ -262,26 +296,26 @@ impl StoreError {
     }
 }
 
-/// Why there is no handle on a keyspace.
+/// Why a keyspace handle could not be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyspaceError {
-    /// It was not configured.
-    #[error("{0} is not configured")]
+    /// The keyspace is not configured.
+    #[error("{0} is not configured; add it with `Config::keyspace` on all nodes")]
     Unknown(KeyspaceId),
-    /// It is of another manner.
-    #[error("{keyspace} is {manner}, not {wanted}")]
+    /// The keyspace has a different consistency mode.
+    #[error("{keyspace} is in {manner} mode, not {wanted} mode; use the {manner} handle")]
     Manner {
-        /// Which keyspace.
+        /// The keyspace.
         keyspace: KeyspaceId,
-        /// What was asked for.
+        /// The requested mode.
         wanted: Manner,
-        /// What it is.
+        /// The configured mode.
         manner: Manner,
     },
 }
 
 impl KeyspaceError {
-    /// Not done: nothing was sent.
+    /// Always [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

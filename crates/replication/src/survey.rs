@@ -1,8 +1,7 @@
-//! Looking through what is stored: at the start, and whenever this node owns other keys than before.
+//! Scans the storage at startup and when this node's key assignment changes.
 //!
-//! Records of keys that it owns no more are removed. They must be gone before it may own them again, for they may have been
-//! deleted since, and the deletion removed by all who owned them then. What it does own is summed up for anti-entropy, and
-//! its tombstones are noted.
+//! It deletes the keys that the node no longer replicates. They must be gone before it replicates them again, because
+//! their tombstones may have been purged meanwhile. It also builds the anti-entropy summaries and the tombstone queue.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! When to ask one owner more: at the live 95th percentile of answer times, under a budget.
+//! Hedges reads at the 95th percentile of recent response times, within a budget.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,9 +1,8 @@
-//! Removing tombstones: only when every owner has confirmed that it has the deletion, and only long after it.
+//! Purges a tombstone after the grace period, once all replicas confirm that they hold it.
 //!
-//! A deletion is a record like any other, or an owner that has missed it would bring back what was deleted. The first owner
-//! of a key asks all of them for theirs, [`tombstones_after`](crate::Config::tombstones_after) it was written; if all have
-//! exactly this one, each removes it, unless it has changed by then. Whatever could still hold the old value was outlived by
-//! then: hints have a shorter life, and so have messages.
+//! After [`tombstones_after`](crate::Config::tombstones_after), the key's first replica reads all copies. If they are
+//! identical, each replica purges its own unless it has changed. Hints and messages that held the old value have
+//! expired by then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,33 +1,33 @@
-//! What orders the writes of one key.
+//! Timestamps, tags and ballots, which order the writes to a key.
 
 use quorate_clocks::HybridStamp;
 use quorate_core::{StoreId, Time};
 
-/// When a last-writer value was written, and by whose clock: the later one wins, ties go by store.
+/// The timestamp of a last-writer-wins value. The later one wins, and the store ID breaks ties.
+#[doc(alias = "timestamp")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Stamp {
-    /// When.
+    /// The hybrid logical clock reading.
     pub hybrid: HybridStamp,
-    /// Which coordinator's store.
+    /// The coordinator's store ID.
     pub store: StoreId,
 }
 
-/// A number that no other write or proposal of the whole cluster has: the tag of a register's value, the ballot of a
-/// proposal.
+/// A cluster-wide unique version number: an ABD tag or a Paxos ballot.
 ///
-/// The counter is a Lamport clock's, of which a store reserves a durable stretch before it uses one: so no counter comes
-/// twice from a store, in spite of crashes. That matters. A coordinator that crashes half-way through a write and then gives
-/// the same tag to another value would leave two values that no reader can tell apart.
+/// The counter is a Lamport clock. A node durably reserves counters in blocks before using them. Otherwise it could
+/// crash during a write and then give the same tag to a different value.
+#[doc(alias = "ballot")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Ordinal {
-    /// Later ones are greater.
+    /// The Lamport counter.
     pub counter: u64,
-    /// Whose.
+    /// The issuer's store ID.
     pub store: StoreId,
 }
 
 impl Ordinal {
-    /// Before all.
+    /// The smallest ordinal.
     pub const ZERO: Self = Self { counter: 0, store: StoreId::new(0) };
 }
 

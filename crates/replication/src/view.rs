@@ -1,4 +1,4 @@
-//! Who is in the cluster, and who owns a key.
+//! Cluster membership and the replicas of a key.
 
 mod strategy;
 
@@ -13,17 +13,18 @@ use crate::error::ConfigError;
 use crate::key::Key;
 use crate::level::Shape;
 
-/// A zone: a data centre, a rack, whatever fails or is cut off together.
+/// A failure domain, such as a data centre or rack.
+#[doc(alias("rack", "datacenter", "failure domain"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Zone(u32);
 
 impl Zone {
-    /// The zone of this number.
+    /// Creates a zone from a number.
     pub const fn new(id: u32) -> Self {
         Self(id)
     }
 
-    /// Its number.
+    /// Returns the number.
     pub const fn get(self) -> u32 {
         self.0
     }
@@ -35,73 +36,89 @@ impl fmt::Display for Zone {
     }
 }
 
-/// A node that can own keys.
+/// A cluster member and its location.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// The machine it is on. Those that meet a level are on as many machines as it needs owners, or, if the owners are on
-    /// fewer, on all of these.
+    /// The machine that the node runs on. A level that requires `k` replicas also requires `k` hosts, or all of the
+    /// replicas' hosts if there are fewer.
     pub host: u64,
     /// Its zone.
     pub zone: Zone,
 }
 
 impl Member {
-    /// A node on a machine of its own, in the default zone.
+    /// Creates a member in zone 0, with its node ID as its host.
     pub const fn new(node: NodeId) -> Self {
         Self { node, host: node.get(), zone: Zone::new(0) }
     }
 }
 
-/// Who is in the cluster, as of an epoch.
+/// The cluster membership at one epoch.
 ///
-/// Views come from outside (an operator, a raft group, a configuration service), which must never give two different ones
-/// the same epoch. Change in two steps: first a view with [`next`](View::next), which has reads and writes meet their level
-/// among old and new owners alike; then one with these as the members. It may be given at once: a node takes it over when
-/// every node of `next` has been filled ([`Event::Filled`](crate::Event::Filled)), for then the old owners remove what they
-/// have. New nodes are started with the first of the two. A node that is given the second alone waits until others have made
-/// the change. Two views that follow each other thus never have levels that miss each other. Views may be missed: a later one is
-/// taken over once one of its members has shown that it knows a store of this cluster; until then, it may be another cluster's,
-/// and costs no record. A node refuses the
-/// next view if it is neither, with [`Event::Refused`](crate::Event::Refused): the number of replicas can't be changed at
-/// all, and the host or the zone of a member only by such a change, in which the member stands in `next` as it is to be.
+/// Views come from an external authority such as an operator or a Raft group. It must never issue two different views
+/// with the same epoch; nodes do not detect that.
+///
+/// A membership change takes two steps, so that the quorums of consecutive views overlap:
+///
+/// 1. The [`joint`](Self::joint) view makes operations meet their level among both the old and the new replicas. Start
+///    new nodes with this view.
+/// 2. The [`complete`](Self::complete) view can be submitted immediately. A node adopts it once all new members have
+///    caught up ([`Event::Filled`](crate::Event::Filled)). Former replicas then delete their copies.
+///
+/// ```
+/// use quorate_replication::{Member, NodeId, View};
+///
+/// let members = |count| (1..=count).map(NodeId::new).map(Member::new);
+/// let joint = View::new(3, members(3)).joint(members(4));
+/// assert!(!joint.is_member(NodeId::new(4)));
+/// assert!(joint.complete().is_member(NodeId::new(4)));
+/// ```
+///
+/// A node that gets only the second view waits until the others have made the change. A node that missed views adopts a
+/// later one after one of its members shows that it knows a store ID of this cluster.
+///
+/// Any other successor is rejected with [`Event::Refused`](crate::Event::Refused). The replication factor cannot
+/// change. To move a member to another host or zone, list its new location in a joint view.
+#[doc(alias = "membership")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
-    /// Counts views, from one on.
+    /// The view's version, starting at 1.
     pub epoch: u64,
-    /// How many owners a key has, if there are so many members.
+    /// The replication factor. With fewer members than this, each member holds all keys.
+    #[doc(alias = "replication factor")]
     pub replicas: u8,
-    /// The members, by node.
+    /// The members, sorted by node ID.
     pub members: Vec<Member>,
-    /// During a change, the members to be.
+    /// The new members, during a membership change.
     pub next: Option<Vec<Member>>,
 }
 
 impl View {
-    /// The most members.
+    /// The maximum number of members.
     pub const MEMBERS_MAX: usize = 1024;
-    /// The most owners of a key.
+    /// The maximum replication factor.
     pub const REPLICAS_MAX: u8 = 15;
 
-    /// The last epoch.
+    /// The maximum epoch.
     pub const EPOCH_MAX: u64 = 1 << 62;
 
-    /// The first view.
+    /// Creates a cluster's initial view, with epoch 1 and replication factor `replicas`.
     pub fn new(replicas: u8, members: impl IntoIterator<Item = Member>) -> Self {
         let mut members: Vec<_> = members.into_iter().collect();
         members.sort_unstable();
         Self { epoch: 1, replicas, members, next: None }
     }
 
-    /// The view that begins a change to other members.
+    /// Returns the view that starts a change. `next` is the full new member list.
     pub fn joint(&self, next: impl IntoIterator<Item = Member>) -> Self {
         let mut next: Vec<_> = next.into_iter().collect();
         next.sort_unstable();
         Self { epoch: self.epoch.saturating_add(1), next: Some(next), ..self.clone() }
     }
 
-    /// The view that ends the change: the next members are the members. Without a change, the same members again.
+    /// Returns the view that completes the change. If none is in progress, only the epoch advances.
     pub fn complete(&self) -> Self {
         let members = self.next.clone().unwrap_or_else(|| self.members.clone());
         Self { epoch: self.epoch.saturating_add(1), replicas: self.replicas, members, next: None }
@@ -114,16 +131,16 @@ impl View {
         old.epoch == 0 || (self.replicas == old.replicas && (shares || self.epoch != old.epoch + 1))
     }
 
-    /// Whether it can be used.
+    /// Checks that the view is well formed.
     ///
     /// # Errors
     ///
-    /// Names what is wrong: an epoch of zero or above [`EPOCH_MAX`](Self::EPOCH_MAX), no or too many members, members out of order or named twice, a number of
-    /// replicas of zero or above [`REPLICAS_MAX`](Self::REPLICAS_MAX).
+    /// Fails if the epoch, replication factor or member count is zero or above its maximum, or if members are unsorted
+    /// or duplicated.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let error = |reason| Err(ConfigError { field: "view", reason });
         if self.epoch == 0 || self.epoch > Self::EPOCH_MAX {
-            return error("epochs count from one to 2^62");
+            return error("epoch must be between 1 and 2^62");
         }
         if self.replicas == 0 || self.replicas > Self::REPLICAS_MAX {
             return error("replicas must be between 1 and 15");
@@ -133,13 +150,13 @@ impl View {
                 return error("there must be between 1 and 1024 members");
             }
             if members.windows(2).any(|pair| pair[0].node >= pair[1].node) {
-                return error("members must be sorted by node, each named once");
+                return error("members must be sorted by node ID, without duplicates");
             }
         }
         Ok(())
     }
 
-    /// The member of this node, among the members or those to be.
+    /// Looks up a node among the current members, then among the joining ones.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         let find = |members: &'_ Vec<Member>| members.binary_search_by_key(&node, |member| member.node).ok();
         match find(&self.members) {
@@ -148,12 +165,12 @@ impl View {
         }
     }
 
-    /// Whether the node is among the members, not merely to be.
+    /// Whether the node is a current member. Joining nodes are not.
     pub fn is_member(&self, node: NodeId) -> bool {
         self.members.binary_search_by_key(&node, |member| member.node).is_ok()
     }
 
-    /// Every node of the view, once.
+    /// The IDs of current and joining members, sorted and without duplicates.
     pub fn nodes(&self) -> Vec<NodeId> {
         let mut nodes: Vec<_> =
             self.members.iter().chain(self.next.iter().flatten()).map(|member| member.node).collect();
@@ -201,34 +218,35 @@ impl View {
     }
 }
 
-/// The owners of a key: in order of preference, and during a change also those to be.
+/// The replicas of a key, in preference order.
+#[doc(alias("preference list", "replica set"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owners {
-    /// The owners.
+    /// The current replicas.
     pub current: Vec<Member>,
-    /// During a change, the owners to be.
+    /// The new replicas, during a membership change.
     pub next: Option<Vec<Member>>,
 }
 
 impl Owners {
-    /// The sets among which a level is to be met: one, or two during a change.
+    /// The replica sets that must each meet the consistency level: one, or two during a change.
     pub fn sets(&self) -> impl Iterator<Item = &[Member]> {
         [Some(&self.current), self.next.as_ref()].into_iter().flatten().map(Vec::as_slice)
     }
 
-    /// All of them, each once, the current ones first.
+    /// The current replicas followed by the new ones, without duplicates.
     pub fn all(&self) -> Vec<Member> {
         let mut all = self.current.clone();
         all.extend(self.next.iter().flatten().filter(|member| !self.has_current(member.node)));
         all
     }
 
-    /// Whether the node is an owner, or is to be.
+    /// Whether the node is a current or new replica.
     pub fn has(&self, node: NodeId) -> bool {
         self.sets().any(|set| set.iter().any(|member| member.node == node))
     }
 
-    /// Whether the node is an owner already.
+    /// Whether the node is a current replica.
     pub fn has_current(&self, node: NodeId) -> bool {
         self.current.iter().any(|member| member.node == node)
     }

@@ -1,10 +1,11 @@
-//! Messages in bytes: a hand-written layout, fixed from version 1 on.
+//! Wire format of the leaderless protocol. Version 1 is stable.
 //!
-//! All numbers are little-endian. A message begins with its version (1 byte), its kind (1), the sender's store (16), its
-//! view's epoch (8) and its roster's hash (8); then come the fields of its kind, with the lengths of all byte strings among
-//! them, and last the byte strings themselves, one after another, so that values are sent and received without a copy.
-//! Decoding is exact: a message that is too short, too long or has a value that can't be is refused, and no claim of a
-//! length allocates more than what has arrived.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1), sender's store ID (16), view
+//! epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths. Payloads come last, so they
+//! need no copying.
+//!
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
+//! allocating.
 
 mod answer;
 mod ask;
@@ -19,33 +20,33 @@ pub(crate) use self::reader::Reader;
 use crate::message::{Epoch, Message};
 use crate::record::{Record, Traits};
 
-/// Bytes that can't be decoded. A message of such is dropped, like one that was lost.
+/// Why bytes could not be decoded. Drivers treat such a message as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireError {
-    /// They end before they should.
-    #[error("cut short")]
+    /// The input is truncated.
+    #[error("cannot decode: the input is truncated")]
     Short,
-    /// There are bytes after their end.
-    #[error("bytes after the end")]
+    /// The input has trailing bytes.
+    #[error("cannot decode: the input has trailing bytes")]
     Trailing,
-    /// They are of a version of the layout that is not known here.
-    #[error("layout version {0}")]
+    /// The format version is not supported.
+    #[error("cannot decode: unsupported format version {0}")]
     Version(u8),
-    /// A field has a value that it can't have.
-    #[error("an impossible {0}")]
+    /// The named field has an invalid value.
+    #[error("cannot decode: invalid value in field `{0}`")]
     Field(&'static str),
 }
 
 impl WireError {
-    /// Not done: what can't be decoded has no effect.
+    /// Always [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }
 }
 
-/// Encodes a message: its head, and the byte strings that follow it, which are not copied. A short message is all in the
-/// head: to copy a kilobyte costs less than to send it in pieces.
+/// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB in total
+/// are copied into the head, which is cheaper.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut writer = Writer { head: BytesMut::with_capacity(HEAD), payloads: Vec::new() };
     writer.head.put_u8(VERSION);
@@ -64,17 +65,19 @@ pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     (head.freeze(), Vec::new())
 }
 
-/// What tells a record in a node's [`Storage`](crate::Storage) from other versions of it, to compare replicas from outside: owners
-/// that have converged have the same. Their bytes may differ, in what acceptors have promised. `None` is as good as no record.
+/// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
+///
+/// Converged replicas have equal digests, although their bytes can differ in Paxos promises. `None` is equivalent to no
+/// record.
 ///
 /// # Errors
 ///
-/// If it is damaged.
+/// Fails if the record is corrupt.
 pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
     Ok(Traits::of(Some(&Record::decode(record)?), Some(record)).version)
 }
 
-/// Encodes a message into one piece.
+/// Encodes a message into one buffer.
 pub fn encode_whole(message: &Message) -> Bytes {
     let (head, payloads) = encode(message);
     if payloads.is_empty() {
@@ -85,11 +88,11 @@ pub fn encode_whole(message: &Message) -> Bytes {
     whole.freeze()
 }
 
-/// Decodes a message from the bytes of its head and byte strings, one after another. Byte strings are slices of `bytes`.
+/// Decodes a head followed by its payloads. The payloads are slices of `bytes`.
 ///
 /// # Errors
 ///
-/// If they are not a whole message and nothing else.
+/// Fails unless `bytes` is exactly one valid message.
 pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {

@@ -1,4 +1,4 @@
-//! What the cores of this crate's leaders want of a storage, and how they wait for it.
+//! Storage requests of the single-leader and multi-leader state machines.
 
 use std::collections::VecDeque;
 
@@ -9,71 +9,70 @@ use crate::io::WriteId;
 use crate::key::{Key, KeyspaceId};
 use crate::storage::{Scanned, Storage, StorageError, Write};
 
-/// What a core wants of its [`Storage`]. To be done in the order given; each read sees the writes that were handed out
-/// before it.
+/// A [`Storage`] request from a single-leader or multi-leader node. Execute requests in order; reads must see earlier
+/// writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Write the batch, sync, then tell with [`Finished::Persisted`]. If it fails, the node ends.
+    /// Write the batch, sync, then report [`Finished::Persisted`]. Stop the node on failure.
     Persist {
-        /// Its name.
+        /// The ID to report on completion.
         id: WriteId,
-        /// The batch, to be written wholly or not at all.
+        /// The writes to apply atomically.
         batch: Vec<Write>,
     },
-    /// Read the records of some keys, and tell with [`Finished::Read`].
+    /// Read records and report [`Finished::Read`].
     Read {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         id: ReadId,
         /// The keys.
         keys: Vec<Key>,
-        /// How many bytes of keys and records at the most, but at least one record: what is beyond is left out.
+        /// The size limit for keys and records, in bytes. The first record is returned even if it is larger.
         bytes_max: usize,
     },
-    /// Read a part of a keyspace, and tell with [`Finished::Scanned`].
+    /// Scan part of a keyspace and report [`Finished::Scanned`].
     Scan {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         id: ReadId,
         /// The keyspace.
         keyspace: KeyspaceId,
-        /// The first key.
+        /// The first key, inclusive.
         from: Bytes,
-        /// How many bytes of records at the most, but at least one record.
+        /// The size limit in bytes. The first record is returned even if it is larger.
         bytes_max: usize,
     },
 }
 
-/// What came of some [`Work`].
+/// The result of a [`Work`] request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finished {
-    /// The write and all before it are durable. Completions may be skipped: the newest stands for all.
+    /// This write and all earlier ones are durable. It is enough to report the newest.
     Persisted(WriteId),
-    /// What a [`Work::Read`] asked for.
+    /// The result of a [`Work::Read`].
     Read {
-        /// As in the request.
+        /// Copied from the request.
         id: ReadId,
-        /// The record of each key, in the order of the request: of all, or of the first so many that fit.
+        /// The records in request order, up to the size limit.
         records: Vec<Option<Bytes>>,
     },
-    /// What a [`Work::Scan`] asked for.
+    /// The result of a [`Work::Scan`].
     Scanned {
-        /// As in the request.
+        /// Copied from the request.
         id: ReadId,
         /// The records.
         scanned: Scanned,
     },
 }
 
-/// Names a read within a boot.
+/// Identifies a storage read within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadId(pub u64);
 
 impl Work {
-    /// Does it, all but the sync: a [`Work::Persist`] is written when this returns, and is to be told as finished only
-    /// after a [`Storage::sync`].
+    /// Executes the request without syncing. For [`Work::Persist`], call [`Storage::sync`] before reporting the result.
     ///
     /// # Errors
     ///
-    /// Whatever the storage says. The node must end then.
+    /// Returns the storage's error. The driver must then stop the node.
     pub fn carry_out(self, storage: &mut dyn Storage) -> Result<Finished, StorageError> {
         Ok(match self {
             Self::Persist { id, batch } => {

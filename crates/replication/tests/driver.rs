@@ -93,7 +93,7 @@ async fn a_cluster_that_nobody_has_founded_says_so() {
     assert_eq!(names.get("key").await.unwrap_err(), expected);
     assert_eq!(stores[0].register(FLAGS).unwrap().read("flag").await.unwrap_err(), expected);
     assert_eq!(stores[0].consensus(LOCKS).unwrap().get("lock").await.unwrap_err(), expected);
-    assert!(expected.to_string().contains("founder"), "{expected}");
+    assert!(expected.to_string().contains("Start::Found"), "{expected}");
 }
 
 #[tokio::test(start_paused = true)]

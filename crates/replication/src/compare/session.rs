@@ -1,5 +1,4 @@
-//! What two owners say to each other, and what comes of it. However much they differ in, no turn takes long: what is left
-//! goes on after a pause.
+//! One anti-entropy session. Work is split into short slices with pauses between them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -167,7 +166,7 @@ impl Node {
                     && [from, self.config.node].iter().all(|node| set.binary_search(node).is_ok())
                     && set.iter().all(|node| self.view.is_member(*node));
                 if !is_set {
-                    return self.refuse(from, "a comparison of a set that there is not");
+                    return self.refuse(from, "anti-entropy message for an unknown replica set");
                 }
                 let asked = Asked { session, set, say, bytes: bytes.clone() };
                 // What has changed since a session began is a matter for the next.
@@ -201,7 +200,7 @@ impl Node {
         if say == Say::Request {
             (answering.responder, answering.is_over) = (Responder::new(), true);
             let Ok(symbols) = Responder::requested(sum, &bytes) else {
-                return self.refuse(from, "a request that can't be read");
+                return self.refuse(from, "malformed anti-entropy record request");
             };
             comparing.work.steps.take(Steps::ITEM * symbols.len());
             self.owe(from, set, symbols);
@@ -210,7 +209,7 @@ impl Node {
         answering.is_over = false;
         if answering.responder.handle(sum, &bytes).is_err() {
             comparing.answering.remove(&from);
-            return self.refuse(from, "a question that makes no sense");
+            return self.refuse(from, "invalid anti-entropy request");
         }
         self.answer_peer(from);
     }
@@ -247,7 +246,7 @@ impl Node {
             Err(_) => {
                 let peer = asking.peer;
                 comparing.asking = None;
-                self.refuse(peer, "an answer that makes no sense");
+                self.refuse(peer, "invalid anti-entropy reply");
             }
         }
     }

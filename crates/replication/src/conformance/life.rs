@@ -1,4 +1,4 @@
-//! Random lives of a storage: batches, syncs and crashes, beside a model.
+//! Random sequences of batches, syncs and crashes, checked against a model.
 
 use bytes::Bytes;
 use quorate_core::{Rng, StoreId};

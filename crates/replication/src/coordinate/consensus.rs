@@ -1,12 +1,11 @@
-//! Compare-and-set by CASPaxos (Rystsov 2018): a register is a chain of values, each chosen by a quorum of acceptors as a
-//! function of the one before.
+//! Compare-and-set by CASPaxos (Rystsov 2018): a quorum of acceptors chooses each value as a function of the previous
+//! one.
 //!
-//! A proposer that has just had a value accepted had its next ballot promised with it, and need not prepare: one round a
-//! change, as long as no other proposer comes in between.
+//! An accept also promises the proposer's next ballot, so an uncontended change takes one round.
 //!
-//! That would keep all others out, if they came with ballots as high as the last that they have seen: after a round trip, the one
-//! that needs none has gone on. So they come with one that is ahead by all the changes that there can have been meanwhile. Whoever
-//! is outbid then lets the other finish, and takes the key back in the same way.
+//! That fast path could starve other proposers, whose ballots would be stale after a round trip. They therefore skip
+//! ahead by the number of changes that could have happened meanwhile. A preempted proposer lets its rival finish, then
+//! does the same.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -130,12 +129,12 @@ impl Node {
             Answer::Promised(Some(bytes)) => match Record::decode(&bytes) {
                 Ok(Record::Consensus(acceptor)) => acceptor.accepted,
                 _ => {
-                    self.refuse(from, "a record that can't be read");
+                    self.refuse(from, "malformed record");
                     return self.coordinator.put(pending);
                 }
             },
             _ => {
-                self.refuse(from, "an answer to another question");
+                self.refuse(from, "the reply does not match the request");
                 return self.coordinator.put(pending);
             }
         };
@@ -204,7 +203,7 @@ impl Node {
         answer: Answer,
     ) {
         if answer != Answer::Done {
-            self.refuse(from, "an answer to another question");
+            self.refuse(from, "the reply does not match the request");
             return self.coordinator.put(pending);
         }
         let (epoch, attempt) = (pending.epoch, pending.attempt);

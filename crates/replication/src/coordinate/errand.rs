@@ -1,4 +1,4 @@
-//! Errands: operations that a node has done by itself, for no application.
+//! Background operations: tombstone purges and record repairs.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Last-writer values whose stamp is earlier than that of a value that was there before: some clock is behind. They get another
-//! stamp, and are written again, or an acknowledged write would be lost to an earlier one.
+//! Repeats a last-writer-wins write with a new timestamp when a slow clock would make it lose to an earlier write.
 
 use std::time::Duration;
 

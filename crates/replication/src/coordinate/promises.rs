@@ -1,4 +1,4 @@
-//! Ballots that were promised ahead: with one, the next change of a register needs a single round.
+//! Ballots promised in advance, which let the next change of a register skip the prepare phase.
 
 use std::collections::BTreeMap;
 

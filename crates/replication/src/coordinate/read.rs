@@ -1,4 +1,4 @@
-//! Reading: records and digests, repair, and what a session has to see.
+//! The read path: records, digests and session checks.
 
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
@@ -89,13 +89,13 @@ impl Node {
                     Reply { digest: digest(Some(&bytes)), record: Some(Box::new((record, bytes))) }
                 }
                 _ => {
-                    self.refuse(from, "a record that can't be read");
+                    self.refuse(from, "malformed record");
                     return self.coordinator.put(pending);
                 }
             },
             Answer::Digest(digest) => Reply { digest, record: None },
             _ => {
-                self.refuse(from, "an answer to another question");
+                self.refuse(from, "the reply does not match the request");
                 return self.coordinator.put(pending);
             }
         };

@@ -1,4 +1,4 @@
-//! Read repair: before the answer, after it, or not at all; once for all reads that find the same.
+//! Read repair. Concurrent reads that find the same difference share one repair.
 
 use bytes::Bytes;
 use quorate_core::NodeId;

@@ -1,5 +1,5 @@
-//! What sessions have read or written of late, and who has told since that it has it. An operation is answered as soon as its level
-//! is met, and a session that comes back need not name what has reached all owners meanwhile.
+//! Tracks acknowledgements that arrive after an operation returns, so that session tokens can drop fully replicated
+//! versions.
 
 use std::collections::BTreeMap;
 

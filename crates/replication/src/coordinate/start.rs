@@ -40,18 +40,18 @@ impl Node {
             return Err(Error::Overloaded { limit });
         }
         if key.bytes.len() > Key::BYTES_MAX {
-            return invalid("key", "it is longer than 4,096 bytes");
+            return invalid("key", "exceeds 4,096 bytes");
         }
         let Some(keyspace) = self.config.keyspaces.get(&key.keyspace) else {
-            return invalid("key", "its keyspace is not configured");
+            return invalid("key", "its keyspace is not in `Config::keyspaces`");
         };
         let manner = keyspace.manner;
         if !suits(&action, manner) {
-            return invalid("action", "it does not suit the manner of the keyspace");
+            return invalid("action", "not supported by the keyspace's consistency mode");
         }
         let value_bytes = value(&action).map_or(0, Bytes::len);
         if value_bytes > self.config.value_bytes_max {
-            return invalid("value", "it is longer than the configured maximum");
+            return invalid("value", "exceeds `Config::value_bytes_max`");
         }
         let (mut level, sloppy) = match &action {
             Action::Read { level } | Action::Put { level, .. } => (*level, None),

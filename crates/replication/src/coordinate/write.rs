@@ -1,4 +1,4 @@
-//! Writing: stamps, dots and tags, and the round that spreads the record.
+//! The write path: assigns a timestamp, dot or tag, then replicates the record.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +49,8 @@ impl Node {
                 return self.coordinator.put(pending);
             }
             Err(NoStamp::Untold) => {
-                let error = Error::Invalid { field: "wall clock", reason: "the node was not told it" };
+                let error =
+                    Error::Invalid { field: "wall clock", reason: "not set; send `Input::Wall` first" };
                 return self.finish(pending, Err(error));
             }
             Err(NoStamp::Drift) if pending.maybe_written => return self.give_up(pending),
@@ -150,11 +151,11 @@ impl Node {
         answer: Answer,
     ) {
         let Answer::Record(Some(bytes)) = answer else {
-            self.refuse(from, "an answer to another question");
+            self.refuse(from, "the reply does not match the request");
             return self.coordinator.put(pending);
         };
         let Ok(Record::Causal(mut set)) = Record::decode(&bytes) else {
-            self.refuse(from, "a record that can't be read");
+            self.refuse(from, "malformed record");
             return self.coordinator.put(pending);
         };
         let (Action::Put { context, .. } | Action::PutSloppy { context, .. }) = &pending.action else {
@@ -218,7 +219,7 @@ impl Node {
             Answer::Done => {}
             Answer::Later { stamp, held } => self.note_overtaken(&mut pending, from, stamp, held),
             _ => {
-                self.refuse(from, "an answer to another question");
+                self.refuse(from, "the reply does not match the request");
                 return self.coordinator.put(pending);
             }
         }
@@ -359,11 +360,11 @@ impl Node {
         answer: Answer,
     ) {
         let Answer::Tag(tag) = answer else {
-            self.refuse(from, "an answer to another question");
+            self.refuse(from, "the reply does not match the request");
             return self.coordinator.put(pending);
         };
         if !self.ordinals.observe(tag) {
-            self.refuse(from, "a tag that no register can have reached");
+            self.refuse(from, "register tag out of range");
             return self.coordinator.put(pending);
         }
         let (epoch, attempt) = (pending.epoch, pending.attempt);

@@ -224,14 +224,16 @@ fn run(
     }));
     let result = outcome.unwrap_or_else(|payload| {
         let reason = panic_text(payload.as_ref());
-        Err(StorageError::Failed { doing: "its work", reason, outcome: Outcome::Unknown })
+        Err(StorageError::Failed { doing: "handling a request", reason, outcome: Outcome::Unknown })
     });
     result.map_err(|error| StopReason::Storage(Arc::new(error)))
 }
 
 /// The result, or a word in the log.
 fn note<T>(result: Result<T, StorageError>) -> Option<T> {
-    result.inspect_err(|error| tracing::warn!(%error, "the shelf of hints")).ok()
+    result
+        .inspect_err(|error| tracing::warn!(%error, "hint log failed; hints may be lost, check its disk"))
+        .ok()
 }
 
 fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {

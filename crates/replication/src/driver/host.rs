@@ -1,5 +1,4 @@
-//! Any of this crate's cores that speaks of [`Work`](crate::Work), under tokio. It takes no decision of the protocol:
-//! it moves what comes in to the core, and what comes out to the transport, the storage and the callers.
+//! The Tokio driver for state machines that emit [`Work`](crate::Work). It makes no protocol decision.
 
 mod alarms;
 mod disk;
@@ -161,10 +160,9 @@ impl<C: Hosted> Drop for Host<C> {
 pub(crate) fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), ConfigError> {
     let room = transport.body_max().saturating_sub(HEAD_BYTES_MAX);
     match limits.iter().find(|(_, bytes)| *bytes > room) {
-        Some((field, _)) => Err(ConfigError {
-            field,
-            reason: "must be 64 KiB less than the transport's body_max, or shorter",
-        }),
+        Some((field, _)) => {
+            Err(ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" })
+        }
         None => Ok(()),
     }
 }
@@ -180,7 +178,7 @@ pub(crate) async fn recover<R: Send + 'static>(
     }
     let read = move || read(storage.as_ref()).map(|recovered| (storage, recovered));
     spawn_blocking(read).await.unwrap_or_else(|error| {
-        let (doing, reason) = ("reading what it had", error.to_string());
+        let (doing, reason) = ("recovering its state", error.to_string());
         Err(StorageError::Failed { doing, reason, outcome: Outcome::NotDone })
     })
 }
@@ -206,15 +204,18 @@ impl<C: Hosted> Task<C> {
         let reason = self.turns().await;
         let node = self.around.transport.local().node;
         match &reason {
-            StopReason::Shutdown => tracing::info!(%node, "the node stops"),
-            reason => tracing::error!(%node, %reason, "the node stops"),
+            StopReason::Shutdown => tracing::info!(%node, "node stopping"),
+            reason => tracing::error!(%node, %reason, "node stopping"),
         }
         end.inbox.close();
         let Self { disk, around, waiting, status, _registration, .. } = self;
         // Who waits for an answer hears of the end by the loss of its sender.
         drop((around, waiting, status, _registration));
         if timeout(STOP_WAIT_MAX, disk.release()).await.is_err() {
-            tracing::error!(%node, "the storage did not come to an end in time");
+            tracing::error!(
+                %node,
+                "timed out waiting for a storage call during shutdown; the storage may still be open"
+            );
         }
         end.ended.send_replace(Some(reason));
     }
@@ -306,7 +307,10 @@ impl<C: Hosted> Task<C> {
                         let sent = self.around.transport.try_send(to, carried);
                         if let Err(SendError::TooLarge { message, max }) = sent {
                             let len = message.body.len();
-                            tracing::error!(%to, len, max, "what the node has to tell is too long for the transport");
+                            tracing::error!(
+                                %to, len, max,
+                                "dropped an oversized message; raise the transport's `body_max`"
+                            );
                         }
                     }
                     Effect::Work(work) => self.disk.push(work),

@@ -1,20 +1,20 @@
 use crate::StorageError;
 
-/// Why a node has stopped.
+/// Why a node stopped.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was asked to, or its last handle was dropped. It can be started again from its storage.
+    /// `shutdown` was called or the last handle was dropped. The node can restart from its storage.
     #[error("the node was shut down")]
     Shutdown,
-    /// The storage failed. What was being written may or may not survive; start again from what does.
+    /// The storage failed. Writes in flight may or may not have survived. Reopen the storage to restart.
     #[error("{0}")]
     Storage(std::sync::Arc<StorageError>),
-    /// The runtime that the node ran on was shut down under it.
-    #[error("the runtime was shut down")]
+    /// The Tokio runtime shut down while the node was running.
+    #[error("the Tokio runtime shut down while the node was running")]
     Runtime,
-    /// The node itself is at fault: please report it, with the text.
-    #[error("a bug in the node: {0}")]
+    /// The node's task panicked. Please report it with this message.
+    #[error("internal error, please report it: {0}")]
     Bug(String),
 }
 
@@ -22,5 +22,5 @@ pub enum StopReason {
 pub(super) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    text.map_or_else(|| "it panicked".to_owned(), |text| format!("it panicked: {text}"))
+    text.map_or_else(|| "panic without a message".to_owned(), |text| format!("panic: {text}"))
 }

@@ -1,6 +1,6 @@
-//! How far a filling is, on disk: a node that restarts goes on from there.
+//! Durable state transfer progress, from which a restarted node resumes.
 //!
-//! It may: what has changed since of the keys that it has pulled was acknowledged by a quorum in the same epoch.
+//! Resuming is safe because a quorum in the same epoch acknowledged any later change to the transferred keys.
 
 use std::collections::BTreeMap;
 

@@ -3,39 +3,39 @@ use quorate_core::NodeId;
 
 use crate::StorageError;
 
-/// Where hints lie: for each owner a sequence of byte strings, numbered without a gap.
+/// Storage for hints: one consecutively numbered sequence of byte strings per target replica.
 ///
-/// [`HintsInMemory`](crate::HintsInMemory) forgets them with the process, `HintsOnDisk` (feature `wal`) keeps them in a log.
-/// Calls come from one thread at a time.
+/// [`HintsInMemory`](crate::HintsInMemory) is volatile; `HintsOnDisk` (feature `wal`) is durable. Calls come from one
+/// thread at a time.
 pub trait HintLog: Send + 'static {
-    /// All hints that there are, for each owner in order. Called once, at first.
+    /// Returns all hints, in index order per replica. Called once, before any read or write.
     fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError>;
 
-    /// Adds a hint. `index` follows that of the one before for this owner; if there is none, any may come.
+    /// Appends a hint. `index` follows the replica's previous hint, or is arbitrary if it has none.
     fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError>;
 
     /// Reads a hint that was added and not removed.
     fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError>;
 
-    /// Removes an owner's hints below `index`. It need not survive a crash: they are then brought back once more.
+    /// Removes a replica's hints below `index`. If a crash undoes the removal, they are replayed again, which is safe.
     fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError>;
 
-    /// Makes durable all that was added before.
+    /// Makes all appended hints durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// Whether calls may block for longer than a lock would.
+    /// Whether calls may block on I/O. Default: `true`.
     fn blocks(&self) -> bool {
         true
     }
 }
 
-/// A hint, as a log has it.
+/// A hint recovered from a [`HintLog`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeptHint {
-    /// For whom.
+    /// The target replica.
     pub owner: NodeId,
-    /// Its number.
+    /// The index in the replica's sequence.
     pub index: u64,
-    /// The hint.
+    /// The encoded hint.
     pub bytes: Bytes,
 }

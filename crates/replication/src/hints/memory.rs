@@ -6,12 +6,13 @@ use quorate_core::NodeId;
 use super::{HintLog, KeptHint};
 use crate::StorageError;
 
-/// Hints in memory, gone with the process: anti-entropy then finds what the owners lack.
+/// The default hint log, which is lost on restart. Anti-entropy then recovers the writes that at least one replica
+/// holds.
 #[derive(Clone, Debug, Default)]
 pub struct HintsInMemory(BTreeMap<(NodeId, u64), Bytes>);
 
 impl HintsInMemory {
-    /// None yet.
+    /// Creates an empty log.
     pub fn new() -> Self {
         Self::default()
     }

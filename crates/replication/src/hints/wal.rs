@@ -8,29 +8,29 @@ use quorate_wal::{Directory, Disk, Error, Log, StreamId};
 use super::{HintLog, KeptHint};
 use crate::StorageError;
 
-/// Hints in a log on disk, a stream for each owner: they survive the process, and the machine.
+/// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
 ///
-/// ```no_run
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let hints = quorate_replication::HintsOnDisk::open("/var/lib/shop/hints")?;
-/// // Store::builder(transport, storage, config).hints(hints).start()
-/// # drop(hints); Ok(()) }
+/// ```
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let hints = quorate_replication::HintsOnDisk::open(data.join("hints"))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct HintsOnDisk<D: Disk = Directory>(Log<D>);
 
 impl HintsOnDisk {
-    /// The hints in a directory of their own, which is made if it is missing.
+    /// Opens or creates a hint log in a dedicated directory.
     ///
     /// # Errors
     ///
-    /// If the log there can't be opened.
+    /// Fails if the log cannot be opened.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Ok(Self(Log::open(path).map_err(|error| failed("opening", &error, Outcome::NotDone))?))
     }
 }
 
 impl<D: Disk> HintsOnDisk<D> {
-    /// The hints in a log that holds nothing else.
+    /// Uses an open log, which must hold nothing but hints.
     pub const fn new(log: Log<D>) -> Self {
         Self(log)
     }

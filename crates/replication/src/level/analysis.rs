@@ -4,7 +4,8 @@ use super::{Demand, Level};
 use crate::manner::Manner;
 use crate::view::{Member, Zone};
 
-/// How many owners a key has in each zone, and which of them share a machine.
+/// The topology of a key's replicas: how many are in each zone, and which share a host.
+#[doc(alias = "topology")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Shape {
     zones: BTreeMap<Zone, u8>,
@@ -13,7 +14,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// So many owners in each of these zones, each on a machine of its own.
+    /// Creates a shape from replica counts per zone, with one host per replica.
     pub fn new(zones: impl IntoIterator<Item = (Zone, u8)>) -> Self {
         let mut shape = Self::default();
         for (zone, owners) in zones {
@@ -24,8 +25,10 @@ impl Shape {
         shape
     }
 
-    /// Of these owners, where they are. Those on one machine fail together, and a level asks for as many machines as owners, if there
-    /// are so many: with three owners on two machines, a quorum needs both.
+    /// Creates the shape of these replicas from their zones and hosts.
+    ///
+    /// Replicas on one host fail together, so a level requires as many hosts as replicas, or all hosts if there are
+    /// fewer. With three replicas on two hosts, a quorum needs both hosts.
     pub fn of<'a>(owners: impl IntoIterator<Item = &'a Member>) -> Self {
         let mut machines: BTreeMap<(Zone, u64), u8> = BTreeMap::new();
         for owner in owners {
@@ -37,17 +40,17 @@ impl Shape {
         Self { shared, ..Self::new(machines) }
     }
 
-    /// So many owners in one zone, each on a machine of its own.
+    /// Creates a shape with one zone and one host per replica.
     pub fn flat(owners: u8) -> Self {
         Self::new([(Zone::default(), owners)])
     }
 
-    /// How many owners there are.
+    /// The total number of replicas.
     pub fn owners(&self) -> u16 {
         self.zones.values().map(|owners| u16::from(*owners)).sum()
     }
 
-    /// How many there are in a zone.
+    /// The number of replicas in `zone`.
     pub fn owners_in(&self, zone: Zone) -> u8 {
         self.zones.get(&zone).copied().unwrap_or(0)
     }
@@ -66,13 +69,13 @@ impl Shape {
         Some(spare.min(fewest.saturating_sub(1)))
     }
 
-    /// The zones that have owners, and how many.
+    /// The zones that have replicas, with their counts.
     pub fn zones(&self) -> impl Iterator<Item = (Zone, u8)> + '_ {
         self.zones.iter().map(|(zone, owners)| (*zone, *owners))
     }
 }
 
-/// A level to read at and one to write at, and what they promise together.
+/// Computes quorum intersection and fault tolerance for a read level and a write level.
 ///
 /// ```
 /// use quorate_replication::{Level, Levels, Manner, Shape, Zone};
@@ -80,7 +83,7 @@ impl Shape {
 /// let levels = Levels::counts(3, 2, 2); // n, r, w
 /// assert!(levels.intersects());
 /// assert_eq!((levels.reads_tolerate(), levels.writes_tolerate()), (Some(1), Some(1)));
-/// // Overlap alone makes nothing linearizable: a read may see a write that the next read does not see.
+/// // Overlapping quorums alone are not linearizable.
 /// assert!(!levels.linearizable(Manner::LastWriter) && levels.linearizable(Manner::Register));
 ///
 /// let (here, there) = (Zone::new(1), Zone::new(2));
@@ -88,9 +91,10 @@ impl Shape {
 /// let local = Levels { shape, read: Level::LOCAL_QUORUM, write: Level::LOCAL_QUORUM };
 /// assert!(local.intersects_from(here, here) && !local.intersects_from(here, there));
 /// ```
+#[doc(alias("quorum intersection", "NRW"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Levels {
-    /// Where the owners are.
+    /// The replica topology.
     pub shape: Shape,
     /// The level of reads.
     pub read: Level,
@@ -99,36 +103,34 @@ pub struct Levels {
 }
 
 impl Levels {
-    /// `n` owners in one zone, of which `r` answer a read and `w` a write.
+    /// Describes `n` replicas in one zone, with read quorum `r` and write quorum `w`.
     pub fn counts(n: u8, r: u8, w: u8) -> Self {
         Self { shape: Shape::flat(n), read: Level::AtLeast(r), write: Level::AtLeast(w) }
     }
 
-    /// Whether every read, from whatever zone, meets an owner that has taken the write, from whatever zone: in the plain
-    /// case, `r + w > n`.
+    /// Whether each read quorum overlaps each write quorum, from any zones. For plain counts this is `r + w > n`.
     ///
-    /// A read then sees every write that was acknowledged before it began, or what has replaced it; of a last-writer key, what has the later
-    /// stamp: see [`Manner::LastWriter`]. It may also see one that was not, and the
-    /// next read may not see that again, unless reads repair before they answer.
+    /// A read then sees each write acknowledged before it began, or a write that replaced it. [`Manner::LastWriter`]
+    /// decides that by timestamp. A read may also see an unacknowledged write that the next read misses, unless read
+    /// repair is blocking.
     pub fn intersects(&self) -> bool {
         self.pairs().all(|(read, write)| self.intersects_from(read, write))
     }
 
-    /// Whether a read from the zone `reader` meets every write from the zone `writer`.
+    /// Whether read quorums from zone `reader` overlap write quorums from zone `writer`.
     pub fn intersects_from(&self, reader: Zone, writer: Zone) -> bool {
         meet(&self.shape, self.read, reader, self.write, writer)
     }
 
-    /// Whether any two writes have an owner in common, so that of two concurrent ones each majority holds at least one
-    /// that knows both: in the plain case, `2 w > n`.
+    /// Whether any two write quorums overlap. For plain counts this is `2 * w > n`.
     pub fn writes_intersect(&self) -> bool {
         self.pairs().all(|(one, other)| meet(&self.shape, self.write, one, self.write, other))
     }
 
-    /// Whether reads and writes at these levels are linearizable, key by key.
+    /// Whether these levels make each key linearizable in the given mode.
     ///
-    /// False for causal and last-writer keyspaces at every level, even where reads and writes overlap: a write that is
-    /// under way can be seen by one read and missed by the next.
+    /// Always `false` for causal and last-writer-wins keyspaces: even with overlapping quorums, one read can see a
+    /// write in flight and the next can miss it.
     pub fn linearizable(&self, manner: Manner) -> bool {
         match manner {
             Manner::Causal | Manner::LastWriter => false,
@@ -136,17 +138,17 @@ impl Levels {
         }
     }
 
-    /// How many owners may fail, whichever they are, with reads still possible from any zone; `None` if they never are.
+    /// How many arbitrary replica failures reads from any zone tolerate; `None` if the level cannot be met.
     pub fn reads_tolerate(&self) -> Option<usize> {
         self.spare(self.read)
     }
 
-    /// How many owners may fail, whichever they are, with writes still possible from any zone; `None` if they never are.
+    /// How many arbitrary replica failures writes from any zone tolerate; `None` if the level cannot be met.
     pub fn writes_tolerate(&self) -> Option<usize> {
         self.spare(self.write)
     }
 
-    /// How many owners may fail, whichever they are, with both reads and writes still possible; `None` if either never is.
+    /// How many arbitrary replica failures both reads and writes tolerate; `None` if either level cannot be met.
     ///
     /// ```
     /// use quorate_replication::Levels;

@@ -7,55 +7,55 @@ use super::conflicts::Conflicts;
 use super::scope::Scope;
 use crate::error::ConfigError;
 
-/// How a site is built.
+/// Configuration of one site.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This site.
+    /// This site's node ID.
     pub node: NodeId,
-    /// The sites that it is linked to, and which keys are sent there. A link must be configured at both ends. Any
-    /// topology will do in which there is a way from each site to each other: changes are passed on.
+    /// The linked sites, at most 64, and the keys sent to each. Configure each link at both ends. Any connected
+    /// topology works.
     pub links: BTreeMap<NodeId, Scope>,
-    /// What becomes of values that were written at different sites without knowing of each other. The same at all
-    /// sites.
+    /// The conflict resolution policy, which must be the same at all sites. Default: last-writer-wins.
     pub conflicts: Conflicts,
-    /// How many removed keys are remembered as such. A site that was away while more were removed compares all records
-    /// instead of getting the changes. From zero on; 65,536 unless told. Each takes some 200 bytes on disk.
+    /// Maximum tombstones kept, at about 200 bytes each on disk. A site that misses more deletes does a full
+    /// resynchronization. Default: 65,536; zero is allowed.
     ///
-    /// For a site that keeps asking, those that were removed since its last question are remembered too, up to
-    /// 1,048,576. So it compares once at the most, whatever is removed meanwhile. It is away when it hasn't asked for
-    /// twice as long as [`idle`](Self::idle) and [`resend_after`](Self::resend_after) together.
+    /// Up to 1,048,576 tombstones are also kept for active peers that have not pulled them, so that one
+    /// resynchronization is enough. A peer is active if it pulled within twice the sum of [`idle`](Self::idle) and
+    /// [`resend_after`](Self::resend_after).
     ///
-    /// A removal that replaced writes which haven't come here yet is remembered until they have.
+    /// A tombstone for writes that have not arrived here is kept until they arrive.
     pub removed_max: u64,
-    /// How far ahead of the own wall clock a stamp may be before a clock counts as wrong: that is told by
-    /// [`Event::Ahead`](super::Event::Ahead), and no other clock follows it. 500 ms unless told.
+    /// Maximum clock skew. A timestamp further in the future causes [`Event::Ahead`](super::Event::Ahead) and does not
+    /// advance the local clock. Default: 500 ms.
     pub drift_max: Duration,
-    /// How many bytes of records one message carries, unless a single one is longer. From 1 KiB on, 256 KiB unless
-    /// told. A site asks for the next when it has got one.
+    /// Record bytes per message; a larger record is sent alone. Each link has one batch in flight. Default: 256 KiB;
+    /// minimum: 1 KiB.
     pub batch_bytes_max: usize,
-    /// How long a site waits for a change to tell before it tells that there is none. At least a millisecond; a second
-    /// unless told.
+    /// Heartbeat interval: how long a pull waits for changes before it gets an empty reply. Default: 1 s; minimum: 1
+    /// ms.
     pub idle: Duration,
-    /// How long an answer is waited for, beyond [`idle`](Self::idle), before it is asked for again. At least a
-    /// millisecond; take ten times the usual round trip. A second unless told.
+    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
+    /// Default: 1 s; minimum: 1 ms.
     pub resend_after: Duration,
-    /// The longest value in bytes: at most 64 MiB, 1 MiB unless told.
+    /// Maximum value size in bytes, up to 64 MiB. Default: 1 MiB.
     pub value_bytes_max: usize,
-    /// How many bytes the versions of a key may take together: a write that would make more of them is refused. At least
-    /// [`value_bytes_max`](Self::value_bytes_max), 2 MiB unless told. A record travels as one message, so the transport
-    /// must take it. If versions are [kept](Conflicts::Keep), sites that write a key without knowing of each other make
-    /// a record of up to so many bytes each: leave the transport room for it, or the key, and what has changed after it,
-    /// waits until somebody replaces its versions.
+    /// Maximum total size of a key's versions; a write that would exceed it is rejected. Default: 2 MiB; minimum:
+    /// [`value_bytes_max`](Self::value_bytes_max).
+    ///
+    /// A record must fit in one transport message. If versions are [kept](Conflicts::Keep), each concurrently writing
+    /// site can add this many bytes. An oversized record blocks its own replication and that of later changes until a
+    /// write replaces its versions.
     pub record_bytes_max: usize,
-    /// How many versions a key may have: a write that would make one more is refused. From one on, 64 unless told.
-    /// There are no more than sites, unless writers name what they have seen.
+    /// Maximum versions per key; a write that would add more is rejected. Only writes with an explicit context can
+    /// create more than one per site. Default: 64; range: 1 to 65,535.
     pub versions_max: usize,
-    /// How many requests may wait. From one on, 16,384 unless told.
+    /// Maximum queued client requests. Default: 16,384; minimum: 1.
     pub requests_max: usize,
 }
 
 impl Config {
-    /// A site without links, with defaults that suit data centres far apart.
+    /// Creates a configuration with no links and defaults for a wide-area network.
     pub fn new(node: impl Into<NodeId>) -> Self {
         Self {
             node: node.into(),
@@ -73,21 +73,20 @@ impl Config {
         }
     }
 
-    /// With a link to another site, that carries everything.
+    /// Adds a link that sends all keys to `to`.
     #[must_use]
     pub fn link(self, to: impl Into<NodeId>) -> Self {
         self.filtered_link(to, Scope::everything())
     }
 
-    /// With a link by which only some keys are sent to the other site. What comes from there is up to its own
-    /// configuration.
+    /// Adds a link that sends only the keys in `scope`. The other site's configuration controls the reverse direction.
     #[must_use]
     pub fn filtered_link(mut self, to: impl Into<NodeId>, scope: Scope) -> Self {
         self.links.insert(to.into(), scope);
         self
     }
 
-    /// With another way to settle conflicts.
+    /// Sets the conflict resolution policy.
     #[must_use]
     pub fn conflicts(mut self, conflicts: Conflicts) -> Self {
         self.conflicts = conflicts;
@@ -97,9 +96,13 @@ impl Config {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let milli = Duration::from_millis(1);
         let checks = [
-            ("links", !self.links.contains_key(&self.node), "must lead to other sites"),
-            ("links", self.links.len() <= 64, "may be 64 at most"),
-            ("links", self.links.values().all(Scope::is_valid), "have too many prefixes, or too long ones"),
+            ("links", !self.links.contains_key(&self.node), "must not include this site"),
+            ("links", self.links.len() <= 64, "must have at most 64 entries"),
+            (
+                "links",
+                self.links.values().all(Scope::is_valid),
+                "a scope allows 1,024 prefixes of up to 4,096 bytes",
+            ),
             ("batch_bytes_max", self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
             ("idle", self.idle >= milli, "must be a millisecond or longer"),
             ("resend_after", self.resend_after >= milli, "must be a millisecond or longer"),

@@ -5,45 +5,47 @@ use bytes::Bytes;
 use super::record::Version;
 use crate::manner::MergeFn;
 
-/// Makes one value of several that were written without knowing of each other; at least two, from the earliest stamp to
-/// the latest.
+/// Resolves two or more concurrent values, given in ascending timestamp order.
 ///
-/// All sites call it with the same values in the same order, whenever the key is read, so it need not be associative or
-/// idempotent. It must depend on nothing else: no clock, no site. It must take any values that are written: if it panics, the read
-/// fails with [`Error::Unsettled`](super::Error::Unsettled), at each site.
+/// It runs on each read, with the same values in the same order at all converged sites, so it need not be associative
+/// or idempotent. It must depend only on its arguments. If it panics, the read fails with
+/// [`Error::Unsettled`](super::Error::Unsettled).
 pub type ResolveFn = fn(key: &[u8], values: &[Bytes]) -> Bytes;
 
-/// What becomes of values that were written at different sites without knowing of each other. The same at all sites: those that
-/// settle them in different ways get nothing from each other, which is told ([`Event::Refused`](super::Event::Refused)). Whether functions
-/// do the same isn't checked.
+/// The conflict resolution policy for concurrent writes.
+///
+/// Sites with different variants do not replicate to each other and emit [`Event::Refused`](super::Event::Refused).
+/// They cannot check that their functions agree.
 ///
 /// ```
 /// use quorate_replication::multi_leader::{Config, Conflicts};
-/// // A cart, one article a byte: what was put in at either site stays in.
+/// // A cart with one byte per item: keep the items added at either site.
 /// let union = |one: &[u8], other: &[u8]| {
 ///     let both: std::collections::BTreeSet<u8> = one.iter().chain(other).copied().collect();
 ///     both.into_iter().collect()
 /// };
 /// let carts = Config::new(1).link(2).conflicts(Conflicts::Merge(union));
-/// // Votes, of which the most frequent counts: that takes all values at once.
+/// // Choosing the most frequent value needs all values at once.
 /// let polls = Config::new(1).link(2).conflicts(Conflicts::Resolve(|_key, values| {
 ///     let votes = |value: &_| values.iter().filter(|other| *other == value).count();
 ///     values.iter().max_by_key(|value| votes(value)).cloned().unwrap_or_default()
 /// }));
 /// # let _ = (carts, polls);
 /// ```
+#[doc(alias = "conflict resolution")]
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Conflicts {
-    /// The latest by hybrid clock wins, also over a removal and a removal over it; the others are gone, and reported by
+    /// The write or delete with the latest hybrid timestamp wins. The others are discarded and reported in
     /// [`Event::Conflict`](super::Event::Conflict).
     #[default]
     LastWriter,
-    /// All are kept until somebody writes who has seen them. A value wins over a removal.
+    /// All values are kept as siblings until a write that has seen them replaces them. A value wins over a concurrent
+    /// delete.
     Keep,
-    /// All are kept, and readers see them merged, in pairs. If the function panics, the read fails with
+    /// All values are kept, and reads merge them pairwise. If the function panics, the read fails with
     /// [`Error::Unsettled`](super::Error::Unsettled).
     Merge(MergeFn),
-    /// All are kept, and readers see what this function makes of them.
+    /// All values are kept, and reads return this function's result.
     Resolve(ResolveFn),
 }
 

@@ -3,54 +3,62 @@ use thiserror::Error;
 
 use super::io::Seen;
 
-/// Why a request did not succeed, and what is known of its effect.
+/// Why a request failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// It can't be done as it is. Nothing was changed.
-    #[error("{field}: {reason}")]
+    /// The request is invalid. Nothing was changed.
+    #[error("request rejected: invalid {field}: {reason}")]
     Invalid {
-        /// Which part of it.
+        /// The invalid part of the request.
         field: &'static str,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: &'static str,
     },
-    /// The key would have too many versions. Nothing was changed: read it, and write with what was read.
-    #[error("the key has {limit} versions already")]
+    /// The key would have too many versions. Nothing was changed. Read the key and write with the returned context.
+    #[error(
+        "write rejected: the key is at its limit of {limit} versions; read it and replace them with `put_over`"
+    )]
     Versions {
-        /// The limit.
+        /// The configured limit.
         limit: usize,
     },
-    /// The key's versions would take too many bytes together. Nothing was changed: read it, and write with what was read.
-    #[error("the key's versions would take more than {limit} bytes")]
+    /// The key's versions would be too large in total. Nothing was changed. Read the key and write with the returned
+    /// context.
+    #[error(
+        "write rejected: the key's versions would exceed {limit} bytes; read it and replace them with `put_over`"
+    )]
     TooLong {
-        /// The limit.
+        /// The configured limit.
         limit: usize,
     },
-    /// The record in the storage can't be read. Nothing was changed. It is taken from the other sites as soon as all that are linked to this
-    /// one have answered, so try again; or write the key without having seen it, which replaces all that the site had.
-    #[error("the record is damaged")]
+    /// The stored record is corrupt. Nothing was changed. Retry after all linked sites have answered the repair
+    /// request, or overwrite the key without a context.
+    #[error(
+        "the stored record is corrupt and nothing was changed; retry after the linked sites have repaired it, or \
+         overwrite it with `put`"
+    )]
     Damaged,
-    /// The function that settles [`Conflicts`](super::Conflicts) panicked over these values. The site goes on. Write one value over them,
-    /// with [`Seen::context`] or without; or mend the function.
-    #[error("the function that settles conflicts panicked over the key's {} values", .0.values.len())]
+    /// The [`Conflicts`](super::Conflicts) function panicked on these values. The site keeps running. Fix the function,
+    /// or overwrite the key with or without [`Seen::context`].
+    #[error("read failed: the conflict resolver panicked on {} values; fix it or overwrite the key", .0.values.len())]
     Unsettled(Box<Seen>),
-    /// So many requests wait already that this one was not begun.
-    #[error("{limit} requests are waiting already")]
+    /// The request queue is full. The request was not started.
+    #[error("request not started: {limit} are already queued; retry later or raise `Config::requests_max`")]
     Overloaded {
-        /// The limit.
+        /// The configured limit.
         limit: usize,
     },
-    /// The site had stopped before. Nothing was begun.
-    #[error("the site is not running")]
+    /// The site had already stopped. The request was not started.
+    #[error("request not started: the site is not running; restart it or use another site")]
     NotRunning,
-    /// The site has stopped meanwhile.
-    #[error("the site has stopped")]
+    /// The site stopped during the request. The outcome is unknown.
+    #[error("outcome unknown: the site stopped during the request; check its effect before retrying")]
     Stopped,
 }
 
 impl Error {
-    /// What is known of the effect.
+    /// Whether the request may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Stopped => Outcome::Unknown,

@@ -1,4 +1,4 @@
-//! What goes into a site and what comes out.
+//! Inputs and outputs of the sans-IO state machine.
 
 use std::time::Duration;
 
@@ -14,183 +14,182 @@ use crate::key::KeyspaceId;
 use crate::storage::{StateName, Storage, StorageError, Tenant};
 use crate::work::{Finished, Work};
 
-/// What can happen to a [`Node`](super::Node).
+/// An input to the sans-IO [`Node`](super::Node).
 #[expect(clippy::large_enum_variant, reason = "it is taken in at once, never kept")]
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
     Message {
-        /// From whom, as the transport knows.
+        /// The sender, as identified by the transport.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// Time has passed. Harmless when early or late.
+    /// The timer fired. Early or late delivery is safe.
     Deadline,
-    /// What the wall clock shows now, in time since the start of 1970. Tell it at first and then every second or so.
+    /// The wall clock, as time since the Unix epoch. Send it at startup and about once a second.
     Wall(Time),
-    /// The storage has done something.
+    /// A storage request completed.
     Finished(Finished),
-    /// The application wants something. Answered exactly once, by [`Output::Reply`].
+    /// A client request, answered by exactly one [`Output::Reply`].
     Request {
-        /// Chosen by the driver, unique within the boot.
+        /// An ID chosen by the driver, unique within this process incarnation.
         id: RequestId,
-        /// What.
+        /// The request.
         request: Request,
     },
 }
 
-/// What a [`Node`](super::Node) wants done. To be carried out in the order given.
+/// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
 #[expect(clippy::large_enum_variant, reason = "it is carried out at once, and few wait")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
-        /// How urgent it is.
+        /// The transport lane to use.
         urgency: Urgency,
     },
-    /// Have the storage do something.
+    /// Execute a storage request.
     Work(Work),
-    /// What came of a request.
+    /// The result of a client request.
     Reply {
-        /// Which.
+        /// The request's ID.
         id: RequestId,
-        /// What.
+        /// The result.
         result: Result<Reply, Error>,
     },
-    /// Something that an observer would want to know.
+    /// An event for logs and metrics.
     Event(Event),
 }
 
-/// Names a request within a boot.
+/// Identifies a request within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// What an application can want of a site.
+/// A client request to a site.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
     /// Write a key.
     Write {
-        /// Which.
+        /// The key.
         key: Bytes,
         /// Its value; `None` removes it.
         value: Option<Bytes>,
-        /// What the writer has seen, as a read told it: only that is replaced. `None` replaces all that the site has.
+        /// The versions to replace, from an earlier read. `None` replaces all versions at this site.
         seen: Option<Box<Context>>,
     },
     /// Read a key.
     Read {
-        /// Which.
+        /// The key.
         key: Bytes,
     },
 }
 
-/// What came of a request.
+/// The result of a client request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// It is written here, and on its way to the others.
+    /// The write is durable at this site and replicates asynchronously.
     Written,
-    /// What the site has.
+    /// The key's state at this site.
     Read(Box<Seen>),
 }
 
-/// What a site has of a key.
+/// The result of a read: the resolved value, the siblings and their causal context.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Seen {
-    /// What [`Conflicts`](super::Conflicts) makes of the versions.
+    /// The value chosen by [`Conflicts`](super::Conflicts). With `Keep`, the latest one.
     pub value: Option<Bytes>,
-    /// The values that were written without knowing of each other, from the earliest stamp to the latest.
+    /// The concurrent values, in ascending timestamp order.
     pub values: Vec<Bytes>,
-    /// To write with: [`Request::Write::seen`].
+    /// The context for a write that replaces these values.
     pub context: Context,
 }
 
-/// What a writer has seen of a key, at whatever site.
+/// A causal context: the versions of a key that a client has read. It is valid at any site.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Context {
-    /// The versions: a write replaces these.
+    /// The versions that a write replaces.
     pub versions: VersionVector,
-    /// The latest stamp among them: a write is later.
+    /// Their latest timestamp. The write gets a later one.
     pub latest: HybridStamp,
 }
 
-/// Something that an observer would want to know.
+/// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// Of versions that were written without knowing of each other, these have lost. Told at each site that had them,
-    /// or gets them.
+    /// Last-writer-wins discarded concurrent versions. Emitted at each site that held or receives them.
     Conflict {
         /// The key.
         key: Bytes,
-        /// What was lost.
+        /// The discarded versions.
         lost: Vec<Version>,
     },
-    /// A change is stamped further in the future than [`drift_max`](super::Config::drift_max): some clock is wrong, here or there, or
-    /// was. It is taken, and wins against what was written to the key without knowing of it.
+    /// A change's timestamp is more than [`drift_max`](super::Config::drift_max) in the future, so a clock is or was
+    /// wrong. The change is accepted and wins over concurrent writes.
     Ahead {
-        /// Who sent it.
+        /// The site that sent the change.
         from: NodeId,
-        /// The store whose clock it is.
+        /// The store ID of the site that timestamped it.
         store: StoreId,
-        /// How far ahead of the own clock.
+        /// How far it is ahead of the local clock.
         by: Duration,
     },
-    /// The site compares all its records with another's, because it was away for too long or the other forgets fast.
+    /// A full resynchronization started, because the peer evicted tombstones that this site had not received.
     Comparing {
-        /// With whose.
+        /// The peer.
         with: NodeId,
     },
-    /// The record of a key can't be read, so the others can't have it, nor what has changed after it: they would take it
-    /// for removed. Told with each attempt, until it is [mended](Self::Mended) or somebody writes the key at this site.
+    /// A stored record is corrupt. It and later changes are withheld from peers, which would take a skipped key as
+    /// deleted. Emitted on each attempt until the record is [repaired](Self::Mended) or overwritten here.
     Damaged {
         /// The key.
         key: Bytes,
     },
-    /// The record of a key couldn't be read, and has been taken from the other sites.
+    /// A corrupt record was repaired from the other sites.
+    #[doc(alias = "repaired")]
     Mended {
         /// The key.
         key: Bytes,
-        /// Whether it is surely all that there was. Otherwise, what this site has written last may be lost, as it may not
-        /// have reached any other.
+        /// Whether the repair is known to be complete. If not, this site's latest unreplicated write may be lost.
         is_whole: bool,
     },
-    /// Another site knows of more writes of this one than it does itself: its storage is an older copy, or a new one under an old
-    /// number. It goes on behind them; but what it has written since it was started may pass for theirs, and stay here alone.
+    /// A peer holds writes from this site that are missing here: the storage was restored from a backup or reuses a
+    /// store ID. The site advances its counter, but writes made since startup may not replicate.
     Rewound {
-        /// Who told it.
+        /// The peer.
         by: NodeId,
     },
-    /// A message made no sense, or came from a site that is configured otherwise, and was dropped.
+    /// A message was dropped because it is invalid or the sender's configuration differs.
     Refused {
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// Why.
+        /// The cause.
         reason: &'static str,
     },
 }
 
-/// What a site is started from.
+/// The stored state from which a site starts.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The storage's identity.
+    /// The store ID.
     pub store: StoreId,
-    /// The site's counters, and what it knows of others.
+    /// Metadata entries: the site's counters and version vectors.
     pub states: Vec<(StateName, Bytes)>,
-    /// How far it has come with each of the others.
+    /// The replication position of each link.
     pub links: Vec<(Bytes, Bytes)>,
 }
 
 impl Recovered {
-    /// Reads what a site is started from: a few small records.
+    /// Reads the startup state, which is a few small records.
     ///
     /// # Errors
     ///
-    /// If the storage can't be read, or holds something else.
+    /// Fails if the storage cannot be read or belongs to another replication style.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let crate::Recovered { store, states } = storage.recover()?;
         Tenant::MultiLeader.check(&states)?;

@@ -1,5 +1,5 @@
-//! Records that can't be read are taken anew from the other sites. Each says with its own record how many writes of each
-//! site that reflects. So what they say together is the record again, once they reflect all that this site did.
+//! Repairs corrupt records by merging the peers' copies. The repair is complete if their contexts cover all writes that
+//! this site had applied.
 
 use std::collections::BTreeMap;
 

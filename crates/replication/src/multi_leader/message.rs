@@ -5,77 +5,76 @@ use quorate_core::StoreId;
 use super::record::Record;
 use super::scope::Scope;
 
-/// What sites say to each other. [`wire`](super::wire) has its bytes.
+/// A message between sites, encoded by [`wire`](super::wire).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
-    /// Asks for what has changed.
+    /// Requests changes.
     Pull {
-        /// Returned with the answer. A later one ends the one before.
+        /// An ID that the reply repeats. A newer request supersedes the previous one.
         call: u64,
-        /// How far the sender has come with this site's changes; `None` if it has none of them.
+        /// The sender's position in the recipient's changes; `None` to start from the beginning.
         place: Option<Place>,
-        /// Of each site, how many writes the sender reflects, on all keys that the link carries: they needn't be sent.
+        /// Writes that the sender already has for all keys of the link, which need not be sent.
         known: VersionVector,
         /// Whether the answer may wait until there is a change.
         hold: bool,
-        /// How the sender settles conflicts: 0 by the last writer, 1 not at all, 2 by a merge, 3 by a function of all values. With another
-        /// way than its own, a site answers nothing, as the two would never agree.
+        /// The sender's conflict policy: 0 for `LastWriter`, 1 for `Keep`, 2 for `Merge`, 3 for `Resolve`. A site with
+        /// a different policy does not reply, because the two would not converge.
         settles: u8,
     },
-    /// Changes, or the word that there are none.
+    /// A batch of changes, possibly empty.
     Changes {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// How far the sender of the request has come with them.
+        /// The requester's position after this batch.
         place: Place,
-        /// How many more there are behind it, at the most.
+        /// An upper bound on the remaining changes.
         behind: u64,
-        /// What changed, in its present form.
+        /// The current records of the changed keys.
         records: Vec<(Bytes, Record)>,
-        /// With these, it reflects all that this site did: so many writes of each site, on the keys that the link
-        /// carries.
+        /// If the requester has now caught up, the sender's version vector for the link's keys.
         known: Option<VersionVector>,
     },
-    /// A part of all records, for a site that was away for longer than removals are remembered.
+    /// One page of a full resynchronization.
     Part {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// How to go on: with the next part, or, after the last, with the changes.
+        /// Where to continue: at the next page or, after the last, in the changes.
         place: Place,
-        /// Where the part begins.
+        /// The first key of the page's range.
         from: Bytes,
-        /// The records that there are. What is not there was removed, if it is known.
+        /// The records in the range. A version that is absent but covered by `known` was deleted.
         records: Vec<(Bytes, Record)>,
-        /// Of each site, how many writes are reflected in the part.
+        /// The version vector that the page reflects.
         known: VersionVector,
     },
-    /// Asks for the records of keys that the sender can't read any more.
+    /// Requests records that are corrupt at the sender.
     Fetch {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         call: u64,
-        /// Which.
+        /// The keys.
         keys: Vec<Bytes>,
     },
-    /// What there is of these keys. The context of each record is all that the site reflects on the key; it is empty if the
-    /// link doesn't carry the key. What can't be read is left out.
+    /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the link
+    /// excludes the key. Corrupt records are omitted.
     Fetched {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// The records, also of keys that aren't there.
+        /// The records, including empty ones for absent keys.
         records: Vec<(Bytes, Record)>,
     },
 }
 
-/// How far one site has come with another's changes. It survives restarts of both.
+/// A replication checkpoint: one site's position in a peer's changes. It survives restarts of both.
+#[doc(alias = "checkpoint")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
-    /// The other's store: a new one has other changes.
+    /// The peer's store ID. The position is valid only for this ID.
     pub store: StoreId,
-    /// Which keys it has got: with another scope, it begins anew.
+    /// The link's filter. Replication starts over if it changes.
     pub scope: Scope,
-    /// The number of the last change.
+    /// The sequence number of the last change received.
     pub position: u64,
-    /// While it gets all records: from which key on it still lacks them. The changes go on behind `position`
-    /// afterwards.
+    /// During a full resynchronization, the next key to fetch. Changes then resume after `position`.
     pub cursor: Option<Bytes>,
 }

@@ -27,10 +27,9 @@ use crate::storage::{StateName, Write};
 use crate::wire::{Reader, WireError};
 use crate::work::{Finished, ReadId, Stage, Work};
 
-/// One of several sites that all take writes, without a clock, a socket or a disk.
+/// One site as a sans-IO state machine. Most applications use [`Site`](super::Site), which runs it on Tokio.
 ///
-/// Drive it as [`Core`] says, carry out [`Output::Work`] as [`Work`] does, and tell it the wall clock.
-/// [`Site`](super::Site) is one under tokio.
+/// A driver follows the [`Core`] contract, executes each [`Work`] request, and sends [`Input::Wall`].
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) config: Config,
@@ -104,14 +103,17 @@ pub(crate) enum Purpose {
 }
 
 impl Node {
-    /// A site that remembers what was recovered. `boot` must be new at each start.
+    /// Creates a site from its recovered state. `boot` must be new on each start.
     ///
     /// # Errors
     ///
-    /// If the configuration can't work, or if what was recovered can't be read.
+    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
-        let damaged = |_| ConfigError { field: "recovered", reason: "a piece of state can't be read" };
+        let damaged = |_| ConfigError {
+            field: "recovered",
+            reason: "stored metadata is corrupt or from a newer version",
+        };
         let counts = recovered.state(STATE_COUNTS).map(read_counts).transpose().map_err(damaged)?;
         let counts = counts.unwrap_or_default();
         let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
@@ -149,7 +151,7 @@ impl Node {
         })
     }
 
-    /// How the site stands.
+    /// Returns the site's current status.
     pub fn status(&self) -> Status {
         let link = |(node, upstream): (&NodeId, &Upstream)| (*node, upstream.lag(self.now));
         Status {
@@ -162,7 +164,7 @@ impl Node {
         }
     }
 
-    /// Of each site, how many writes are reflected here, on all keys of a scope.
+    /// Returns the version vector that this site has applied for all keys in `scope`.
     pub fn known(&self, scope: &Scope) -> VersionVector {
         self.with_own(self.knowledge.of_scope(scope))
     }
@@ -279,13 +281,13 @@ impl Core for Node {
             Input::Message { from, message } => {
                 if !self.config.links.contains_key(&from) {
                     return self
-                        .event(Event::Refused { from, reason: "a message from a site without a link" });
+                        .event(Event::Refused { from, reason: "the sender is not in `Config::links`" });
                 }
                 match message {
                     Message::Pull { settles, .. } if settles != self.config.conflicts.number() => {
                         self.event(Event::Refused {
                             from,
-                            reason: "a question of a site that settles conflicts in another way",
+                            reason: "the sender uses a different `Config::conflicts`",
                         });
                     }
                     Message::Pull { call, place, known, hold, .. } => {
@@ -320,7 +322,7 @@ impl Core for Node {
                 let refused = if self.requests >= limit {
                     Error::Overloaded { limit }
                 } else if key.len() > Key::BYTES_MAX {
-                    Error::Invalid { field: "key", reason: "is too long" }
+                    Error::Invalid { field: "key", reason: "exceeds 4,096 bytes" }
                 } else {
                     self.requests += 1;
                     return self.jobs.push_back(Job::Request { id, request });
@@ -351,31 +353,33 @@ impl Core for Node {
     }
 }
 
-/// How a site stands.
+/// A snapshot of a site's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Which site.
+    /// The node ID.
     pub node: NodeId,
-    /// Its store, by which its writes are named.
+    /// The store ID, which identifies the origin of this site's writes.
     pub store: StoreId,
-    /// How many writes it has taken.
+    /// The number of local writes accepted.
     pub writes: u64,
-    /// How many changes its records have seen, whoever wrote them.
+    /// The number of record changes, local or replicated.
     pub changes: u64,
-    /// How many removed keys it remembers.
+    /// The number of tombstones kept.
     pub removed: u64,
-    /// Of each link, how far this site is behind the other. How far the other is behind this one, it says itself.
+    /// This site's lag behind each linked site. Each peer reports the reverse direction.
     pub links: Vec<(NodeId, Lag)>,
 }
 
-/// How far a site is behind another that it is linked to.
+/// The replication lag behind a linked site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lag {
-    /// How long ago everything was here that the other had; [`Duration::MAX`] if it hasn't been so since the start. While nothing is
-    /// written, that is up to twice [`Config::idle`] and a round trip. If it grows further, the link is down, or the other can't read
-    /// a record ([`Event::Damaged`] there), or more is written there than comes through.
+    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup.
+    ///
+    /// An idle link shows up to twice [`Config::idle`] plus a round trip. More means that the link is down or too slow,
+    /// or that the peer has a corrupt record ([`Event::Damaged`]).
     pub time: Duration,
-    /// How many changes weren't here when the other was last heard, at the most; `None` before, and while all records are compared.
+    /// An upper bound on the missing changes at last contact; `None` before any contact and during a full
+    /// resynchronization.
     pub changes: Option<u64>,
 }
 

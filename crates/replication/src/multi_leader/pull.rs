@@ -1,5 +1,5 @@
-//! The side that gets changes. Each answer is joined into the records and, in the same batch, the place is noted up to
-//! which the other's changes are here: whatever crashes, nothing is left out, and little comes twice.
+//! The receiving side of a link. Records and the link's checkpoint are written in one batch, so a crash skips no
+//! change.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a site knows of a key, and how two sites' knowledge becomes one.
+//! A key's versions, and how two sites' records merge.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_clocks::{Dot, HybridStamp, VersionVector};
@@ -7,41 +7,41 @@ use quorate_core::StoreId;
 use super::conflicts::Conflicts;
 use crate::wire::{Reader, WireError};
 
-/// One write of a key that no other has replaced.
+/// A write that no other write has replaced.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Version {
-    /// Its name: the store of the site that wrote it, and which of the site's writes it is.
+    /// The write's ID: its origin's store ID and sequence number.
     pub dot: Dot,
-    /// When it was written, by that site's hybrid clock.
+    /// The origin's hybrid timestamp.
     pub stamp: HybridStamp,
     /// The value; `None` if the key was removed.
     pub value: Option<Bytes>,
 }
 
-/// A key's versions, and the writes that they are the outcome of.
+/// A key's current versions and causal context.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Record {
-    /// Of each site, how many of its writes are reflected: all of this key up to there.
+    /// For each site, the sequence number up to which its writes to this key are reflected.
     pub context: VersionVector,
-    /// In the order of their dots; more than one if they were written without knowing of each other.
+    /// The versions, sorted by dot. There are several after concurrent writes.
     pub versions: Vec<Version>,
 }
 
 impl Record {
-    /// Whether there is no value: the key was removed.
+    /// Whether the record holds no value because the key was deleted.
     pub fn is_removed(&self) -> bool {
         self.versions.iter().all(|version| version.value.is_none())
     }
 
-    /// Adds what another site knows. Commutative, associative and idempotent, so that it matters neither in which order
-    /// nor how often it comes, nor by which way.
+    /// Merges another site's record and returns the versions that lost a conflict. The merge is commutative,
+    /// associative and idempotent.
     ///
-    /// `known` are the writes that this site reflects beyond those of the record: where it has forgotten a removal,
-    /// what was removed is known to it and not there. Tells what lost a conflict.
+    /// `known` covers further writes that this site has applied. A version in `known` but not in this record was
+    /// deleted and its tombstone evicted.
     ///
     /// # Errors
     ///
-    /// If more sites are named than a vector holds. Nothing is changed then.
+    /// Fails, changing nothing, if the merged context has more sites than a version vector holds.
     pub fn join(
         &mut self,
         other: &Self,

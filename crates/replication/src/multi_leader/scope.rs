@@ -2,15 +2,23 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::wire::{Reader, WireError};
 
-/// Which keys a link carries: those with one of its prefixes.
+/// A replication filter: the key prefixes that a link sends, at most 1,024.
 ///
-/// What is left out on one link can still come by another. Where links carry less and less along a path, a site at its
-/// end gets what all of them carry.
+/// A key excluded from one link can still arrive by another. A path of links carries the intersection of their scopes.
+///
+/// ```
+/// use quorate_replication::multi_leader::{Config, Scope};
+///
+/// let europe = Scope::prefixes(["eu/"]);
+/// assert!(europe.contains(b"eu/alice") && !europe.contains(b"us/bob"));
+/// let config = Config::new(1).filtered_link(2, europe);
+/// ```
+#[doc(alias("filter", "partial replication"))]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Scope(Vec<Bytes>);
 
 impl Scope {
-    /// Keys with one of these prefixes. Without any, none at all.
+    /// Matches keys with any of these prefixes. An empty list matches nothing.
     pub fn prefixes(prefixes: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
         let mut prefixes: Vec<Bytes> = prefixes.into_iter().map(Into::into).collect();
         prefixes.sort();
@@ -19,22 +27,22 @@ impl Scope {
         Self(prefixes)
     }
 
-    /// All keys.
+    /// Matches all keys.
     pub fn everything() -> Self {
         Self(vec![Bytes::new()])
     }
 
-    /// No key: for a link by which nothing is sent, and only received.
+    /// Matches no key, for a receive-only link.
     pub const fn nothing() -> Self {
         Self(Vec::new())
     }
 
-    /// Whether a key is in it.
+    /// Whether the scope matches `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.0.iter().any(|prefix| key.starts_with(prefix))
     }
 
-    /// Whether every key of the other is in it.
+    /// Whether the scope matches all keys that `other` matches.
     pub fn includes(&self, other: &Self) -> bool {
         other.0.iter().all(|prefix| self.contains(prefix))
     }

@@ -1,8 +1,7 @@
-//! The side that has changes. Every change of a record, whoever wrote it, moves its key to the end of one list, so the
-//! list has each key once, and whoever has come to its end has everything.
+//! The sending side of a link. Each change moves its key to the end of one list, so a peer at the end has caught up.
 //!
-//! What the other is known to reflect isn't sent, unless it is a removal: so nothing goes back to where it came from, and nothing goes round in
-//! a ring. And a site that gets what it has changes nothing, so even without that it would end there.
+//! Writes that the peer is known to hold are skipped, except deletes. A duplicate changes nothing at the receiver, so
+//! forwarding cannot loop.
 
 use bytes::Bytes;
 use quorate_clocks::VersionVector;

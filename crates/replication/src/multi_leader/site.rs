@@ -20,29 +20,43 @@ use crate::wire::WireError;
 use crate::work::Finished;
 use crate::{ConfigError, Storage};
 
-/// The number under which the messages of sites travel, unless told otherwise.
+/// The default transport protocol ID of a [`Site`].
 pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 
-/// One of several sites that all take writes, running on the current tokio runtime.
+/// A running multi-leader site, which serves reads and writes locally. Clones share the site.
 ///
-/// Reads and writes are answered by this site alone, whether the others can be reached or not. Clones are handles on
-/// the same site. When the last is dropped, or [`shutdown`](Self::shutdown) is called, it ends and lets go of its
-/// storage.
+/// It runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Self::shutdown) or when the
+/// last clone is dropped. The [module page](super) shows how to link sites.
+///
+/// ```
+/// # use quorate_replication::{MemoryStorage, multi_leader::{Config, Conflicts, Site}};
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
+/// # let transport = std::sync::Arc::new(network.join(quorate_core::NodeId::new(1)));
+/// let config = Config::new(1).conflicts(Conflicts::Keep);
+/// let site = Site::start(transport, MemoryStorage::drawn()?, config).await?;
+/// let seen = site.read("cart").await?;
+/// site.put("cart", "book").await?;
+/// site.put_over("cart", "pen", &seen).await?; // `seen` predates the book, so both remain.
+/// assert_eq!(site.read("cart").await?.values, ["book", "pen"]);
+/// # Ok(()) }
+/// ```
+#[doc(alias("active-active", "multi-master"))]
 #[derive(Clone)]
 pub struct Site(Arc<Host<Node>>);
 
 impl Site {
-    /// Starts a site over a transport, whose own node must be the configured one.
+    /// Starts a site. The transport's node ID must equal [`Config::node`].
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, nothing is left running, but for a read of the storage on a thread that may block: it
-    /// comes to its end, and lets the storage go.
+    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then releases
+    /// the storage.
     ///
     /// # Errors
     ///
-    /// With nothing left running: a configuration that can't work, or not over this transport, a storage that can't be
-    /// read, a protocol that the transport has a handler for already, no random numbers.
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
+    /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -51,16 +65,10 @@ impl Site {
         Self::start_observed(transport, MULTI_LEADER_PROTOCOL, storage, config, |_| {}).await
     }
 
-    /// As [`start`](Self::start), under another protocol, for a second one on the same transport; and `observer` is
-    /// told each event by the site's task: it must not block. What lost a conflict comes that way.
+    /// Starts a site with a custom protocol ID and an event callback.
     ///
-    /// # Cancel safety
-    ///
-    /// As [`start`](Self::start).
-    ///
-    /// # Errors
-    ///
-    /// As [`start`](Self::start).
+    /// Distinct protocol IDs let sites share a transport. `observer` runs on the site's task and must not block. It
+    /// receives the versions that lose conflicts. Errors and cancel safety are as for [`start`](Self::start).
     pub async fn start_observed(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -69,7 +77,7 @@ impl Site {
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
         if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "is not the transport's own node" }.into());
+            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
         }
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
@@ -83,31 +91,30 @@ impl Site {
         Ok(Self(Arc::new(Host::start(core, storage, around).map_err(StartError::Transport)?)))
     }
 
-    /// Sets a key. Done when it is durable here; the others get it as soon as they can be reached. It replaces all that
-    /// this site has of the key.
+    /// Sets a key, replacing all its versions at this site. Returns when the write is durable here; replication is
+    /// asynchronous.
     ///
     /// # Cancel safety
     ///
-    /// The write goes on if the future is dropped, once it has been polled.
+    /// Once polled, the write continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// Each says what is known of the effect.
+    /// [`Error::outcome`] tells whether the write may have taken effect.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), Error> {
         self.write(key.into(), Some(value.into()), None).await
     }
 
-    /// Sets a key, and replaces only what was [`seen`](Seen::context): what has come in from other sites since is in
-    /// [conflict](super::Conflicts) with it, and so stays beside it, is merged, or gives way. The read may have been at another
-    /// site.
+    /// Sets a key, replacing only the versions in `seen`, which may come from a read at another site. Other versions
+    /// [conflict](super::Conflicts) with this write.
     ///
     /// # Cancel safety
     ///
-    /// The write goes on if the future is dropped, once it has been polled.
+    /// Once polled, the write continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// Each says what is known of the effect.
+    /// [`Error::outcome`] tells whether the write may have taken effect.
     pub async fn put_over(
         &self,
         key: impl Into<Bytes>,
@@ -118,41 +125,42 @@ impl Site {
         self.write(key.into(), Some(value.into()), seen).await
     }
 
-    /// Removes a key, as far as this site knows it.
+    /// Deletes the versions of a key that this site holds.
     ///
     /// # Cancel safety
     ///
-    /// The write goes on if the future is dropped, once it has been polled.
+    /// Once polled, the write continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// Each says what is known of the effect.
+    /// [`Error::outcome`] tells whether the write may have taken effect.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), Error> {
         self.write(key.into(), None, None).await
     }
 
-    /// The value of a key, as this site has it.
+    /// Returns the key's resolved value at this site.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// If the site can't answer.
+    /// As for [`read`](Self::read).
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         Ok(self.read(key).await?.value)
     }
 
-    /// All that this site has of a key.
+    /// Returns the key's resolved value, siblings and context at this site.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// If the site can't answer.
+    /// Fails if the key is too long, the record is corrupt, the conflict function panics, or the site is overloaded or
+    /// stopped.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Seen, Error> {
         match self.ask(Request::Read { key: key.into() }).await? {
             Reply::Read(seen) => Ok(*seen),
@@ -160,20 +168,20 @@ impl Site {
         }
     }
 
-    /// How the site stood within the last tenth of a second. Costs a lock.
+    /// Returns the site's status, which can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
         self.0.status().borrow().clone()
     }
 
-    /// Waits until the site stands so: until it has seen as many changes, say, or everything that another had.
+    /// Waits, without a timeout, until the status satisfies `reached`.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// Why the site has stopped, if it does.
+    /// Returns the reason if the node stops first.
     pub async fn until(&self, reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
         let mut status = self.0.status();
         match status.wait_for(reached).await {
@@ -182,11 +190,11 @@ impl Site {
         }
     }
 
-    /// Ends the site, and waits until its storage has been let go.
+    /// Stops the site and waits for its storage to be released.
     ///
     /// # Cancel safety
     ///
-    /// The site ends even if the future is dropped.
+    /// Once polled, the site stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
         self.0.stop();
         self.0.ended().await
@@ -255,17 +263,26 @@ impl Hosted for Node {
 
     fn alarm(event: &Event) -> Option<String> {
         Some(match event {
-            Event::Conflict { lost, .. } => format!("a conflict has cost {} values", lost.len()),
-            Event::Ahead { from, store, by } => {
-                format!("changes from node {from} are refused: the clock of store {store} is {by:?} ahead")
+            Event::Conflict { lost, .. } => {
+                format!("last-writer-wins discarded {} concurrent versions of a key", lost.len())
             }
-            Event::Damaged { .. } => "a record can't be read, and holds up the others".to_owned(),
-            Event::Rewound { by } => {
+            Event::Ahead { from, store, by } => {
                 format!(
-                    "node {by} knows of writes of this site that it doesn't: is its storage an older copy?"
+                    "accepted a change from node {from} that store {store} timestamped {by:?} in the future; \
+                     synchronize the sites' clocks"
                 )
             }
-            Event::Refused { from, reason } => format!("node {from} is refused: {reason}"),
+            Event::Damaged { .. } => {
+                "a corrupt record blocks replication from this site until it is repaired or overwritten"
+                    .to_owned()
+            }
+            Event::Rewound { by } => {
+                format!(
+                    "node {by} has writes from this site that are missing here, as after a restore from backup; \
+                     writes made since startup may not replicate, so repeat them"
+                )
+            }
+            Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
             _ => return None,
         })
     }

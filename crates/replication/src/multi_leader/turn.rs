@@ -1,5 +1,4 @@
-//! Everything that reads and changes records, one turn after another: whatever has come in meanwhile is done together,
-//! after one read of all its keys, and written as one batch.
+//! Processes queued requests and replicated changes in batches, each with one storage read and one write.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -209,7 +208,7 @@ impl Node {
         let record = &mut entry.stored.record;
         let invalid = |field, reason| Error::Invalid { field, reason };
         if value.as_ref().is_some_and(|value| value.len() > self.config.value_bytes_max) {
-            return Err(invalid("value", "is too long"));
+            return Err(invalid("value", "exceeds `Config::value_bytes_max`"));
         }
         if value.is_none() && seen.is_none() && record.is_removed() && !is_damaged {
             return Ok(Reply::Written);
@@ -219,9 +218,9 @@ impl Node {
             seen.unwrap_or_else(|| Context { versions: context.clone(), latest: HybridStamp::default() });
         let (replaced, latest) = (seen.versions, seen.latest);
         let dot = Dot::new(self.store, self.counts.writes + 1);
-        let dot = dot.ok_or_else(|| invalid("site", "has used up its numbers"))?;
+        let dot = dot.ok_or_else(|| invalid("site", "its write counter is exhausted"))?;
         let merged = context.merge(&replaced).and_then(|()| context.raise(dot.actor(), dot.counter()));
-        merged.map_err(|_| invalid("seen", "names too many sites"))?;
+        merged.map_err(|_| invalid("seen", "has more sites than a version vector holds"))?;
         let mut versions = record.versions.clone();
         // Whatever the clocks say, a write is later than what it replaces: a site that knows only that, and one that knows only the
         // write, must come to the same end of a conflict with a third. What can't be looked at any more is any of these.
@@ -247,9 +246,9 @@ impl Node {
         }
         let _ = self.clock.observe(self.now, latest);
         let stamp = self.clock.next(self.now, HybridStamp::default());
-        let stamp = stamp.map_err(|_| invalid("clock", "is not known"))?;
+        let stamp = stamp.map_err(|_| invalid("clock", "not set; send `Input::Wall` first"))?;
         let after =
-            latest.as_u64().checked_add(1).ok_or_else(|| invalid("seen", "is later than all times"))?;
+            latest.as_u64().checked_add(1).ok_or_else(|| invalid("seen", "its timestamp is out of range"))?;
         let stamp = stamp.max(HybridStamp::from_u64(after));
         self.counts.writes = dot.counter();
         self.counts.latest = self.counts.latest.max(stamp.as_u64());

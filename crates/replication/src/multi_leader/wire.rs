@@ -1,8 +1,10 @@
-//! Messages in bytes: a hand-written layout, fixed from version 1 on.
+//! Wire format of the multi-leader protocol. Version 1 is stable.
 //!
-//! All numbers are little-endian. A message begins with its version (1 byte), its kind (1) and its call (8); then come
-//! the fields of its kind. Byte strings and vectors stand behind their length (4 bytes). Decoding is exact, and no
-//! claim of a length allocates more than what has arrived.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1) and request ID (8). The kind's
+//! fields follow. Byte strings and version vectors have a 4-byte length prefix.
+//!
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
+//! allocating.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::StoreId;
@@ -62,7 +64,7 @@ pub fn encode(message: &Message) -> Bytes {
 ///
 /// # Errors
 ///
-/// If they are not a whole message and nothing else.
+/// Fails unless `bytes` is exactly one valid message.
 pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {

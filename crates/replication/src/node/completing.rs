@@ -1,5 +1,5 @@
-//! The end of a change: the members to be become the members once all of them have been filled, and not before. The old
-//! owners remove their records then. So does one that is told of a later change, and has missed how it came about.
+//! Completes a membership change once all new members have caught up. Former replicas, including those that missed
+//! intermediate views, then delete their copies.
 
 use quorate_core::{NodeId, StoreId, Time};
 
@@ -160,7 +160,7 @@ impl Node {
             return true;
         }
         if std::mem::replace(&mut completing.kin, Kin::Doubted) == Kin::Open {
-            self.refuse(from, "a view of a cluster that knows none of these stores");
+            self.refuse(from, "the view appears to be from another cluster; check the peer addresses");
         }
         self.view.member(from).is_some()
     }

@@ -1,4 +1,4 @@
-//! Views and rosters: what the cluster is, and which promises still hold in it.
+//! Adopts views and rosters, which decide the acknowledgements that are still valid.
 
 use quorate_core::{NodeId, StoreId};
 
@@ -28,7 +28,7 @@ impl Node {
             }
             Some(_) if matches!(body, Body::Register { .. } | Body::Roster(_) | Body::View(_)) => true,
             Some(_) => {
-                self.refuse(from, "a store that is not the one known");
+                self.refuse(from, "the sender's store ID is not the registered one");
                 self.send_roster(from);
                 false
             }
@@ -62,10 +62,10 @@ impl Node {
     /// A node says that it has a new store.
     pub(super) fn registered(&mut self, from: NodeId, generation: u32, store: StoreId) {
         if self.view.member(from).is_none() {
-            return self.refuse(from, "a store of a node that is no member");
+            return self.refuse(from, "store registration from a non-member");
         }
         if !self.roster.may_know(from, generation) {
-            return self.refuse(from, "more lost stores than there can be");
+            return self.refuse(from, "store generation out of range");
         }
         if self.roster.note(from, generation, store) {
             self.event(Event::Replaced { node: from, store });
@@ -76,10 +76,10 @@ impl Node {
 
     pub(super) fn roster_received(&mut self, from: NodeId, roster: &Roster) {
         if roster.stores.len() > 2 * View::MEMBERS_MAX {
-            return self.refuse(from, "a roster of more nodes than there can be");
+            return self.refuse(from, "the roster has too many nodes");
         }
         if !roster.stores.iter().all(|(node, (generation, _))| self.roster.may_know(*node, *generation)) {
-            return self.refuse(from, "more lost stores than there can be");
+            return self.refuse(from, "store generation out of range");
         }
         if !self.is_kin(from, roster) {
             return;
@@ -134,14 +134,14 @@ impl Node {
 
     pub(super) fn view_received(&mut self, from: NodeId, view: View) {
         if view.validate().is_err() {
-            return self.refuse(from, "a view that can't be");
+            return self.refuse(from, "invalid view");
         }
         if view.epoch < self.view.epoch {
             let view = self.view.clone();
             return self.send(from, Body::View(view), Urgency::Normal);
         }
         if view.epoch - self.view.epoch > VIEWS_MISSED_MAX {
-            return self.refuse(from, "a view of an epoch that can't have come yet");
+            return self.refuse(from, "the view's epoch is too far ahead");
         }
         self.follow(view, from);
     }
@@ -152,7 +152,7 @@ impl Node {
             return;
         }
         if !view.may_follow(&self.view) {
-            return self.refuse(from, "a view that can't follow the one before");
+            return self.refuse(from, "the view cannot follow the current one");
         }
         let this = self.config.node;
         let old = std::mem::replace(&mut self.view, view);

@@ -1,25 +1,25 @@
 use thiserror::Error;
 
-/// Why a session ended without a result. Nothing was changed by it; begin another, or compare with another peer.
+/// Why a reconciliation session failed. Nothing was changed; start a new session or try another peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum ReconcileError {
-    /// The bytes are no message, or one that doesn't belong here.
-    #[error("not a message of this session: {0}")]
+    /// A message cannot be decoded or is unexpected.
+    #[error("reconciliation aborted: invalid message ({0}); start a new session")]
     Malformed(&'static str),
 
-    /// The two sides don't share a secret, so their items can't be compared.
-    #[error("the two sides have different secrets")]
+    /// The two sides use different secrets, so their items are not comparable.
+    #[error("reconciliation aborted: the peer uses a different secret; configure the same one on both sides")]
     OtherSecret,
 
-    /// What the peer sent contradicts itself.
-    #[error("what the peer sent contradicts itself")]
+    /// The peer's replies contradict each other.
+    #[error("reconciliation aborted: the peer's replies are inconsistent; start a new session")]
     Inconsistent,
 
-    /// More differences than symbols could tell within the rounds that a session may take.
-    #[error("the session did not come to an end in {rounds} rounds")]
+    /// The differences could not be decoded within the round limit.
+    #[error("reconciliation aborted: no result after {rounds} rounds; start a new session")]
     TooManyRounds {
-        /// How many it took.
+        /// The round limit.
         rounds: u32,
     },
 }

@@ -9,19 +9,20 @@ use super::series::Series;
 use super::wire::{CHUNK, FETCHED, Message};
 use super::{ReconcileError, Steps, Summary, Symbol, coded_most, most_symbols};
 
-/// What a session has found.
+/// The differences that a session found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Found {
-    /// The items that only this side has, in rising order.
+    /// Items that only this side has, in ascending order.
     pub ours: Vec<Symbol>,
-    /// The items that only the other side has, in rising order.
+    /// Items that only the peer has, in ascending order.
     pub theirs: Vec<Symbol>,
 }
 
 impl Found {
-    /// Asks the other side for items that only it has, four bytes for each, and takes them off the list: 1,000 at a time, until
-    /// `None` is left. [`Responder::requested`](super::Responder::requested) reads it there. A few more may fit, which does no
-    /// harm.
+    /// Removes up to 1,000 items from `theirs` and encodes a request for them. Returns `None` when none remain.
+    ///
+    /// The peer decodes it with [`Responder::requested`](super::Responder::requested). Items are sent as 4-byte
+    /// prefixes, so a few extra ones may match.
     pub fn next_request(&mut self) -> Option<Vec<u8>> {
         if self.theirs.is_empty() {
             return None;
@@ -31,10 +32,10 @@ impl Found {
     }
 }
 
-/// What the initiator is to do next.
+/// The initiator's next action.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing to send: the reply has more parts, or the steps were used up (see [`Initiator::is_busy`]).
+    /// Nothing to send: more replies are due, or the work budget ran out (see [`Initiator::is_busy`]).
     Wait,
     /// Send this to the responder.
     Send(Vec<u8>),
@@ -42,7 +43,7 @@ pub enum Step {
     Found(Found),
 }
 
-/// The side of a session that asks. A session whose peer falls silent is simply dropped.
+/// The requesting side of a session. It has no timeout: drop it if the peer stops answering.
 #[derive(Clone, Debug)]
 pub struct Initiator {
     series: Series,
@@ -80,7 +81,7 @@ struct Plan {
 }
 
 impl Initiator {
-    /// Begins a session, and gives the first message.
+    /// Starts a session and returns the first message to send.
     pub fn start<K>(ours: &Summary<K>) -> (Self, Vec<u8>) {
         let hello = Message::Hello {
             secret: ours.secret.id(),
@@ -91,7 +92,7 @@ impl Initiator {
         (Self { series, rounds: 1, state: State::Greeted }, hello.encode())
     }
 
-    /// Takes a reply. After an error the session is over.
+    /// Processes a reply. An error ends the session.
     pub fn handle<K>(
         &mut self,
         ours: &Summary<K>,
@@ -107,7 +108,7 @@ impl Initiator {
             }
             (State::Peeling { mut peel, plan, to }, Message::Cells { from, cells }) => {
                 if from as usize != peel.len() || cells.is_empty() || peel.len() + cells.len() > to as usize {
-                    return Err(Malformed("other symbols than were asked for"));
+                    return Err(Malformed("symbols do not match the request"));
                 }
                 peel.extend(&cells);
                 State::Peeling { peel, plan, to }
@@ -120,12 +121,12 @@ impl Initiator {
                 State::Listing(lists)
             }
             (state @ (State::Peeling { .. } | State::Listing(_)), Message::Working) => state,
-            _ => return Err(Malformed("it does not belong here")),
+            _ => return Err(Malformed("unexpected message kind")),
         };
         self.go_on(ours, steps)
     }
 
-    /// Whether there is something to [go on](Self::go_on) with before the next reply comes.
+    /// Whether [`go_on`](Self::go_on) has work to do before the next reply.
     pub fn is_busy(&self) -> bool {
         match &self.state {
             State::Peeling { peel, to, .. } => self.series.is_growing() || peel.len() == *to as usize,
@@ -135,7 +136,8 @@ impl Initiator {
         }
     }
 
-    /// Goes on with what was left to do. After an error the session is over.
+    /// Resumes work that exceeded an earlier budget. An error ends the session.
+    #[doc(alias = "resume")]
     pub fn go_on<K>(&mut self, ours: &Summary<K>, steps: &mut Steps) -> Result<Step, ReconcileError> {
         match std::mem::replace(&mut self.state, State::Over) {
             State::Peeling { mut peel, plan, to } => {
@@ -180,7 +182,7 @@ impl Initiator {
     ) -> Result<Step, ReconcileError> {
         let symbols = symbols as usize;
         if symbols > self.series.len() || !Probe::fits(symbols, marks.len()) {
-            return Err(Malformed("marks for other symbols"));
+            return Err(Malformed("probe does not match the symbol count"));
         }
         let estimate = Probe::estimate(self.series.cells(), marks, symbols);
         self.series = Series::kept(ours, symbols);

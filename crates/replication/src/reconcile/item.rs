@@ -3,22 +3,22 @@ use std::hash::Hasher;
 
 use siphasher::sip128::{Hasher128, SipHasher13};
 
-/// Keys the hashes of a cluster's items, so that nobody outside can choose items that collide.
+/// The hash key for items, which prevents crafted collisions.
 ///
-/// All replicas that compare with each other share one. A new secret needs new summaries.
+/// Replicas that reconcile must share it. Changing it requires new summaries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Secret([u8; 16]);
 
 impl Secret {
-    /// A secret of these bytes; draw them from the system's generator.
+    /// Creates a secret. Use bytes from a secure random number generator.
     pub const fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The item of a key and a version. `position` is the key's place on the ring: differences that lie together there
-    /// are found together. `version` tells any two versions of the key apart, such as a digest of its record.
+    /// Hashes one version of a key into an item, with one SipHash-1-3.
     ///
-    /// Costs one SipHash-1-3.
+    /// `position` is the key's position on the hash ring, which groups nearby differences. `version` must differ
+    /// between versions of the key; a record digest works.
     pub fn item(&self, position: u64, key: &[u8], version: u128) -> Item {
         let mut hasher = self.hasher();
         hasher.write(&version.to_le_bytes());
@@ -46,20 +46,20 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A key with one version of it, as hashes.
+/// The hashes of one version of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Item {
-    /// What it is called in a session.
+    /// The item's ID in a session.
     pub symbol: Symbol,
     pub(super) mark: u64,
 }
 
-/// The 64 bits by which a session names an item: the first six are those of the key's place on the ring.
+/// An item's 64-bit ID. Its top six bits come from the key's ring position.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Symbol(pub(super) u64);
 
 impl Symbol {
-    /// The range of the ring in which the key lies, 0 to 63.
+    /// The hash range that contains the key, from 0 to 63.
     pub const fn range(self) -> usize {
         (self.0 >> (64 - RANGES.trailing_zeros())) as usize
     }

@@ -5,7 +5,7 @@ use super::series::Series;
 use super::wire::{CHUNK, Message};
 use super::{ReconcileError, Steps, Summary, Symbol, coded_most, most_symbols};
 
-/// The side of a session that answers. It holds the coded symbols as they were when the session began, and nothing else.
+/// The answering side of a session. It holds a snapshot of the coded symbols from the session's start.
 #[derive(Clone, Debug, Default)]
 pub struct Responder {
     series: Option<Series>,
@@ -37,17 +37,17 @@ enum Telling {
 }
 
 impl Responder {
-    /// Before the first message.
+    /// Creates a responder for one session.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes a message; [`reply`](Self::reply) answers it. Over all messages, the replies hold at most four times as many coded
-    /// symbols and listed items as one comparison can need: a peer that asks for more is refused.
+    /// Processes a message. Call [`reply`](Self::reply) for the replies.
     ///
     /// # Errors
     ///
-    /// If the message makes no sense, or asks for more than that. The session is to be dropped then.
+    /// Fails if the message is invalid, or if the peer has requested more than four times the symbols and items that a
+    /// session can need. Drop the session then.
     pub fn handle<K>(&mut self, ours: &Summary<K>, message: &[u8]) -> Result<(), ReconcileError> {
         self.telling = match Message::decode(message)? {
             Message::Hello { secret, .. } if secret != ours.secret.id() => {
@@ -66,9 +66,9 @@ impl Responder {
             Message::Want { from, to } => {
                 let (from, to) = (from as usize, to as usize);
                 let series =
-                    self.series.as_mut().ok_or(Malformed("symbols were asked for before the greeting"))?;
+                    self.series.as_mut().ok_or(Malformed("symbols requested before the handshake"))?;
                 if to > series.len().max(self.coded_max) {
-                    return Err(Malformed("more symbols than items could need"));
+                    return Err(Malformed("too many symbols requested for the set size"));
                 }
                 if to > series.len() {
                     series.grow(self.coded_max);
@@ -83,12 +83,12 @@ impl Responder {
                 self.serve(ours, listed)?;
                 Telling::Lists { ranges, after: None }
             }
-            _ => return Err(Malformed("it does not belong here")),
+            _ => return Err(Malformed("unexpected message kind")),
         };
         Ok(())
     }
 
-    /// The next reply, until none is left, or the steps are used up: see [`is_busy`](Self::is_busy).
+    /// Returns the next reply, or `None` if there is none or the budget ran out (see [`is_busy`](Self::is_busy)).
     pub fn reply<K>(&mut self, ours: &Summary<K>, steps: &mut Steps) -> Option<Vec<u8>> {
         let reply = self.next(ours, steps);
         self.silent = if reply.is_none() && self.is_busy() { self.silent + 1 } else { 0 };
@@ -99,7 +99,7 @@ impl Responder {
         Some(Message::Working.encode())
     }
 
-    /// Whether there is more to reply, once there are steps again.
+    /// Whether [`reply`](Self::reply) has more work to do.
     pub fn is_busy(&self) -> bool {
         !matches!(self.telling, Telling::Nothing)
     }
@@ -142,20 +142,20 @@ impl Responder {
     fn serve<K>(&mut self, ours: &Summary<K>, symbols: usize) -> Result<(), ReconcileError> {
         let served = self.served.saturating_add(symbols);
         if served > most_symbols(ours).saturating_mul(SERVED_MAX) {
-            return Err(Malformed("more symbols than a session needs"));
+            return Err(Malformed("the session's symbol limit is exceeded"));
         }
         self.served = served;
         Ok(())
     }
 
-    /// The items for which a [`Found::next_request`](super::Found::next_request) asks.
+    /// Returns the items that match a request from [`Found::next_request`](super::Found::next_request).
     ///
     /// # Errors
     ///
-    /// If the request makes no sense.
+    /// Fails if the request is malformed.
     pub fn requested<K>(ours: &Summary<K>, request: &[u8]) -> Result<Vec<Symbol>, ReconcileError> {
         let Message::Fetch { mut prefixes } = Message::decode(request)? else {
-            return Err(Malformed("it does not belong here"));
+            return Err(Malformed("unexpected message kind"));
         };
         prefixes.sort_unstable();
         prefixes.dedup();

@@ -1,7 +1,8 @@
-/// How much a call may work, so that nothing else waits for long: what is left is done by later calls.
+/// A work budget that keeps each call short. Later calls resume the remaining work.
 ///
-/// A step is a coded symbol that is looked at, which takes some twenty nanoseconds. An item that is found or summed up counts as
-/// [`Steps::ITEM`]. A call goes beyond its steps by a message at the most.
+/// One step processes one coded symbol, in roughly 20 ns. Decoding or encoding an item costs [`Steps::ITEM`]. A call
+/// exceeds its budget by at most one message's work.
+#[doc(alias = "budget")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Steps {
     max: usize,
@@ -9,25 +10,25 @@ pub struct Steps {
 }
 
 impl Steps {
-    /// What an item counts: it falls on some 25 coded symbols, and is looked up.
+    /// The cost of one item: about 25 coded symbols and a lookup.
     pub const ITEM: usize = 40;
 
-    /// So many.
+    /// Creates a budget of `max` steps.
     pub const fn new(max: usize) -> Self {
         Self { max, taken: 0 }
     }
 
-    /// As many as it takes.
+    /// Creates an unlimited budget.
     pub const fn unlimited() -> Self {
         Self::new(usize::MAX)
     }
 
-    /// How many were taken.
+    /// The number of steps used.
     pub const fn taken(&self) -> usize {
         self.taken
     }
 
-    /// Whether there are any left.
+    /// Whether any steps remain.
     pub const fn are_left(&self) -> bool {
         self.taken < self.max
     }

@@ -8,9 +8,10 @@ use super::cells::{Cell, Places};
 use super::item::RANGES;
 use super::{Item, Secret, Symbol};
 
-/// What a replica holds of the keys that it shares with others, kept up to date with every change.
+/// An incrementally updated sketch of a replica's items (a rateless invertible Bloom lookup table).
 ///
-/// `K` leads from an item back to its key: the key itself, or a handle.
+/// `K` maps an item back to its key: it is the key itself or a handle. The [module page](super) has an example.
+#[doc(alias("IBLT", "set reconciliation", "Merkle tree"))]
 #[derive(Clone)]
 pub struct Summary<K> {
     pub(super) secret: Secret,
@@ -46,21 +47,20 @@ impl Item {
 }
 
 impl<K> Summary<K> {
-    /// The coded symbols that a summary keeps, unless told otherwise: enough for some 20,000 differences.
+    /// The default number of coded symbols, enough for about 20,000 differences.
     pub const SYMBOLS: usize = 1 << 15;
-    /// The fewest.
+    /// The minimum number of coded symbols.
     pub const SYMBOLS_MIN: usize = 256;
-    /// The most that it may keep.
+    /// The maximum number of coded symbols.
     pub const SYMBOLS_MAX: usize = 1 << 20;
 
-    /// Of nothing yet, with [`Summary::SYMBOLS`] coded symbols.
+    /// Creates an empty summary with [`Summary::SYMBOLS`] coded symbols.
     pub fn new(secret: Secret) -> Self {
         Self::with_symbols(secret, Self::SYMBOLS)
     }
 
-    /// Of nothing yet, with so many coded symbols, brought to the range from
-    /// [`Summary::SYMBOLS_MIN`] to [`Summary::SYMBOLS_MAX`]. A session
-    /// that needs more works them out from all items, which takes some 0.5 us for each item.
+    /// Creates an empty summary, with `symbols` clamped between [`Summary::SYMBOLS_MIN`] and [`Summary::SYMBOLS_MAX`].
+    /// A session that needs more computes them from all items.
     pub fn with_symbols(secret: Secret, symbols: usize) -> Self {
         let symbols = symbols.clamp(Self::SYMBOLS_MIN, Self::SYMBOLS_MAX);
         Self {
@@ -71,7 +71,7 @@ impl<K> Summary<K> {
         }
     }
 
-    /// Adds an item. `false`, and nothing changed, if it is there.
+    /// Adds an item. Returns `false` and changes nothing if it is already present.
     pub fn insert(&mut self, item: Item, key: K) -> bool {
         let Entry::Vacant(place) = self.index.entry(item.symbol) else { return false };
         place.insert(key);
@@ -80,8 +80,8 @@ impl<K> Summary<K> {
         true
     }
 
-    /// Takes an item away, and answers its key; `None`, and nothing changed, if it isn't there. The item must be the one
-    /// that was inserted, of the same key and version.
+    /// Removes an item and returns its key, or `None` if it is absent. Pass the same key and version that were
+    /// inserted.
     pub fn remove(&mut self, item: Item) -> Option<K> {
         let key = self.index.remove(&item.symbol)?;
         self.ranges[item.symbol.range()].take(item);
@@ -105,22 +105,22 @@ impl<K> Summary<K> {
         self.index.get(&symbol)
     }
 
-    /// Whether an item is there.
+    /// Whether the item is present.
     pub fn contains(&self, symbol: Symbol) -> bool {
         self.index.contains_key(&symbol)
     }
 
-    /// How many items there are.
+    /// The number of items.
     pub fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no items.
     pub fn is_empty(&self) -> bool {
         self.index.is_empty()
     }
 
-    /// All items together in one number: equal if and, but for chance, only if the items are.
+    /// An order-independent hash of all items. Different sets have different fingerprints, barring a collision.
     pub fn fingerprint(&self) -> u128 {
         self.ranges.iter().fold(0, |sum, range| sum.wrapping_add(range.fingerprint))
     }

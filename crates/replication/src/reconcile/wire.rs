@@ -100,7 +100,7 @@ impl Message {
 
     /// Exact: bytes that are left over, or that another encoding would have had, are an error.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, ReconcileError> {
-        let (kind, mut rest) = bytes.split_first().ok_or(Malformed("no bytes"))?;
+        let (kind, mut rest) = bytes.split_first().ok_or(Malformed("empty message"))?;
         let message = match kind {
             0 => Self::Hello {
                 secret: u64::from_le_bytes(take(&mut rest)?),
@@ -134,14 +134,14 @@ impl Message {
                     fingerprint: u128::from(u64_of(&bytes[..8])) | (u128::from(u64_of(&bytes[8..16])) << 64),
                     count: u64_of(&bytes[16..]),
                 })?;
-                let ranges = ranges.try_into().map_err(|_| Malformed("another number of ranges"))?;
+                let ranges = ranges.try_into().map_err(|_| Malformed("wrong number of ranges"))?;
                 Self::Ranges(Box::new(ranges))
             }
             8 => Self::WantLists { ranges: u64::from_le_bytes(take(&mut rest)?) },
             9 => {
                 let [last] = take(&mut rest)?;
                 if last > 1 {
-                    return Err(Malformed("a flag that is neither"));
+                    return Err(Malformed("flag is not 0 or 1"));
                 }
                 Self::List {
                     last: last == 1,
@@ -150,14 +150,14 @@ impl Message {
             }
             10 => Self::Fetch { prefixes: each(&mut rest, u32::from_le_bytes)? },
             11 => Self::Working,
-            _ => return Err(Malformed("an unknown kind")),
+            _ => return Err(Malformed("unknown message kind")),
         };
-        if rest.is_empty() { Ok(message) } else { Err(Malformed("bytes are left over")) }
+        if rest.is_empty() { Ok(message) } else { Err(Malformed("trailing bytes")) }
     }
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], ReconcileError> {
-    let (taken, left) = rest.split_first_chunk().ok_or(Malformed("it is cut short"))?;
+    let (taken, left) = rest.split_first_chunk().ok_or(Malformed("truncated message"))?;
     *rest = left;
     Ok(*taken)
 }
@@ -166,7 +166,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], ReconcileError> {
 fn each<const N: usize, T>(rest: &mut &[u8], piece: impl Fn([u8; N]) -> T) -> Result<Vec<T>, ReconcileError> {
     let pieces = std::mem::take(rest).chunks_exact(N);
     if !pieces.remainder().is_empty() {
-        return Err(Malformed("it is cut short"));
+        return Err(Malformed("truncated message"));
     }
     Ok(pieces.filter_map(|bytes| bytes.try_into().ok()).map(piece).collect())
 }

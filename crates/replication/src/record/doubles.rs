@@ -1,8 +1,8 @@
-//! Writes that may stand under two dots.
+//! Deduplicates causal writes that got two dots.
 //!
-//! A coordinator that owns no copy has an owner make the dot of a causal write. If that one is silent, a second is asked,
-//! and then each may have made one. Whoever meets both knows them for one write by its name, and a write that replaces one
-//! remembers that name, so that the other is not taken for news when it turns up late.
+//! A coordinator that is not a replica asks one to assign the dot, and a second if the first is silent. Both may do so.
+//! A write ID identifies the duplicates, and a replacing write remembers that ID so that a late duplicate does not
+//! reappear.
 
 use quorate_clocks::{Dot, DottedSet};
 

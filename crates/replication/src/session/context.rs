@@ -8,7 +8,7 @@ use crate::version::Stamp;
 use crate::wire::{Reader, WireError};
 
 impl Context {
-    /// In bytes, for a client that is elsewhere.
+    /// Encodes the context, for example for a remote client.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
         match &self.seen {
@@ -27,11 +27,11 @@ impl Context {
         out.freeze()
     }
 
-    /// Reads [`to_bytes`](Self::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// If the bytes are not a context.
+    /// Fails if the bytes are not a valid context.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
         let mut writes = Vec::new();

@@ -5,52 +5,53 @@ use quorate_core::NodeId;
 
 use crate::error::ConfigError;
 
-/// How a node is built.
+/// Configuration of one node of a single-leader group.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// All nodes that keep the data, this one included: up to 64. The same on all of them.
+    /// All nodes of the group, including this one, at most 64. Must be the same on all nodes.
     pub members: BTreeSet<NodeId>,
-    /// What an empty storage means.
+    /// Whether a node with empty storage bootstraps a group or joins one. Default: [`Start::Join`].
     pub start: Start,
-    /// When a write counts as done, unless the write itself says otherwise. The same on all nodes, since
-    /// [`Promotion::Lossless`](super::Promotion::Lossless) goes by it.
+    /// The acknowledgement mode for writes that do not override it. Must be the same on all nodes, because
+    /// [`Promotion::Lossless`](super::Promotion::Lossless) relies on it.
     pub acknowledge: Acknowledge,
-    /// How many writes at the end of the log may be on the leader alone: further ones are refused until a replica has
-    /// caught up. It bounds what an asynchronous failover can lose, to the most advanced replica, even if the old
-    /// leader is cut off and goes on. From one on; no bound unless told.
+    /// Maximum unreplicated writes; further writes are rejected until a follower catches up. Default: unlimited;
+    /// minimum: 1.
+    ///
+    /// It bounds the loss in an asynchronous failover to the most advanced follower, even if the old leader is
+    /// partitioned and still running.
     pub exposed_max: u64,
-    /// How many bytes of entries the log keeps, on disk: a replica that was away for longer fetches all records. 64 MiB
-    /// unless told; take what is written in the longest absence that you expect. In memory, an entry takes 8 bytes.
+    /// Log retention on disk, in bytes. A follower that falls further behind needs a full state transfer, so size it
+    /// for the longest expected outage. Each entry also takes 8 bytes of memory. Default: 64 MiB.
     pub log_bytes_max: u64,
-    /// How many bytes of the newest entries are kept in memory too, so that replicas that keep up cost no reads. 4 MiB.
+    /// Bytes of recent entries cached in memory, so that current followers cause no disk reads. Default: 4 MiB.
     pub tail_bytes_max: usize,
-    /// How many bytes of entries, or of records, one message carries, unless a single one is longer. From 1 KiB on, 256
-    /// KiB unless told. A replica asks for the next when it has got one, so a round trip of 100 ms allows for ten of
-    /// them a second.
+    /// Bytes of entries or records per message; a larger one is sent alone. A follower gets one batch per round trip.
+    /// Default: 256 KiB; minimum: 1 KiB.
     pub batch_bytes_max: usize,
-    /// How long a leader waits for something to tell before it tells that there is nothing: replicas know how stale
-    /// they are to within this and a round trip. At least a millisecond; 100 ms unless told.
+    /// Heartbeat interval of an idle leader. Followers know their staleness to within this plus a round trip. Default:
+    /// 100 ms; minimum: 1 ms.
     pub idle: Duration,
-    /// How long an answer is waited for, beyond [`idle`](Self::idle), before it is asked for again. At least a
-    /// millisecond; take ten times the usual round trip. 200 ms unless told.
+    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
+    /// Default: 200 ms; minimum: 1 ms.
     pub resend_after: Duration,
-    /// How many writes may wait for their acknowledgement. From one on, 16,384 unless told.
+    /// Maximum writes awaiting acknowledgement. Default: 16,384; minimum: 1.
     pub writes_max: usize,
-    /// How many reads may wait. From one on, 16,384 unless told.
+    /// Maximum waiting reads. Default: 16,384; minimum: 1.
     pub reads_max: usize,
-    /// The longest entry in bytes, with all its keys and values, and some 10 a change beside them: at most 64 MiB, 1
-    /// MiB unless told. The transport must take such messages.
+    /// Maximum size of a log entry: its keys and values, 8 bytes per change and a 28-byte header. It must fit in a
+    /// transport message. Default: 1 MiB; range: 64 bytes to 64 MiB.
     pub entry_bytes_max: usize,
-    /// How many keys a replica mends one by one after it has lost the end of its log in a failover; beyond that, and
-    /// beyond 1 MiB of keys, it fetches all records. 16,384 unless told.
+    /// Maximum keys that a node repairs individually after a rollback. With more, or with over 1 MiB of keys, it does a
+    /// full state transfer. Default: 16,384.
     pub mend_keys_max: usize,
 }
 
 impl Config {
-    /// A node among members, with defaults that suit a data centre. Writes are acknowledged once another node has them,
-    /// if there is another.
+    /// Creates a configuration with defaults for a single data centre. Writes wait for one follower, if the group has
+    /// any.
     pub fn new(node: impl Into<NodeId>, members: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
         let members: BTreeSet<NodeId> = members.into_iter().map(Into::into).collect();
         Self {
@@ -74,16 +75,19 @@ impl Config {
         }
     }
 
-    /// For the very first start of all members: [`Start::Found`], with this one as the first leader. Should it lose its storage
-    /// and be started so again, it founds another log, until it hears of the others'
-    /// ([`Event::Unfollowed`](super::Event::Unfollowed)).
+    /// Bootstraps a new group with this initial leader ([`Start::Found`]). Use it on all members, on their first start
+    /// only.
+    ///
+    /// A leader that loses its storage and starts with it again creates a second log. It steps down when it hears from
+    /// the group ([`Event::Unfollowed`](super::Event::Unfollowed)).
+    #[doc(alias = "bootstrap")]
     #[must_use]
     pub fn founded_by(mut self, leader: impl Into<NodeId>) -> Self {
         self.start = Start::Found { leader: leader.into() };
         self
     }
 
-    /// With another rule for when a write is done.
+    /// Sets the acknowledgement mode.
     #[must_use]
     pub fn acknowledge(mut self, acknowledge: Acknowledge) -> Self {
         self.acknowledge = acknowledge;
@@ -99,8 +103,12 @@ impl Config {
         let enough = self.acknowledge.replicas(self.others()) <= self.others();
         let checks = [
             ("members", self.members.contains(&self.node), "must include the node itself"),
-            ("members", self.members.len() <= 64, "may be 64 at most"),
-            ("acknowledge", enough, "wants more replicas than there are: a node alone is asynchronous"),
+            ("members", self.members.len() <= 64, "must have at most 64 entries"),
+            (
+                "acknowledge",
+                enough,
+                "requires more followers than exist; a single node must use `Asynchronous`",
+            ),
             ("exposed_max", self.exposed_max >= 1, "must be at least one"),
             ("batch_bytes_max", self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
             ("idle", self.idle >= milli, "must be a millisecond or longer"),
@@ -120,37 +128,39 @@ impl Config {
     }
 }
 
-/// What an empty storage means. A storage that isn't empty remembers what it is.
+/// Whether a node with empty storage bootstraps or joins. Ignored if the storage has been used before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
-    /// Nothing was stored yet, anywhere. Only for the very first start of the members: a node that has lost its disk
-    /// must come back with [`Start::Join`], or what it had acknowledged can be lost.
+    /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`], or writes
+    /// that it acknowledged can be lost.
+    #[doc(alias = "bootstrap")]
     Found {
-        /// Who leads first.
+        /// The initial leader.
         leader: NodeId,
     },
-    /// The node is new, or has lost its disk: it gets everything from the leader, and counts once it is certain that it
-    /// has all that its predecessor can have acknowledged.
+    /// Join as a new node or after losing the disk. The node copies the leader's data, and counts once it holds all
+    /// that it could have acknowledged before.
     Join,
 }
 
-/// When a write counts as done. The leader itself always has it on disk by then.
+/// The acknowledgement mode: how many followers must store a write before it returns. The leader always syncs it first.
+#[doc(alias("write concern", "synchronous replication"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Acknowledge {
-    /// At once. A failover loses what the new leader doesn't have yet.
+    /// No follower. A failover loses the writes that the new leader lacks.
     Asynchronous,
-    /// When so many replicas have it on disk. It survives the loss of the leader and of all but one of them, if the
-    /// leader is replaced by one that has it: [`Promotion::Lossless`](super::Promotion::Lossless) sees to that.
+    /// This many followers. The write survives the loss of the leader and all but one of them, given a
+    /// [`Promotion::Lossless`](super::Promotion::Lossless).
     ///
-    /// It never falls back to asynchronous when replicas are missing: writes then end as
+    /// There is no fallback to asynchronous mode. With too few followers, writes fail with
     /// [`Error::Indeterminate`](super::Error::Indeterminate).
     SemiSynchronous(usize),
-    /// When every replica has it on disk: any of them can take over. One that is down stops all writes.
+    /// All followers, so any of them can be promoted. One failed follower blocks writes.
     Synchronous,
 }
 
 impl Acknowledge {
-    /// How many of the `others` must have a write.
+    /// How many of `others` followers must store a write.
     pub const fn replicas(self, others: usize) -> usize {
         match self {
             Self::Asynchronous => 0,
@@ -159,8 +169,8 @@ impl Acknowledge {
         }
     }
 
-    /// How many of the `others` a new leader must have heard from, and cut off from the old one, so that nothing
-    /// acknowledged in this way is lost: any so many, with the new leader, include one that has it.
+    /// How many of its `others` peers a new leader must reach and fence, so that it or one of them holds each
+    /// acknowledged write.
     ///
     /// ```
     /// use quorate_replication::single_leader::Acknowledge;

@@ -3,24 +3,26 @@ use quorate_core::StoreId;
 
 use crate::wire::{Reader, WireError};
 
-/// One reign: nobody but its leader adds to the log in it. A later one fences the earlier ones.
+/// A leader epoch, in which one leader appends to the log. A newer epoch fences older ones.
+#[doc(alias("leader epoch", "term"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Epoch {
-    /// Rises with each promotion; zero before the first leader.
+    /// Increases with each promotion; zero before the first leader.
     pub number: u64,
-    /// The store of its leader, so that no two promotions make the same epoch.
+    /// The leader's store ID, which distinguishes concurrent promotions.
     pub store: StoreId,
 }
 
-/// A place in the log: after so many entries, the last of which was written in this epoch.
+/// A log position: an entry's epoch and index.
 ///
-/// A write is answered with its mark. Given to a read at a replica, it has that wait until the write is there
-/// ([`Freshness::after`](super::Freshness::after)). Of two logs, the one with the greater last mark has more.
+/// A write returns its position. Pass it to [`Freshness::after`](super::Freshness::after) to read that write on a
+/// follower. Of two logs, the one with the greater last position is more up to date.
+#[doc(alias("LSN", "log position"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Mark {
     /// The epoch of the entry.
     pub epoch: Epoch,
-    /// Its number; the first has one.
+    /// The entry's index, starting at 1.
     pub index: u64,
 }
 
@@ -29,7 +31,7 @@ impl Mark {
     pub const ZERO: Self = Self { epoch: Epoch { number: 0, store: StoreId::new(0) }, index: 0 };
 }
 
-/// What an entry does to one key.
+/// A put or delete of one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
     /// The key, at most [`Key::BYTES_MAX`](crate::Key::BYTES_MAX) bytes.

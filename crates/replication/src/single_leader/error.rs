@@ -3,101 +3,131 @@ use thiserror::Error;
 
 use super::entry::Mark;
 
-/// Why something did not succeed, and what is known of its effect.
+/// Why a request failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The node doesn't lead. Nothing was changed: try the leader.
-    #[error("the node doesn't lead")]
+    /// This node is not the leader. Nothing was changed; retry on the leader.
+    #[error(
+        "request rejected: this node is not the leader; retry on {}",
+        .leader.map_or_else(|| "the leader once one is known".to_owned(), |leader| format!("node {leader}"))
+    )]
     NotLeader {
-        /// Who does, as far as the node knows.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Too few replicas have acknowledged the write in time, or the leader was replaced. It is on the leader's disk,
-    /// and may reach the replicas yet, or be lost in a failover.
-    #[error("{acked} replicas have acknowledged, and {needed} are needed")]
+    /// Too few followers acknowledged in time, or the leader was replaced. The write may still replicate, or be lost in
+    /// a failover.
+    #[error(
+        "write outcome unknown: {acked} of {needed} required followers acknowledged; it may still take effect, so \
+         read before retrying"
+    )]
     Indeterminate {
-        /// How many replicas have it for certain.
+        /// Followers known to hold the write.
         acked: usize,
-        /// How many must have it.
+        /// Followers required.
         needed: usize,
     },
-    /// So many writes are on the leader alone that this one was not taken.
-    #[error("{limit} writes are on the leader alone")]
+    /// The write was rejected because [`Config::exposed_max`](super::Config::exposed_max) writes are unreplicated.
+    #[error(
+        "write rejected: {limit} writes are not yet replicated (`Config::exposed_max`); retry when a follower has \
+         caught up"
+    )]
     Exposed {
-        /// The limit.
+        /// The configured limit.
         limit: u64,
     },
-    /// What was asked for can't be done as it is. Nothing was changed.
-    #[error("{field}: {reason}")]
+    /// The request is invalid. Nothing was changed.
+    #[error("request rejected: invalid {field}: {reason}")]
     Invalid {
-        /// Which part of it.
+        /// The invalid part of the request.
         field: &'static str,
-        /// What is wrong with it.
+        /// Why it is invalid.
         reason: &'static str,
     },
-    /// So many wait already that this one was not begun.
-    #[error("{limit} are waiting already")]
+    /// The request queue is full. The request was not started.
+    #[error(
+        "request not started: {limit} are already queued; retry later or raise `Config::writes_max` or \
+         `Config::reads_max`"
+    )]
     Overloaded {
-        /// The limit.
+        /// The configured limit.
         limit: usize,
     },
-    /// It could not be made certain in time that the node is as fresh as the read demands: a replica waits for its
-    /// leader, and a leader for word that it still is the one.
-    #[error("the node is not known to be fresh enough")]
+    /// The required freshness was not confirmed in time: a follower was waiting for the leader, or the leader for
+    /// confirmation that it still leads.
+    #[error(
+        "timed out confirming that this node is up to date; nothing was changed, so retry or use another node"
+    )]
     Stale,
-    /// The leader has a value that too few replicas have acknowledged in time: it may be lost yet, so it isn't shown.
-    /// Keys that were not written lately can be read.
-    #[error("too few replicas have acknowledged what would be read")]
+    /// The key's latest write is unacknowledged and could still be lost, so the leader does not return it. Other keys
+    /// remain readable.
+    #[error(
+        "read timed out: too few followers have acknowledged the latest write; retry when they are reachable"
+    )]
     Unacknowledged,
-    /// The write that the read builds on was lost in a failover: this log has another entry in its place, or this node
-    /// a tail that the new leader hasn't got.
-    #[error("the write at {} was lost in a failover", .0.index)]
+    /// The log position that the read requires was lost in a failover. This log has a different entry there, or a tail
+    /// that the new leader lacks.
+    #[error(
+        "read failed: the write at log index {} was lost in a failover; repeat the write or read without its mark",
+        .0.index
+    )]
     Lost(Mark),
-    /// The node has no log, and has heard of none. Either nobody was [founded](super::Start::Found), or no leader can be
-    /// reached.
-    #[error("no log has been heard of: was nobody founded?")]
+    /// The node has no log: the leader is unreachable or the group was never [bootstrapped](super::Start::Found).
+    #[error(
+        "no log on this node: the leader is unreachable or the group was never bootstrapped (use \
+         `Config::founded_by` on a new group's first start only)"
+    )]
     Unfounded,
-    /// The node lacks records, and is getting them.
-    #[error("the node is being filled")]
+    /// State transfer to this node is in progress.
+    #[error("request rejected: state transfer to this node is in progress; retry later or use another node")]
     Filling,
-    /// Too few of the others could be reached for a promotion that loses nothing. Nothing was changed: whoever led still
-    /// does. Promote again when more can be reached, or a node that reaches more.
-    #[error("{fenced} of the others have been reached, and {needed} are needed")]
+    /// Too few peers are reachable for a lossless promotion. The leader is unchanged. Retry later or promote a
+    /// better-connected node.
+    #[error(
+        "promotion rejected: reached {fenced} of {needed} required peers; the leader is unchanged, so retry when \
+         more are reachable"
+    )]
     Unfenced {
-        /// How many.
+        /// Peers reached.
         fenced: usize,
-        /// How many must be.
+        /// Peers required.
         needed: usize,
     },
-    /// Enough of the others were reached for a promotion that loses nothing, and they know of acknowledged writes that
-    /// nobody has who could be reached. Nothing was changed: whoever led still does. Promote again once those that have
-    /// them are back.
-    #[error("acknowledged writes are missing, and those that have them can't be reached")]
+    /// A lossless promotion reached enough peers, but some acknowledged writes are only on unreachable nodes. The
+    /// leader is unchanged. Retry when those nodes return.
+    #[error(
+        "promotion rejected: some acknowledged writes are only on unreachable nodes; the leader is unchanged, so \
+         retry when they return"
+    )]
     Missing,
-    /// The promotion had begun, because it could succeed, and then others went out of reach: the old leader has stepped
-    /// down, and the group has none. It finds back to one by itself, and loses nothing: the old leader, or this node,
-    /// leads as soon as it reaches enough of the others. To have one earlier, promote a node that does.
-    #[error("the group has no leader for now: {fenced} of the others follow, of {needed} that are needed")]
+    /// Peers became unreachable during the promotion, after the old leader stepped down.
+    ///
+    /// The group recovers without loss once the old leader or this node reaches enough peers. To recover sooner,
+    /// promote a node that does.
+    #[error(
+        "promotion interrupted: {fenced} of {needed} required peers follow this node and the group has no leader; \
+         wait for it to recover or promote a node that reaches enough peers"
+    )]
     Leaderless {
-        /// How many of the others have left the old leader for this node.
+        /// Peers that switched to this node.
         fenced: usize,
-        /// How many must have.
+        /// Peers required.
         needed: usize,
     },
-    /// A later leader has appeared meanwhile, or a later promotion of this node.
-    #[error("another leader has taken over")]
+    /// A newer leader, or a newer promotion of this node, superseded the request.
+    #[error("promotion superseded by a newer leader or promotion; check `Status::leader`")]
     Outbid,
-    /// The node had stopped before. Nothing was begun.
-    #[error("the node is not running")]
+    /// The node had already stopped. The request was not started.
+    #[error("request not started: the node is not running; restart it or use another node")]
     NotRunning,
-    /// The node has stopped meanwhile.
-    #[error("the node has stopped")]
+    /// The node stopped during the request. The outcome is unknown.
+    #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
     Stopped,
 }
 
 impl Error {
-    /// What is known of the effect.
+    /// Whether the request may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Indeterminate { .. } | Self::Leaderless { .. } | Self::Stopped => Outcome::Unknown,

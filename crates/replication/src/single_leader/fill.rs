@@ -1,10 +1,8 @@
-//! What a node does when its log alone doesn't bring it up to date: it takes back what was lost in a failover, removes
-//! what it can't use, and fetches records.
+//! Rollback and state transfer, for a node that cannot catch up from the log alone.
 //!
-//! Records are fetched while the log goes on. They are as of some entry that the leader had by then, `through`, and
-//! every entry says what a key holds from then on, not how it changes. So whatever was fetched is right once the log
-//! has come to `through`; only what an entry has changed here since the question was asked must not be overwritten by
-//! the answer.
+//! Log replication continues during the transfer. Fetched records reflect some index up to `through`. Entries hold
+//! absolute values, so the records are correct once the log reaches `through`. A reply must not overwrite keys that
+//! entries changed after the request was sent.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The side that lacks entries: it asks for them one batch at a time, and says with each question how far it is.
+//! The follower: pulls one batch at a time and reports its position with each request.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -158,7 +158,7 @@ impl Node {
                     self.take(epoch, entry, &changes);
                 }
                 // It is asked for again, after a while.
-                _ => return self.refuse(from, "an entry that makes no sense"),
+                _ => return self.refuse(from, "invalid log entry"),
             }
         }
         (self.pulling.asked, self.pulling.heard, self.pulling.settled) = (None, call, self.pulling.call);
@@ -225,7 +225,7 @@ impl Node {
         if common == self.last() && usable {
             // It is asked again, after a while.
             self.pulling.asked = Some(asked);
-            return self.refuse(from, "a log that is said to differ and doesn't");
+            return self.refuse(from, "the sender reports divergence, but the logs match");
         }
         // The leader has all that was acknowledged. So nothing behind their last common entry was, if that is known.
         let is_known = common != Mark::ZERO || self.log.is_known() && Log::new(base).is_known();

@@ -1,4 +1,4 @@
-//! What goes into a node and what comes out.
+//! Inputs and outputs of the sans-IO state machine.
 
 use std::time::Duration;
 
@@ -14,216 +14,218 @@ use crate::key::KeyspaceId;
 use crate::storage::{StateName, Storage, StorageError, Tenant};
 use crate::work::{Finished, Work};
 
-/// What can happen to a [`Node`](super::Node).
+/// An input to the sans-IO [`Node`](super::Node).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
     Message {
-        /// From whom, as the transport knows.
+        /// The sender, as identified by the transport.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// Time has passed. Harmless when early or late.
+    /// The timer fired. Early or late delivery is safe.
     Deadline,
-    /// The storage has done something.
+    /// A storage request completed.
     Finished(Finished),
-    /// The application wants something. Answered exactly once, by [`Output::Reply`].
+    /// A client request, answered by exactly one [`Output::Reply`].
     Request {
-        /// Chosen by the driver, unique within the boot.
+        /// An ID chosen by the driver, unique within this process incarnation.
         id: RequestId,
-        /// What.
+        /// The request.
         request: Request,
-        /// When it is answered at the latest.
+        /// The time by which the node replies.
         deadline: Time,
     },
 }
 
-/// What a [`Node`](super::Node) wants done. To be carried out in the order given.
+/// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
-        /// How urgent it is.
+        /// The transport lane to use.
         urgency: Urgency,
     },
-    /// Have the storage do something.
+    /// Execute a storage request.
     Work(Work),
-    /// What came of a request.
+    /// The result of a client request.
     Reply {
-        /// Which.
+        /// The request's ID.
         id: RequestId,
-        /// What.
+        /// The result.
         result: Result<Reply, Error>,
     },
-    /// Something that an observer would want to know.
+    /// An event for logs and metrics.
     Event(Event),
 }
 
-/// Names a request within a boot.
+/// Identifies a request within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct RequestId(pub u64);
 
-/// What an application can want of a node.
+/// A client request to a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Change some keys, all at once or not at all. Only of the leader.
+    /// Change keys atomically. Only the leader accepts this.
     Write {
         /// The changes, in order.
         changes: Vec<Change>,
-        /// When it is done; as configured if `None`. If fewer replicas must have it than is configured, a
-        /// [`Promotion::Lossless`] can lose it.
+        /// Overrides the configured mode. With a weaker mode, even a [`Promotion::Lossless`] can lose the write.
         acknowledge: Option<Acknowledge>,
     },
-    /// Read some keys, all as of one moment.
+    /// Read keys from one consistent snapshot.
     Read {
-        /// Which.
+        /// The keys.
         keys: Vec<Bytes>,
-        /// How fresh they must be.
+        /// The required freshness.
         freshness: Freshness,
     },
     /// Make this node the leader.
     Promote(Promotion),
 }
 
-/// What came of a request.
+/// The result of a client request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// The write is done. A read that is given this mark sees it.
+    /// The write was acknowledged at this log position.
     Written(Mark),
     /// The values, in the order of the request.
     Read {
-        /// Of each key, if it is there.
+        /// Each key's value, if any.
         values: Vec<Option<Bytes>>,
-        /// As of which entry. Given to the next read, time doesn't go back for the reader.
+        /// The snapshot's log position. Pass it to the next read for monotonic reads.
         at: Mark,
     },
-    /// The node leads.
+    /// The node is the leader in this epoch.
     Leads(Epoch),
 }
 
-/// How fresh a read must be. It waits until the replica is, up to its deadline.
+/// A read's consistency requirement. The read waits, up to its deadline, until the node meets it.
+#[doc(alias("bounded staleness", "follower read", "read your writes"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Freshness {
-    /// It must see this write, or read.
+    /// A log position, from an earlier write or read, that the read must include.
     pub after: Option<Mark>,
-    /// It must see every write that was acknowledged this long ago, whoever led then. Zero asks the leader how far it
-    /// is, and that asks the others whether it still leads: a linearizable read, on any node, for two short round
-    /// trips. That holds where one replica acknowledges a write. Where more must, a replica can show a write that isn't
-    /// acknowledged yet, and may be lost; where none must, nobody can know of a later leader, and it is about the one
-    /// that the node follows. A new leader, or one that was started again, answers no such read before enough replicas
-    /// have what it had.
+    /// A staleness bound: the read includes the writes acknowledged at least this long ago, under any leader.
+    ///
+    /// With zero, the node asks for the leader's position and the leader confirms its leadership, in two round trips.
+    /// If writes wait for exactly one follower, this read is linearizable on any node. If they wait for more, a
+    /// follower can return an unacknowledged write that may be lost. In asynchronous mode, the bound refers only to the
+    /// leader that this node follows.
+    ///
+    /// A new or restarted leader serves such reads only after enough followers hold its log.
     pub within: Option<Duration>,
 }
 
 impl Freshness {
-    /// Whatever the node has. A leader waits with keys that were written since it began to lead, until so many replicas
-    /// have acknowledged them as the write wants; all others can be read there even if no replica is left. What it had
-    /// before, it shows.
+    /// No requirement: the node returns its local data.
+    ///
+    /// The leader still waits until its own writes to the requested keys are acknowledged. Other keys, including data
+    /// from before it became leader, are readable without followers.
     pub const ANY: Self = Self { after: None, within: None };
 
-    /// At least this write, or read.
+    /// Requires this log position, for read-your-writes or monotonic reads.
     pub const fn after(mark: Mark) -> Self {
         Self { after: Some(mark), within: None }
     }
 
-    /// No staler than this.
+    /// Requires data no staler than `staleness`.
     pub const fn within(staleness: Duration) -> Self {
         Self { after: None, within: Some(staleness) }
     }
 }
 
-/// How a node becomes the leader.
+/// How a node becomes the leader in a failover or switchover.
 ///
-/// [`Lossless`](Self::Lossless) goes by the configured rule of acknowledgement: a write that was done by a weaker one can
-/// be lost even so. A node that leads already asks the others then whether it still does.
+/// [`Lossless`](Self::Lossless) protects writes acknowledged in the configured mode, not in a weaker one. On the
+/// current leader, it only confirms leadership with the peers.
+#[doc(alias("failover", "switchover"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Promotion {
-    /// Without losing what was acknowledged: the node first reaches so many of the others that one of them must have it
-    /// all, cuts them off from the old leader, and gets what it lacks from the one that has most. How many,
-    /// [`Acknowledge::fenced`] says; if the old leader is among them, it is a planned change that loses nothing in any
-    /// mode.
+    /// Keeps acknowledged writes. The node fences [enough peers](Acknowledge::fenced) and catches up from the most
+    /// advanced one. If the old leader is among them, nothing is lost in any mode.
     ///
-    /// Nothing is changed before it is clear that this can succeed. That may take half of the time that the request has.
+    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed.
     Lossless,
-    /// At once, with what the node has. What it lacks is lost, and reported by whoever has it as [`Event::Lost`].
+    /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
     Forced,
 }
 
-/// Something that an observer would want to know.
+/// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The node has heard of a later epoch.
+    /// The node learned of a newer epoch.
     Epoch {
-        /// Which.
+        /// The new epoch.
         epoch: Epoch,
-        /// Whose.
+        /// Its leader.
         leader: NodeId,
     },
-    /// The node leads from here on.
+    /// This node became the leader.
     Leads(Epoch),
-    /// An entry of this node's log was lost in a failover, and is taken back here. It may have been acknowledged. If
-    /// the node crashes meanwhile, it is told again.
+    /// A local log entry, possibly acknowledged, was lost in a failover and is rolled back. The event repeats if the
+    /// node crashes during the rollback.
     Lost {
-        /// Where it was.
+        /// The entry's position.
         mark: Mark,
-        /// What it did.
+        /// The entry's changes.
         changes: Vec<Change>,
     },
-    /// An entry of the log can't be read. It is dropped, with all before it: a replica that lacks it gets all records
-    /// instead.
+    /// A log entry is corrupt. It and all earlier entries are dropped, and followers that need them get a full state
+    /// transfer.
     Damaged {
-        /// Which.
+        /// The entry's index.
         index: u64,
     },
-    /// The node was away for longer than the log, or has lost its storage, and fetches all records.
+    /// A full state transfer started, because the node fell behind the retained log or lost its storage.
     Filling,
-    /// The node has all that it lacked.
+    /// The node has caught up.
     Full,
-    /// A node has come back with another store. Told again if a message of the lost one is late.
+    /// A node returned with new storage. A delayed message from its old storage repeats the event.
     Replaced {
-        /// Which.
+        /// The node.
         node: NodeId,
-        /// The store it has now.
+        /// Its new store ID.
         store: StoreId,
     },
-    /// Two nodes were founded, and this is the one that nobody follows: it doesn't lead any more. It was started as a founder though
-    /// the others go on with an older log. Give it an empty storage, and start it to [join](super::Start::Join).
+    /// This node bootstrapped a second log in an existing group, and has stepped down. Restart it with empty storage
+    /// and [`Start::Join`](super::Start::Join).
     Unfollowed {
-        /// Whose message told it.
+        /// The peer that has the other log.
         by: NodeId,
     },
-    /// A message made no sense, and was dropped.
+    /// An invalid message was dropped.
     Refused {
-        /// From whom.
+        /// The sender.
         from: NodeId,
-        /// Why.
+        /// The cause.
         reason: &'static str,
     },
 }
 
-/// What a node is started from.
+/// The stored state from which a node starts.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The storage's identity.
+    /// The store ID.
     pub store: StoreId,
-    /// The pieces of state that it has.
+    /// All metadata entries.
     pub states: Vec<(StateName, Bytes)>,
     /// Index, epoch and length of each entry of the log.
     pub log: Vec<(u64, Epoch, usize)>,
 }
 
 impl Recovered {
-    /// Reads what a node is started from. Goes through the whole log.
+    /// Reads the startup state, scanning the whole log.
     ///
     /// # Errors
     ///
-    /// If the storage can't be read, or holds something else.
+    /// Fails if the storage cannot be read or belongs to another replication style.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let crate::Recovered { store, states } = storage.recover()?;
         Tenant::SingleLeader.check(&states)?;
@@ -236,7 +238,7 @@ impl Recovered {
                     what: format!("log entry {}", key.escape_ascii()),
                     reason: reason.to_owned(),
                 };
-                let index = index_of(key).ok_or_else(|| damaged("its key is no index"))?;
+                let index = index_of(key).ok_or_else(|| damaged("its key is not a log index"))?;
                 let epoch = epoch(entry).map_err(|error| damaged(&error.to_string()))?;
                 recovered.log.push((index, epoch, entry.len()));
             }
@@ -265,7 +267,7 @@ pub(crate) fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Where the records are, under the application's keys.
+/// The storage keyspace that holds the application's keys and values.
 pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
 /// Where the log is, under the big-endian bytes of each index.
 pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);

@@ -1,4 +1,4 @@
-//! The side that takes writes.
+//! The leader's write path.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -78,16 +78,16 @@ impl Node {
         }
         let invalid = |field, reason| Err(Error::Invalid { field, reason });
         if changes.is_empty() {
-            return invalid("changes", "there is none");
+            return invalid("changes", "must not be empty");
         }
         if changes.iter().any(|change| change.key.len() > Key::BYTES_MAX) {
-            return invalid("key", "is too long");
+            return invalid("key", "exceeds 4,096 bytes");
         }
         if encoded_len(changes) > self.config.entry_bytes_max {
-            return invalid("changes", "are too long");
+            return invalid("changes", "exceed `Config::entry_bytes_max`");
         }
         if needed > self.config.others() {
-            return invalid("acknowledge", "wants more replicas than there are");
+            return invalid("acknowledge", "requires more followers than exist");
         }
         if self.writes.deadlines.len() >= self.config.writes_max {
             return Err(Error::Overloaded { limit: self.config.writes_max });

@@ -1,4 +1,4 @@
-//! What a node keeps in memory of its log: where each epoch begins, where each entry ends, and the newest entries.
+//! The in-memory log index: epoch boundaries, entry offsets and a cache of recent entries.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark, read_number};
 use crate::wire::{Reader, WireError};
 
-/// Where an epoch begins in the log.
+/// The start of an epoch in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Run {
     /// The epoch.
@@ -17,14 +17,14 @@ pub struct Run {
     pub first: u64,
 }
 
-/// Where a log begins: what was before is gone from it, and is in the records instead.
+/// The compacted prefix of a log, whose effects remain only in the records.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Base {
-    /// The last entry that is gone; [`Mark::ZERO`] for a log from its start.
+    /// The last compacted entry; [`Mark::ZERO`] if there is none.
     pub mark: Mark,
-    /// How many bytes of entries there were up to there.
+    /// The total size of the compacted entries in bytes.
     pub offset: u64,
-    /// The epochs of the entries that are gone, the latest 64.
+    /// The latest 64 epochs of the compacted entries.
     pub runs: Vec<Run>,
 }
 

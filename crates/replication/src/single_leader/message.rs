@@ -4,115 +4,114 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::entry::{Epoch, Mark};
 use super::log::Base;
 
-/// What nodes say to each other. [`wire`](super::wire) has its bytes.
+/// A message of the single-leader protocol, encoded by [`wire`](super::wire).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The store that founded the log: logs of different founders never mix. Zero for a node that has none yet.
+    /// The log's ID, which is the initial leader's store ID, or zero if the sender has no log. Messages about another
+    /// log are rejected.
     pub history: StoreId,
-    /// The sender's store.
+    /// The sender's store ID.
     pub store: StoreId,
-    /// The sender's run.
+    /// The sender's process incarnation.
     pub boot: BootId,
-    /// The sender's epoch. Whoever gets a later one than its own takes it over, and nothing of an earlier one counts
-    /// for it any more.
+    /// The sender's epoch. The recipient adopts a newer epoch and then ignores older ones.
     pub epoch: Epoch,
-    /// What it says.
+    /// The payload.
     pub body: Body,
 }
 
-/// What a message says.
+/// The payload of a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
-    /// The epoch is this node's: it leads, or is about to.
+    /// Announces the epoch's leader or candidate.
     Claim {
-        /// Whose.
+        /// The leader or candidate.
         by: NodeId,
     },
-    /// Asks how the receiver stands, before a promotion changes anything.
+    /// Requests the recipient's state before a promotion changes anything, like a Raft pre-vote.
     Canvass {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         call: u64,
     },
-    /// How the sender stands.
+    /// The reply to [`Canvass`](Self::Canvass).
     Canvassed {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// The last entry that it has.
+        /// The sender's last entry.
         last: Mark,
-        /// The last entry that its node can have acknowledged, also if it isn't there any more; unknown to a new storage.
+        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new storage.
         witness: Option<Mark>,
-        /// Whether it leads, or has had an answer from the leader of its epoch.
+        /// Whether the sender is its epoch's leader or has had a reply from it.
         is_led: bool,
     },
-    /// Asks for the entries behind `after`, and says how far the sender is. It is also the acknowledgement of what is
-    /// durable there, and the promise to acknowledge nothing of an earlier epoch.
+    /// Requests the entries after `after`. It also acknowledges the sender's durable entries and fences older epochs.
     Pull {
-        /// Returned with the answer. A later one ends the one before.
+        /// An ID that the reply repeats. A newer request supersedes the previous one.
         call: u64,
         /// The last entry that the sender has.
         after: Mark,
-        /// Up to which index its log is durable.
+        /// The sender's last durable index.
         durable: u64,
-        /// Whether it lacks nothing that its node has ever acknowledged: only then does its acknowledgement count.
+        /// Whether the sender holds all that it ever acknowledged. Only then does its acknowledgement count.
         is_full: bool,
-        /// The last entry that its node can have acknowledged, also if it isn't there any more; unknown to a new storage.
+        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new storage.
         witness: Option<Mark>,
-        /// Whether the answer may wait until there is an entry. Otherwise it is to say how far the log is just now, as
-        /// soon as that is certain.
+        /// Whether the reply may wait for a new entry. Otherwise the recipient reports its log position as soon as that
+        /// is confirmed.
         hold: bool,
-        /// The last question that was answered: so the sender of the answer knows that it was still followed then.
+        /// The ID of the last answered request, which confirms the recipient's leadership at the time of that reply.
         heard: u64,
     },
-    /// Entries, or the word that there are none.
+    /// A batch of entries, possibly empty.
     Entries {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// As in the request.
+        /// Copied from the request.
         after: Mark,
-        /// What follows.
+        /// The encoded entries.
         entries: Vec<Bytes>,
         /// The index of the last entry that is durable at the sender.
         last: u64,
-        /// How many bytes of entries there are up to it.
+        /// The log's byte offset at that entry.
         offset: u64,
-        /// For how many nanoseconds before the question came the sender can't exclude that there is a later leader:
-        /// zero if it is certain that there was none.
+        /// Nanoseconds between the sender's last confirmed leadership and the request's arrival; zero if it was
+        /// confirmed after the arrival.
         age: u64,
     },
-    /// The log can't be followed from there: it has other entries, or doesn't go back so far.
+    /// The requested position has diverged from this log or has been compacted.
     Off {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// The earliest entry behind which the log can be followed.
+        /// The earliest index after which entries are available.
         first: u64,
-        /// The end of the log, with the epochs in it: where to go on after fetching the records.
+        /// The log's end and epochs, from which to resume after state transfer.
         base: Base,
     },
-    /// Asks for records.
+    /// Requests records for repair or state transfer.
     Fetch {
-        /// Returned with the answer.
+        /// An ID that the reply repeats.
         call: u64,
-        /// Which.
+        /// The requested keys.
         wanted: Wanted,
     },
-    /// Records.
+    /// The reply to [`Fetch`](Self::Fetch).
     Fetched {
-        /// As in the request.
+        /// Copied from the request.
         call: u64,
-        /// They are as of some entry up to this one.
+        /// An upper bound on the log index that the records reflect.
         through: u64,
-        /// Keys and what they hold: nothing, where the key was asked for and isn't there.
+        /// Keys and values; `None` for a requested key that is absent.
         records: Vec<(Bytes, Option<Bytes>)>,
-        /// Where the next part begins, if it is a part.
+        /// The start of the next page, if any.
         next: Option<Bytes>,
     },
 }
 
-/// Which records a node lacks.
+/// The records that a [`Body::Fetch`] requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Wanted {
-    /// These.
+    /// The listed keys.
     Keys(Vec<Bytes>),
-    /// All from this key on.
+    /// All keys from this one, inclusive.
     From(Bytes),
 }

@@ -28,10 +28,10 @@ use crate::storage::Write;
 use crate::wire::Reader;
 use crate::work::{Finished, ReadId, Stage, Work};
 
-/// A leader or one of its replicas, without a clock, a socket or a disk.
+/// A leader or follower as a sans-IO state machine. Most applications use [`Replica`](super::Replica), which runs it on
+/// Tokio.
 ///
-/// Drive it as [`Core`] says, and carry out [`Output::Work`] as [`Work`] does. [`Replica`](super::Replica) is one under
-/// tokio.
+/// A driver follows the [`Core`] contract and executes each [`Work`] request.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) config: Config,
@@ -119,16 +119,17 @@ pub(crate) enum Purpose {
 }
 
 impl Node {
-    /// A node that remembers what was recovered.
-    ///
-    /// `boot` must be new at each start.
+    /// Creates a node from its recovered state. `boot` must be new on each start.
     ///
     /// # Errors
     ///
-    /// If the configuration can't work, or if what was recovered can't be read.
+    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
-        let damaged = |_| ConfigError { field: "recovered", reason: "a piece of state can't be read" };
+        let damaged = |_| ConfigError {
+            field: "recovered",
+            reason: "stored metadata is corrupt or from a newer version",
+        };
         let state = |name| recovered.state(name);
         let reign = state(STATE_REIGN).map(read_reign).transpose().map_err(damaged)?;
         let base = state(STATE_BASE).map(|bytes| read_base(&mut Reader::new(bytes.clone())));
@@ -139,13 +140,19 @@ impl Node {
         let entries = if standing == Standing::Clearing { &[] } else { &recovered.log[..] };
         for (index, epoch, len) in entries {
             if log.push_known(*epoch, *len) != *index {
-                return Err(ConfigError { field: "recovered", reason: "the log has a gap" });
+                return Err(ConfigError {
+                    field: "recovered",
+                    reason: "the stored log has a gap; rejoin with empty storage",
+                });
             }
         }
         let is_new = reign.is_none();
         if let (true, Start::Found { leader }) = (is_new, config.start) {
             if !config.members.contains(&leader) {
-                return Err(ConfigError { field: "start", reason: "names a founder that is no member" });
+                return Err(ConfigError {
+                    field: "start",
+                    reason: "the initial leader must be in `members`",
+                });
             }
         }
         let reign = reign.unwrap_or_default();
@@ -205,7 +212,7 @@ impl Node {
     fn message(&mut self, from: NodeId, message: Message) {
         let Message { history, store, boot, epoch, body } = message;
         if from == self.config.node || !self.config.members.contains(&from) {
-            return self.refuse(from, "a message from a node that is no other member");
+            return self.refuse(from, "the sender is not a peer in `Config::members`");
         }
         if self.history != history && self.history.get() != 0 && history.get() != 0 {
             // A founder that has lost its storage founds another log.
@@ -214,7 +221,7 @@ impl Node {
                 self.offer_at = None;
                 self.event(Event::Unfollowed { by: from });
             }
-            return self.refuse(from, "a message about another log: two nodes were founded");
+            return self.refuse(from, "the sender has a different log: the group was bootstrapped twice");
         }
         self.recognise(from, store);
         if history.get() != 0 && self.history.get() == 0 {

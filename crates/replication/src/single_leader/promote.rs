@@ -1,10 +1,7 @@
-//! How a node comes to lead.
+//! Promotion to leader.
 //!
-//! A promotion that loses nothing first asks the others how they stand, which changes nothing. Only if it can succeed
-//! does it begin an epoch, and the old leader steps down. Should it come to nothing even then, the group finds back to a
-//! leader by itself: when nothing has been heard of the new one for a while, the old one offers itself; later the one that
-//! has failed; and then the others, in case that both are gone or lack something. An offer is a promotion like any other,
-//! so it loses nothing either.
+//! A lossless promotion polls the peers first, and starts a new epoch only if it can succeed. If it then stalls, the
+//! old leader, the failed candidate and the other nodes each try a lossless promotion, in that order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,7 +57,8 @@ impl Node {
             return self.reply(id, Err(Error::Filling));
         }
         if self.epoch.number >= NUMBER_MAX {
-            return self.reply(id, Err(Error::Invalid { field: "epoch", reason: "can't rise any more" }));
+            return self
+                .reply(id, Err(Error::Invalid { field: "epoch", reason: "the counter is exhausted" }));
         }
         let needed = match promotion {
             Promotion::Lossless => self.config.acknowledge.fenced(self.config.others()),

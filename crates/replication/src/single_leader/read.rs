@@ -135,7 +135,7 @@ impl Node {
             return self.reply(id, Err(Error::Overloaded { limit }));
         }
         if keys.iter().any(|key| key.len() > Key::BYTES_MAX) {
-            return self.reply(id, Err(Error::Invalid { field: "key", reason: "is too long" }));
+            return self.reply(id, Err(Error::Invalid { field: "key", reason: "exceeds 4,096 bytes" }));
         }
         self.enlist(id, Query::new(keys, freshness, self.now, deadline));
     }

@@ -1,4 +1,4 @@
-//! Epochs: how a node comes to one, and what it remembers of it.
+//! Adopts and persists leader epochs.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};

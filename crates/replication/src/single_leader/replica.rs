@@ -22,14 +22,30 @@ use crate::wire::WireError;
 use crate::work::Finished;
 use crate::{ConfigError, Storage};
 
-/// The number under which the messages of leaders and replicas travel, unless told otherwise.
+/// The default transport protocol ID of a [`Replica`].
 pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
 
-/// A node that keeps all the data, as the leader or as one of its replicas, running on the current tokio runtime.
+/// A running leader or follower, with a full copy of the data.
 ///
-/// Clones are handles on the same node, which may differ in [freshness](Self::fresh),
-/// [acknowledgement](Self::acknowledged) and [patience](Self::within). When the last is dropped, or
-/// [`shutdown`](Self::shutdown) is called, the node ends and lets go of its storage.
+/// Clones share the node, but each has its own [freshness](Self::fresh), [acknowledgement mode](Self::acknowledged) and
+/// [timeout](Self::within). The node runs on the current Tokio runtime. It stops and releases its storage on
+/// [`shutdown`](Self::shutdown) or when the last clone is dropped. The [module page](super) shows follower reads and
+/// promotion.
+///
+/// ```
+/// # use quorate_replication::{MemoryStorage, single_leader::{Change, Config, Replica}};
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
+/// # let transport = std::sync::Arc::new(network.join(quorate_core::NodeId::new(1)));
+/// let config = Config::new(1, [1]).founded_by(1); // First start only.
+/// let leader = Replica::start(transport, MemoryStorage::drawn()?, config).await?;
+/// leader.put("draft", "text").await?;
+/// leader.write(vec![Change::delete("draft"), Change::put("post", "text")]).await?;
+/// let (values, _position) = leader.read(["draft", "post"]).await?;
+/// assert_eq!(values, [None, Some("text".into())]);
+/// # Ok(()) }
+/// ```
+#[doc(alias("primary-backup", "follower", "read replica"))]
 #[derive(Clone)]
 pub struct Replica {
     host: Arc<Host<Node>>,
@@ -39,17 +55,17 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Starts a node over a transport, whose own node must be the configured one.
+    /// Starts a node. The transport's node ID must equal [`Config::node`].
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, nothing is left running, but for a read of the storage on a thread that may block: it
-    /// comes to its end, and lets the storage go.
+    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then releases
+    /// the storage.
     ///
     /// # Errors
     ///
-    /// With nothing left running: a configuration that can't work, or not over this transport, a storage that can't be
-    /// read, a protocol that the transport has a handler for already, no random numbers.
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
+    /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -58,16 +74,10 @@ impl Replica {
         Self::start_observed(transport, SINGLE_LEADER_PROTOCOL, storage, config, |_| {}).await
     }
 
-    /// As [`start`](Self::start), under another protocol, for a second one on the same transport; and `observer` is
-    /// told each event by the node's task: it must not block. Writes that a failover has lost come that way.
+    /// Starts a node with a custom protocol ID and an event callback.
     ///
-    /// # Cancel safety
-    ///
-    /// As [`start`](Self::start).
-    ///
-    /// # Errors
-    ///
-    /// As [`start`](Self::start).
+    /// Distinct protocol IDs let groups share a transport. `observer` runs on the node's task and must not block. It
+    /// receives the writes lost in a failover. Errors and cancel safety are as for [`start`](Self::start).
     pub async fn start_observed(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -76,7 +86,7 @@ impl Replica {
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
         if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "is not the transport's own node" }.into());
+            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
         }
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
@@ -91,60 +101,47 @@ impl Replica {
         Ok(Self { host, within: WITHIN, acknowledge: None, freshness: Freshness::ANY })
     }
 
-    /// The same node, for reads as fresh as this.
+    /// Returns a handle whose reads require this freshness. Default: [`Freshness::ANY`].
     #[must_use]
     pub fn fresh(&self, freshness: Freshness) -> Self {
         Self { freshness, ..self.clone() }
     }
 
-    /// The same node, for writes that are done by another rule than the configured one. A weaker one is for writes that
-    /// may be lost: [`Promotion::Lossless`] keeps what was acknowledged by the configured rule.
+    /// Returns a handle whose writes use this acknowledgement mode. If it is weaker than the configured mode, even
+    /// [`Promotion::Lossless`] can lose them.
     #[must_use]
     pub fn acknowledged(&self, acknowledge: Acknowledge) -> Self {
         Self { acknowledge: Some(acknowledge), ..self.clone() }
     }
 
-    /// The same node, with another limit on how long a call takes: five seconds unless told.
+    /// Returns a handle with this request timeout. Default: 5 s.
+    #[doc(alias = "timeout")]
     #[must_use]
     pub fn within(&self, within: Duration) -> Self {
         Self { within, ..self.clone() }
     }
 
-    /// Sets a key, at the leader.
+    /// Sets a key on the leader and returns the write's log position.
     ///
     /// # Cancel safety
     ///
-    /// The write goes on if the future is dropped, once it has been polled.
+    /// Once polled, the write continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`] names the leader; the others say what is known of the effect.
+    /// [`Error::NotLeader`] on a follower. [`Error::outcome`] tells whether the write may have taken effect.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Mark, Error> {
         self.write(vec![Change::put(key, value)]).await
     }
 
-    /// Removes a key, at the leader.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`put`](Self::put).
-    ///
-    /// # Errors
-    ///
-    /// As [`put`](Self::put).
+    /// Deletes a key on the leader. Errors and cancel safety are as for [`put`](Self::put).
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Mark, Error> {
         self.write(vec![Change::delete(key)]).await
     }
 
-    /// Changes several keys at once, at the leader: on every node, readers see all of it or nothing.
+    /// Changes several keys on the leader. Readers on any node see all of the changes or none.
     ///
-    /// # Cancel safety
-    ///
-    /// As [`put`](Self::put).
-    ///
-    /// # Errors
-    ///
-    /// As [`put`](Self::put).
+    /// Errors and cancel safety are as for [`put`](Self::put).
     pub async fn write(&self, changes: Vec<Change>) -> Result<Mark, Error> {
         match self.ask(Request::Write { changes, acknowledge: self.acknowledge }).await? {
             Reply::Written(mark) => Ok(mark),
@@ -152,31 +149,25 @@ impl Replica {
         }
     }
 
-    /// The value of a key, on any node.
+    /// Returns the key's value on this node.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// [`Error::Stale`] if the node doesn't become as [fresh](Self::fresh) as demanded in time,
-    /// [`Error::Unacknowledged`] at a leader, [`Error::Filling`], [`Error::Unfounded`], [`Error::Lost`].
+    /// [`Error::Stale`] if the required [freshness](Self::fresh) is not reached in time. See also
+    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`] and [`Error::Lost`].
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let (mut values, _) = self.read([key]).await?;
         Ok(values.pop().flatten())
     }
 
-    /// The values of some keys as of one moment, and that moment: read on with [`Freshness::after`] it, and time never
-    /// goes back.
+    /// Reads several keys from one snapshot, and returns their values and its log position. Pass the position to
+    /// [`Freshness::after`] for monotonic reads.
     ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future changes nothing.
-    ///
-    /// # Errors
-    ///
-    /// As [`get`](Self::get).
+    /// Errors and cancel safety are as for [`get`](Self::get).
     pub async fn read(
         &self,
         keys: impl IntoIterator<Item = impl Into<Bytes>>,
@@ -188,16 +179,18 @@ impl Replica {
         }
     }
 
-    /// Makes this node the leader, and cuts off the old one.
+    /// Makes this node the leader and fences the old one.
     ///
     /// # Cancel safety
     ///
-    /// The promotion goes on if the future is dropped, once it has been polled.
+    /// Once polled, the promotion continues even if the future is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::Unfenced`], [`Error::Missing`], [`Error::Filling`]: whoever led still does. [`Error::Outbid`]: another is
-    /// about to. [`Error::Leaderless`]: nobody does for now.
+    /// After [`Error::Unfenced`], [`Error::Missing`] or [`Error::Filling`], the leader is unchanged. After
+    /// [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
+    /// leader.
+    #[doc(alias = "failover")]
     pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
         match self.ask(Request::Promote(promotion)).await? {
             Reply::Leads(epoch) => Ok(epoch),
@@ -205,20 +198,20 @@ impl Replica {
         }
     }
 
-    /// How the node stood within the last tenth of a second. Costs a lock.
+    /// Returns the node's status, which can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
         self.host.status().borrow().clone()
     }
 
-    /// Waits until the node stands so.
+    /// Waits, without a timeout, until the status satisfies `reached`.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future changes nothing.
+    /// Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// Why the node has stopped, if it does.
+    /// Returns the reason if the node stops first.
     pub async fn until(&self, reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
         let mut status = self.host.status();
         match status.wait_for(reached).await {
@@ -227,11 +220,11 @@ impl Replica {
         }
     }
 
-    /// Ends the node, and waits until its storage has been let go.
+    /// Stops the node and waits for its storage to be released.
     ///
     /// # Cancel safety
     ///
-    /// The node ends even if the future is dropped.
+    /// Once polled, the node stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
         self.host.stop();
         self.host.ended().await
@@ -293,7 +286,11 @@ impl Hosted for Node {
             Output::Reply { id, result } => Effect::Reply { id: id.0, reply: result },
             Output::Event(event) => {
                 if let Event::Unfollowed { by } = event {
-                    tracing::error!(%by, "founded beside an older log, and leads no more: it has to be started anew, to join");
+                    tracing::error!(
+                        %by,
+                        "stepped down: this node bootstrapped a second log in an existing group; restart it with \
+                         empty storage and `Start::Join`"
+                    );
                 }
                 Effect::Event(event)
             }
@@ -303,10 +300,12 @@ impl Hosted for Node {
     fn alarm(event: &Event) -> Option<String> {
         Some(match event {
             Event::Lost { mark, .. } => {
-                format!("the write at {} was lost in a failover, and is taken back", mark.index)
+                format!("rolled back the write at log index {}, which was lost in a failover", mark.index)
             }
-            Event::Damaged { index } => format!("entry {index} of the log can't be read, and is dropped"),
-            Event::Refused { from, reason } => format!("node {from} is refused: {reason}"),
+            Event::Damaged { index } => format!(
+                "dropped the log up to corrupt entry {index}; followers that need it get a full state transfer"
+            ),
+            Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
             _ => return None,
         })
     }

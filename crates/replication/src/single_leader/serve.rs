@@ -1,4 +1,4 @@
-//! The side that has entries and records: a leader, or the replica that a new leader catches up from.
+//! Serves entries and records, on the leader or on the follower from which a candidate catches up.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};

@@ -5,47 +5,50 @@ use quorate_core::{NodeId, StoreId};
 use super::entry::{Epoch, Mark};
 use super::node::{Node, Role};
 
-/// How a node stands.
+/// A snapshot of a node's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
-    /// Which node.
+    /// The node ID.
     pub node: NodeId,
-    /// Its store.
+    /// The store ID.
     pub store: StoreId,
-    /// The latest epoch that it has heard of.
+    /// The latest known epoch.
     pub epoch: Epoch,
-    /// Whose epoch it is, as far as the node knows.
+    /// That epoch's leader, if known.
     pub leader: Option<NodeId>,
-    /// Whether the node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
     /// The last entry of its log.
     pub last: Mark,
-    /// Whether it has all that it ever acknowledged: only then can it be read, count, or lead.
+    /// Whether the node holds all that it ever acknowledged. Only then can it serve reads, acknowledge writes or lead.
+    #[doc(alias = "caught up")]
     pub is_full: bool,
-    /// For a replica: how far it is behind its leader, as last heard.
+    /// On a follower: its lag at the last contact with the leader.
     pub lag: Lag,
-    /// For a leader: how far each replica is behind that has asked it for entries. What a failover to it would lose
-    /// now, if this node were gone.
+    /// On the leader: the lag of each follower that has contacted it. A forced failover to that follower would lose
+    /// this much.
     pub replicas: Vec<(NodeId, Lag)>,
-    /// For a leader: how many entries at the end of the log no replica has.
+    /// On the leader: the number of entries that no follower holds.
     pub exposed: u64,
 }
 
-/// How far a replica is behind.
+/// A follower's replication lag.
+#[doc(alias = "replication lag")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Lag {
-    /// In entries of the log.
+    /// The number of missing log entries.
     pub entries: u64,
-    /// In bytes of these entries.
+    /// Their size in bytes.
     pub bytes: u64,
-    /// In time. At a replica: how long ago it was known to have everything, so it grows by the heartbeats' pause even
-    /// if nothing is written; [`Duration::MAX`] before it has heard of its leader. At the leader: how long ago the
-    /// first entry was written that the replica hasn't acknowledged, to within a turn.
+    /// On a follower: the time since it was last known to be caught up, or [`Duration::MAX`] before it hears from the
+    /// leader. It grows between heartbeats even without writes.
+    ///
+    /// On the leader: the approximate age of the oldest entry that the follower has not acknowledged.
     pub time: Duration,
 }
 
 impl Node {
-    /// How the node stands.
+    /// Returns the node's current status.
     pub fn status(&self) -> Status {
         let (last, leads) = (self.last(), self.role == Role::Leader);
         let (leader_last, leader_offset) = self.pulling.leader_at;

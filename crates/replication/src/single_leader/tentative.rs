@@ -1,4 +1,4 @@
-//! What a leader can't show yet: keys that were changed by entries which too few replicas have.
+//! Keys with unacknowledged writes, which the leader does not return yet.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,9 +1,11 @@
-//! Messages in bytes: a hand-written layout, fixed from version 1 on.
+//! Wire format of the single-leader protocol. Version 1 is stable.
 //!
-//! All numbers are little-endian. A message begins with its version (1 byte), its kind (1), the founder's store (16),
-//! the sender's store (16) and boot (8), and the epoch's number (8) and store (16); then come the fields of its kind,
-//! with the lengths of all byte strings among them, and last the byte strings, which are sent and received without a
-//! copy. Decoding is exact, and no claim of a length allocates more than what has arrived.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1), log ID (16), the sender's store
+//! ID (16) and process incarnation (8), and the epoch's number (8) and store ID (16). The kind's fields follow,
+//! including the payload lengths. Payloads come last, so they need no copying.
+//!
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
+//! allocating.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
@@ -14,7 +16,7 @@ use super::message::{Body, Message, Wanted};
 use crate::key::Key;
 use crate::wire::{Reader, WireError, Writer};
 
-/// Encodes a message: its head, and the byte strings that follow it.
+/// Encodes a message as a head and the payloads that follow it.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut writer = Writer { head: BytesMut::with_capacity(160), payloads: Vec::new() };
     writer.head.put_u8(VERSION);
@@ -27,11 +29,11 @@ pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     (writer.head.freeze(), writer.payloads.into_iter().cloned().collect())
 }
 
-/// Decodes a message from the bytes of its head and byte strings, one after another.
+/// Decodes a head followed by its payloads.
 ///
 /// # Errors
 ///
-/// If they are not a whole message and nothing else.
+/// Fails unless `bytes` is exactly one valid message.
 pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {

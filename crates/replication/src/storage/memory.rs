@@ -7,14 +7,13 @@ use quorate_core::StoreId;
 use crate::key::{KeyHasher, KeyMap};
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
 
-/// Records in memory, gone with the process: for caches, for tests, and for clusters that count on their other replicas.
+/// Volatile storage for tests, caches, and clusters that rely on their other replicas for durability.
 ///
-/// A node that comes back with a new one has another [`StoreId`], so it is treated as wiped and doesn't vote until it has
-/// been filled. Costs a record's bytes and some 200 more.
+/// A restarted node has a new [`StoreId`], so it counts as wiped and needs state transfer before it votes. Each record
+/// has about 200 bytes of overhead.
 ///
-/// Each causal key remembers every store that has written it, as long as it isn't deleted: 24 bytes for each, in its record, in the
-/// contexts that readers get, and in the tokens of sessions that name it. With a new store at each start, 300 restarts cost a key that is
-/// written between them some 7 kB.
+/// Until it is deleted, a causal key keeps 24 bytes for each store ID that wrote it, in its record, contexts and
+/// session tokens. A key written between each of 300 restarts grows by about 7 kB.
 #[derive(Clone, Debug)]
 pub struct MemoryStorage {
     store: StoreId,
@@ -25,35 +24,36 @@ pub struct MemoryStorage {
 }
 
 impl MemoryStorage {
-    /// An empty one. `store` must be drawn at random: another one for each storage that is ever made.
+    /// Creates empty storage. `store` must be unique among all storage ever created, so generate it randomly.
     pub fn new(store: StoreId) -> Self {
         let records = KeyMap::with_hasher(KeyHasher::new(store));
         Self { store, records, keys: BTreeSet::new(), states: BTreeMap::new() }
     }
 
-    /// An empty one, with a [`StoreId`] drawn at random.
+    /// Creates empty storage with a random [`StoreId`].
     ///
     /// # Errors
     ///
-    /// If the operating system gives no random numbers.
+    /// Fails if the system's random number generator fails.
+    #[doc(alias = "random")]
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     pub fn drawn() -> Result<Self, StorageError> {
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(|error| StorageError::Failed {
-            doing: "drawing its number",
+            doing: "generating a store ID",
             reason: error.to_string(),
             outcome: quorate_core::Outcome::NotDone,
         })?;
         Ok(Self::new(StoreId::new(u128::from_le_bytes(id))))
     }
 
-    /// How many records there are.
+    /// The number of records.
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }

@@ -8,16 +8,18 @@ use redb::{Database, Durability, Error, ReadableDatabase, ReadableTable, TableDe
 
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
 
-/// Records on disk, in a file of [`redb`].
+/// Durable storage in a [`redb`] file. Requires Rust 1.90.
 ///
-/// A batch is a transaction of its own, of which a sync makes all before it durable: one `fdatasync`, or two at times, for as
-/// many batches as came together. The file takes about one and a half times the bytes of the records, more after many were
-/// removed. Needs Rust 1.90.
+/// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
+/// is about 1.5 times the size of the records, and larger after many deletions.
 ///
-/// ```no_run
-/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let storage = quorate_replication::Redb::open("/var/lib/shop/records.redb")?;
-/// # drop(storage); Ok(()) }
+/// The file does not record its node or cluster. Starting another node on it can erase its records.
+///
+/// ```
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let storage = quorate_replication::Redb::open(data.join("records.redb"))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
 pub struct Redb {
@@ -29,39 +31,43 @@ pub struct Redb {
 }
 
 impl Redb {
-    /// The records in this file, which is made if it is missing, with an identity drawn at random.
+    /// Opens the file, or creates it with a random store ID.
     ///
     /// # Errors
     ///
-    /// If the file can't be opened, is in use, or is damaged.
+    /// Fails if the file cannot be opened, is in use, or is detected as corrupt.
+    ///
+    /// # Panics
+    ///
+    /// redb can panic on some corrupt files, such as one with a zeroed page.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::new(Database::create(path).map_err(|error| failed("opening", error.into()))?)
     }
 
-    /// The records in a database that holds nothing else.
+    /// Uses an open database, which must hold no other data.
     ///
     /// # Errors
     ///
-    /// If it can't be read, or is damaged.
+    /// Fails if the database cannot be read or is detected as corrupt.
     pub fn new(database: Database) -> Result<Self, StorageError> {
         let draw = || {
             let halves = [getrandom::u64(), getrandom::u64()];
             let [Ok(high), Ok(low)] = halves else {
-                return Err(Error::Io(io::Error::other("no random numbers")));
+                return Err(Error::Io(io::Error::other("the system's random number generator failed")));
             };
             Ok(StoreId::new(u128::from(high) << 64 | u128::from(low)))
         };
         let store = identify(&database, draw).map_err(|error| failed("opening", error))?;
         let store = store.ok_or_else(|| StorageError::Damaged {
-            what: "the storage's identity".to_owned(),
-            reason: "it has another length".to_owned(),
+            what: "the store ID".to_owned(),
+            reason: "expected 16 bytes".to_owned(),
         })?;
         Ok(Self { database, store, is_dirty: false, has_failed: false })
     }
 
     fn check(&self, doing: &'static str) -> Result<(), StorageError> {
         if self.has_failed {
-            let reason = "a sync has failed before".to_owned();
+            let reason = "an earlier sync failed; check the disk and reopen the storage".to_owned();
             return Err(StorageError::Failed { doing, reason, outcome: Outcome::NotDone });
         }
         Ok(())

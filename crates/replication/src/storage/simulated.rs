@@ -5,13 +5,12 @@ use quorate_core::{Outcome, StoreId};
 
 use crate::{Key, KeyspaceId, MemoryStorage, Recovered, Scanned, Storage, StorageError, Write};
 
-/// A storage in memory that loses in a crash what was not synced, as a real one may: for tests and simulations.
+/// In-memory storage with fault injection, for tests. A simulated crash loses unsynced writes.
 ///
-/// A clone is a handle to the same storage, for the test to keep while a node owns the other.
+/// Clones share the data, so a test can keep one while a node owns another.
 ///
 /// ```
-/// use quorate_core::StoreId;
-/// use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
+/// use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, StoreId, Write};
 /// let key = |bytes: &'static str| Key::new(KeyspaceId::new(1), bytes);
 /// let write = |bytes| [Write::Record { key: key(bytes), record: Some("value".into()) }];
 /// let mut storage = SimulatedStorage::new(StoreId::new(1));
@@ -38,7 +37,7 @@ struct State {
 }
 
 impl SimulatedStorage {
-    /// An empty one.
+    /// Creates empty storage.
     pub fn new(store: StoreId) -> Self {
         let empty = MemoryStorage::new(store);
         Self(Arc::new(Mutex::new(State {
@@ -52,8 +51,7 @@ impl SimulatedStorage {
         })))
     }
 
-    /// The power fails and returns: of the batches that were not synced, the first `kept` survive, the others are lost. Ends
-    /// a failure.
+    /// Simulates a power failure that only the first `kept` unsynced batches survive. Clears injected faults.
     pub fn crash(&self, kept: usize) {
         let state = &mut *self.state();
         for batch in state.unsynced.drain(..).take(kept) {
@@ -64,7 +62,7 @@ impl SimulatedStorage {
         (state.failed, state.fail_next_write, state.fail_next_sync) = (false, false, false);
     }
 
-    /// The disk is replaced: everything is lost, and it is another storage from now on.
+    /// Simulates a disk replacement: erases all data and sets a new store ID.
     pub fn wipe(&self, store: StoreId) {
         let state = &mut *self.state();
         state.durable = MemoryStorage::new(store);
@@ -73,22 +71,22 @@ impl SimulatedStorage {
         state.failed = false;
     }
 
-    /// How many batches a crash could lose.
+    /// The number of unsynced batches.
     pub fn unsynced(&self) -> usize {
         self.state().unsynced.len()
     }
 
-    /// How many syncs there were.
+    /// The number of syncs so far.
     pub fn syncs(&self) -> u64 {
         self.state().syncs
     }
 
-    /// Lets the next write fail without effect, as a full disk does.
+    /// Makes the next write fail with [`StorageError::Full`] and no effect.
     pub fn fail_next_write(&self) {
         self.state().fail_next_write = true;
     }
 
-    /// Lets the next sync fail, and everything after it, until a crash.
+    /// Makes the next sync and all later calls fail, until [`crash`](Self::crash).
     pub fn fail_next_sync(&self) {
         self.state().fail_next_sync = true;
     }
@@ -109,7 +107,7 @@ impl State {
 }
 
 fn failed(doing: &'static str, outcome: Outcome) -> StorageError {
-    StorageError::Failed { doing, reason: "it was told to fail".to_owned(), outcome }
+    StorageError::Failed { doing, reason: "injected fault".to_owned(), outcome }
 }
 
 impl Storage for SimulatedStorage {

@@ -4,17 +4,17 @@ use bytes::Bytes;
 
 use crate::{StateName, StorageError};
 
-/// What keeps its data in a [`Storage`](crate::Storage). Each needs one for itself.
+/// The replication style whose data a [`Storage`](crate::Storage) holds.
 ///
-/// The state that it writes down tells whose a storage is: each has names of its own for it.
+/// Styles cannot share storage. Each uses its own range of metadata names, which identifies it at startup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Tenant {
-    /// A node of overlapping quorums.
+    /// A leaderless node.
     Quorums,
-    /// A node of a [`single_leader`](crate::single_leader).
+    /// A [`single_leader`](crate::single_leader) node.
     SingleLeader,
-    /// A site of several that take writes: [`multi_leader`](crate::multi_leader).
+    /// A [`multi_leader`](crate::multi_leader) site.
     MultiLeader,
 }
 
@@ -42,9 +42,9 @@ impl Tenant {
 impl fmt::Display for Tenant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Quorums => "a node of overlapping quorums",
-            Self::SingleLeader => "a leader or its replica",
-            Self::MultiLeader => "a site of several leaders",
+            Self::Quorums => "a leaderless store",
+            Self::SingleLeader => "a single-leader replica",
+            Self::MultiLeader => "a multi-leader site",
         })
     }
 }

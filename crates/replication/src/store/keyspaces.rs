@@ -7,12 +7,13 @@ use super::{Session, StoreError};
 use crate::level::{Level, Sloppy};
 use crate::operation::{Action, Change, Conflict, Context, Done};
 
-/// Says how the operations of a handle are done, for the handle that it gives back.
+/// Generates a handle's option setters.
 macro_rules! how {
     ($handle:ident) => {
         impl $handle {
-            /// Operations may take so long; [`Config::operation_max`](crate::Config::operation_max) is the most. 5 s unless
-            /// told.
+            /// Sets the timeout of each operation, capped at [`Config::operation_max`](crate::Config::operation_max).
+            /// Default: 5 s.
+            #[doc(alias = "timeout")]
             #[must_use]
             pub fn within(mut self, within: Duration) -> Self {
                 self.0.within = within;
@@ -23,27 +24,27 @@ macro_rules! how {
     ($handle:ident, levels) => {
         how!($handle);
         impl $handle {
-            /// Reads and writes at this level. [`Level::QUORUM`] unless told.
+            /// Sets the consistency level of reads and writes. Default: [`Level::QUORUM`].
             #[must_use]
             pub fn at(self, level: Level) -> Self {
                 self.reading_at(level).writing_at(level)
             }
 
-            /// Reads at this level.
+            /// Sets the consistency level of reads.
             #[must_use]
             pub fn reading_at(mut self, level: Level) -> Self {
                 self.0.read = level;
                 self
             }
 
-            /// Writes at this level.
+            /// Sets the consistency level of writes.
             #[must_use]
             pub fn writing_at(mut self, level: Level) -> Self {
                 self.0.write = level;
                 self
             }
 
-            /// In a session.
+            /// Runs this handle's operations in `session`.
             #[must_use]
             pub fn in_session(mut self, session: &Session) -> Self {
                 self.0.session = Some(session.clone());
@@ -53,22 +54,37 @@ macro_rules! how {
     };
 }
 
-/// Keys whose concurrent writes are all kept, until somebody who has seen them writes again. A clone is cheap.
+/// A handle to a causal keyspace, which keeps concurrent writes as siblings. Cloning is cheap.
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let carts = store.causal(CARTS)?;
+/// carts.put("alice", "book", &Context::default()).await?;
+/// carts.put("alice", "pen", &Context::default()).await?;
+/// let cart = carts.get("alice").await?;
+/// assert_eq!(cart.values.len(), 2);
+///
+/// // A write with the read's context replaces both siblings.
+/// carts.put("alice", "book, pen", &cart.context).await?;
+/// assert_eq!(carts.get("alice").await?.single()?, Some("book, pen".into()));
+/// # Ok(()) }
+/// ```
 ///
 /// # Cancel safety
 ///
-/// An operation whose future is dropped may be done or not: one that has begun goes on, without anybody to hear of it. Its
-/// session doesn't hear of it either, and need not find it again. [`within`](Self::within) ends an operation so that the session knows.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
+/// record it, so later reads may miss it. Use [`within`](Self::within) for timeouts, which updates the session.
+#[doc(alias("dotted version vector", "multi-value register"))]
 #[derive(Clone, Debug)]
 pub struct Causal(pub(super) Handle);
 how!(Causal, levels);
 
 impl Causal {
-    /// Reads a key: its value, or its siblings, and the context to replace them with.
+    /// Returns the key's values and the context for replacing them.
     ///
     /// # Errors
     ///
-    /// None of which has changed anything.
+    /// See [`StoreError`]. A failed read is safe to retry.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Siblings, StoreError> {
         let done = self.0.run(key, Action::Read { level: self.0.read }).await?;
         Ok(match done {
@@ -77,13 +93,15 @@ impl Causal {
         })
     }
 
-    /// Writes a value in the place of what `context` has seen. With [`Context::default`] it stays beside everything else.
-    /// Answers the context of the write itself, to write again without reading. If values stand beside it that `context` had
-    /// not seen, they stay beside the next one, too; if the same owner has named one of them, so does this one: read then.
+    /// Writes a value that replaces the versions in `context`. With [`Context::default`] it replaces nothing.
+    ///
+    /// Returns a context for writing again without a read. That context does not cover siblings that `context` missed.
+    /// If the same replica versioned such a sibling, it does not cover this write either; read the key to replace them
+    /// all.
     ///
     /// # Errors
     ///
-    /// After [`Outcome::Unknown`](quorate_core::Outcome) the value may be there, or may yet be.
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn put(
         &self,
         key: impl Into<Bytes>,
@@ -93,22 +111,24 @@ impl Causal {
         self.write(key, Some(value.into()), context).await
     }
 
-    /// Deletes what `context` has seen. A write that it hasn't stays.
+    /// Deletes the versions in `context`. Concurrent writes remain.
     ///
     /// # Errors
     ///
-    /// As for [`put`](Self::put).
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn delete(&self, key: impl Into<Bytes>, context: &Context) -> Result<Context, StoreError> {
         self.write(key, None, context).await
     }
 
-    /// Writes a value to as many nodes as `sloppy` says. One of them must be an owner, which names the write; others may keep it
-    /// for owners that can't be reached, and readers see it at the latest when these have it. Answers how many owners have it,
-    /// and how many nodes keep it for others. A [`LastWriter`] key needs no owner.
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
+    /// that hold it as a hint.
+    ///
+    /// Unlike a [`LastWriter`] write, it needs one reachable replica to assign the version. Reads may miss it until the
+    /// hints are delivered.
     ///
     /// # Errors
     ///
-    /// As for [`put`](Self::put).
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn put_sloppy(
         &self,
         key: impl Into<Bytes>,
@@ -133,42 +153,56 @@ impl Causal {
     }
 }
 
-/// What a causal read has found.
+/// The result of a causal read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Siblings {
-    /// No value, one, or those that were written concurrently.
+    /// The values: empty if the key is absent, several after concurrent writes.
     pub values: Vec<Bytes>,
-    /// Hand it to the next write, which then replaces these.
+    /// The context for a write that replaces these values.
     pub context: Context,
 }
 
 impl Siblings {
-    /// The one value; `None` without any.
+    /// Returns the only value, or `None` if the key is absent.
     ///
     /// # Errors
     ///
-    /// All of them, if there are several.
+    /// Returns a [`Conflict`] with the siblings if there are several.
     pub fn single(self) -> Result<Option<Bytes>, Conflict> {
         Done::Read { values: self.values, context: self.context }.single()
     }
 }
 
-/// Keys of which the latest write wins. A clone is cheap.
+/// A handle to a last-writer-wins keyspace. Cloning is cheap.
+///
+/// [`Manner::LastWriter`](crate::Manner::LastWriter) describes the effects of clock skew.
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let profiles = store.last_writer(PROFILES)?.writing_at(Level::ALL).reading_at(Level::ONE);
+/// profiles.put("alice", "admin").await?;
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// profiles.delete("alice").await?;
+/// assert_eq!(profiles.get("alice").await?, None);
+/// # Ok(()) }
+/// ```
 ///
 /// # Cancel safety
 ///
-/// An operation whose future is dropped may be done or not: one that has begun goes on, without anybody to hear of it. Its session doesn't hear of
-/// it either, and what it writes next may be lost to that write. [`within`](Self::within) ends an operation so that the session knows.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
+/// record it, so it may win over the session's next write. Use [`within`](Self::within) for timeouts, which updates the
+/// session.
+#[doc(alias("LWW", "last write wins"))]
 #[derive(Clone, Debug)]
 pub struct LastWriter(pub(super) Handle);
 how!(LastWriter, levels);
 
 impl LastWriter {
-    /// Reads a key.
+    /// Returns the key's value, if any.
     ///
     /// # Errors
     ///
-    /// None of which has changed anything.
+    /// See [`StoreError`]. A failed read is safe to retry.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
         let done = self.0.run(key, Action::Read { level: self.0.read }).await?;
         // A last-writer key has no siblings.
@@ -179,7 +213,7 @@ impl LastWriter {
     ///
     /// # Errors
     ///
-    /// After [`Outcome::Unknown`](quorate_core::Outcome) the value may be there, or may yet be.
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
         self.write(key, Some(value.into())).await
     }
@@ -193,12 +227,14 @@ impl LastWriter {
         self.write(key, None).await
     }
 
-    /// Writes a value to as many nodes as `sloppy` says, owners or not: available as long as so many nodes are, and seen by
-    /// readers when the owners have it. Answers how many owners do, and how many nodes keep it for others.
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
+    /// that hold it as a hint.
+    ///
+    /// No replica needs to be reachable. Reads may miss the write until the hints are delivered.
     ///
     /// # Errors
     ///
-    /// As for [`put`](Self::put).
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn put_sloppy(
         &self,
         key: impl Into<Bytes>,
@@ -214,92 +250,114 @@ impl LastWriter {
     }
 }
 
-/// Linearizable registers without compare-and-set: a read is one round trip to a quorum most of the time, a write two, and
-/// no contention can stop either. A clone is cheap.
+/// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
+///
+/// A read usually takes one round trip to a quorum, and a write takes two. Contention blocks neither. For
+/// compare-and-set, use [`Consensus`].
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let flags = store.register(FLAGS)?;
+/// flags.write("checkout", "on").await?;
+/// assert_eq!(flags.read("checkout").await?, Some("on".into()));
+/// # Ok(()) }
+/// ```
 ///
 /// # Cancel safety
 ///
-/// An operation whose future is dropped may be done or not: one that has begun goes on, without anybody to hear of it.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown.
+#[doc(alias("ABD", "linearizable", "atomic register"))]
 #[derive(Clone, Debug)]
 pub struct Register(pub(super) Handle);
 how!(Register);
 
 impl Register {
-    /// Reads a register.
+    /// Returns the register's value, if any.
     ///
     /// # Errors
     ///
-    /// None of which has changed what it holds.
+    /// See [`StoreError`]. A failed read is safe to retry.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
         let done = self.0.run(key, Action::ReadRegister).await?;
         Ok(done.single().unwrap_or_default())
     }
 
-    /// Writes a register.
+    /// Writes a value.
     ///
     /// # Errors
     ///
-    /// After [`Outcome::Unknown`](quorate_core::Outcome) it may hold the value, or may yet do so.
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn write(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
         self.0.run(key, Action::WriteRegister { value: Some(value.into()) }).await.map(drop)
     }
 
-    /// Empties a register.
+    /// Deletes the value.
     ///
     /// # Errors
     ///
-    /// As for [`write`](Self::write).
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
         self.0.run(key, Action::WriteRegister { value: None }).await.map(drop)
     }
 }
 
-/// Linearizable registers with compare-and-set. A clone is cheap.
+/// A handle to linearizable registers with compare-and-set (CASPaxos). Cloning is cheap.
 ///
-/// Who changes a key again needs one round trip; who changes it after another node needs two or three. Nodes that change the same
-/// key at the same time all get their turn, after pauses of some round trips that grow with their number. With more than eight such
-/// nodes, some changes end as [`Error::Indeterminate`](crate::Error::Indeterminate): a register remembers the last change of eight.
+/// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
+/// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
+/// contend, some changes fail with [`Error::Indeterminate`](crate::Error::Indeterminate).
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let names = store.consensus(USERNAMES)?;
+/// assert!(names.compare_and_set("alice", None, Some("user 1".into())).await?.applied);
+/// let second = names.compare_and_set("alice", None, Some("user 2".into())).await?;
+/// assert_eq!((second.applied, second.value), (false, Some("user 1".into())));
+/// # Ok(()) }
+/// ```
 ///
 /// # Cancel safety
 ///
-/// An operation whose future is dropped may be done or not: one that has begun goes on, without anybody to hear of it.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown.
+#[doc(alias("CASPaxos", "Paxos", "lightweight transaction"))]
 #[derive(Clone, Debug)]
 pub struct Consensus(pub(super) Handle);
 how!(Consensus);
 
 impl Consensus {
-    /// Reads a register.
+    /// Returns the register's value, if any.
     ///
     /// # Errors
     ///
-    /// None of which has changed what it holds.
+    /// See [`StoreError`]. A failed read is safe to retry.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
         Ok(self.change(key, Change::Read).await?.value)
     }
 
-    /// Sets a register, whatever it held.
+    /// Sets the value unconditionally.
     ///
     /// # Errors
     ///
-    /// After [`Outcome::Unknown`](quorate_core::Outcome) it may hold the value, or may yet do so.
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
         self.change(key, Change::Set(Some(value.into()))).await.map(drop)
     }
 
-    /// Empties a register.
+    /// Deletes the value.
     ///
     /// # Errors
     ///
-    /// As for [`set`](Self::set).
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
     pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
         self.change(key, Change::Set(None)).await.map(drop)
     }
 
-    /// Sets a register to `new` if it holds `expected`; `None` is an empty one.
+    /// Sets the value to `new` if it equals `expected`. `None` means absent.
     ///
     /// # Errors
     ///
-    /// As for [`set`](Self::set). That it held something else is none: see [`Changed`].
+    /// As for [`set`](Self::set). A mismatch is not an error: check [`Changed::applied`].
+    #[doc(alias("CAS", "compare_and_swap"))]
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
@@ -317,11 +375,11 @@ impl Consensus {
     }
 }
 
-/// What came of a compare-and-set.
+/// The result of a compare-and-set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// Whether the register held what was expected, and is set.
+    /// Whether the comparison matched and the new value was set.
     pub applied: bool,
-    /// What it holds now.
+    /// The value after the operation.
     pub value: Option<Bytes>,
 }

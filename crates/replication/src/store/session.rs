@@ -2,26 +2,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::Token;
 
-/// A session: operations in it read its writes, never read backwards, and follow each other. Clones are the same session;
-/// its [`token`](Session::token) carries it to another process.
+/// A client session with read-your-writes, monotonic reads and causal order. Clones share the session.
 ///
-/// Operations of one session that run at the same time are not ordered among each other. What it costs in availability is said at
-/// [`Token`].
+/// Concurrent operations of one session are not ordered. [`Token`] gives the limits and the cost in availability.
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let session = store.session();
+/// store.last_writer(PROFILES)?.at(Level::ONE).in_session(&session).put("alice", "admin").await?;
+///
+/// // The token carries the session to another node.
+/// let resumed = Session::from_token(session.token());
+/// let profiles = stores[1].last_writer(PROFILES)?.at(Level::ONE).in_session(&resumed);
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// # Ok(()) }
+/// ```
+#[doc(alias("read your writes", "monotonic reads", "causal consistency"))]
 #[derive(Clone, Debug, Default)]
 pub struct Session(Arc<Mutex<Token>>);
 
 impl Session {
-    /// Goes on from what another process has seen.
+    /// Resumes a session from its token.
     pub fn from_token(token: Token) -> Self {
         Self(Arc::new(Mutex::new(token)))
     }
 
-    /// What the session has seen so far.
+    /// Returns the current token, for resuming the session elsewhere.
     pub fn token(&self) -> Token {
         self.lock().clone()
     }
 
-    /// Adds what another session has seen: from now on this one follows it, too.
+    /// Merges another session's token, so that later operations see what that session has seen.
     pub fn follow(&self, token: &Token) {
         self.lock().merge(token);
     }

@@ -13,10 +13,10 @@ use crate::io::{Event, Recovered};
 use crate::node::Node;
 use crate::{Config, ConfigError, HintLimits, Storage, StorageError, Tenant};
 
-/// The number under which a store's messages travel, unless told otherwise.
+/// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
 
-/// A node that is about to be started.
+/// Starts a [`Store`] with optional components. Created by [`Store::builder`].
 pub struct Builder {
     transport: Arc<dyn Transport>,
     storage: Box<dyn Storage>,
@@ -29,15 +29,15 @@ pub struct Builder {
 }
 
 impl Store {
-    /// Starts a node over a transport: [`builder`](Self::builder) without anything of one's own.
+    /// Starts a node with default components. Use [`builder`](Self::builder) to replace them.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, nothing is left running.
+    /// Dropping the future leaves no node running.
     ///
     /// # Errors
     ///
-    /// As [`Builder::start`].
+    /// As for [`Builder::start`].
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -46,7 +46,7 @@ impl Store {
         Self::builder(transport, storage, config).start().await
     }
 
-    /// A node that is about to be started over a transport.
+    /// Returns a builder for setting a failure detector, hint log, observer, clock or protocol ID.
     pub fn builder(transport: Arc<dyn Transport>, storage: impl Storage, config: Config) -> Builder {
         Builder {
             transport,
@@ -62,58 +62,60 @@ impl Store {
 }
 
 impl Builder {
-    /// Another protocol, for a second store on the same transport.
+    /// Sets the protocol ID, so that several stores can share a transport.
     #[must_use]
     pub fn protocol(mut self, protocol: ProtocolId) -> Self {
         self.protocol = protocol;
         self
     }
 
-    /// Another wall clock: nanoseconds since the start of 1970.
+    /// Sets the wall clock, which must return nanoseconds since the Unix epoch.
     #[must_use]
     pub fn wall(mut self, wall: impl TimeSource + Send + 'static) -> Self {
         self.wall = Box::new(wall);
         self
     }
 
-    /// A failure detector to go by: it is looked at ten times a second.
+    /// Sets a failure detector, which is polled every 100 ms.
+    #[doc(alias = "failure detector")]
     #[must_use]
     pub fn liveness(mut self, liveness: impl Liveness + Send + 'static) -> Self {
         self.liveness = Some(Box::new(liveness));
         self
     }
 
-    /// Keeps hints there, for writes that owners miss; in memory unless told. A log serves one store.
+    /// Sets the log for hinted handoff. By default hints are in memory. Stores cannot share a log.
     #[must_use]
     pub fn hints(mut self, hints: impl HintLog) -> Self {
         self.hints = Box::new(hints);
         self
     }
 
-    /// Is told each event of the node, by its task: it must not block.
+    /// Sets a callback for events. It runs on the node's task and must not block.
     #[must_use]
     pub fn observer(mut self, observer: impl FnMut(&Event) + Send + 'static) -> Self {
         self.observer = Box::new(observer);
         self
     }
 
-    /// Starts the node.
+    /// Starts the node on the current Tokio runtime.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, nothing is left running.
+    /// Dropping the future leaves no node running.
     ///
     /// # Errors
     ///
-    /// With nothing left running: a configuration that can't work, a storage that can't be read, a protocol that the
-    /// transport has a handler for already, no random numbers.
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
+    /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         let Self { transport, storage, config, protocol, wall, liveness, hints, observer } = self;
         if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "is not the transport's own node" }.into());
+            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
         }
         if config.message_bytes_max() > transport.body_max() {
-            let reason = "records of all owners together don't fit into a message of the transport";
+            let reason =
+                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
             return Err(ConfigError { field: "record_bytes_max", reason }.into());
         }
         let (devices, recovered) = recover(storage, hints, config.hints).await?;
@@ -158,7 +160,7 @@ async fn recover(
     match spawn_blocking(read).await {
         Ok(read) => Ok(read?),
         Err(error) => Err(StartError::Storage(StorageError::Failed {
-            doing: "reading what it had",
+            doing: "recovering its state",
             reason: error.to_string(),
             outcome: Outcome::NotDone,
         })),
@@ -171,26 +173,26 @@ impl fmt::Debug for Builder {
     }
 }
 
-/// Why a node was not started. Nothing is left running.
+/// Why a node failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The configuration can't work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The storage can't be read, or holds the data of [something else](StorageError::Taken).
+    /// The storage cannot be read, or belongs to [another replication style](StorageError::Taken).
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The transport does not take the protocol.
-    #[error("the transport: {0}")]
+    /// The protocol ID could not be registered with the transport.
+    #[error("node not started: cannot register its protocol with the transport: {0}")]
     Transport(String),
-    /// The operating system gave no random numbers.
-    #[error("no random numbers: {0}")]
+    /// The system's random number generator failed.
+    #[error("node not started: the system's random number generator failed: {0}")]
     Random(String),
 }
 
 impl StartError {
-    /// Not done.
+    /// Always [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

@@ -4,23 +4,22 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Member;
 use crate::key::Key;
 
-/// Says which members own a key: a rule that every node of the cluster must have alike.
+/// Replica placement: chooses the members that hold a key. It must be deterministic and the same on all nodes.
 ///
-/// Any function of this form is one: `|key, members, count, owners| …`, which appends to `owners` up to `count` different
-/// members' nodes in order of preference, and depends on nothing but its arguments and what it was made of. A strategy
-/// that keeps a table builds it anew when [`prepare`](Strategy::prepare) names other members; [`Placed`] does so for rings
-/// and slots.
+/// A closure with the arguments of [`place`](Strategy::place) implements this trait. A strategy with a lookup table
+/// rebuilds it in [`prepare`](Strategy::prepare); [`Placed`] does that for rings and slot tables.
+#[doc(alias("replica placement", "partitioner"))]
 pub trait Strategy: Send + Sync + 'static {
-    /// Appends the nodes that own `key`, the most preferred first: `count` different ones of `members`, or all if there
-    /// are fewer. Whatever isn't a member, or comes twice, is left out.
+    /// Appends `count` distinct members to `owners` in preference order, or all members if there are fewer. The caller
+    /// ignores non-members and duplicates.
     fn place(&self, key: &Key, members: &[Member], count: usize, owners: &mut Vec<NodeId>);
 
-    /// The members that will be asked about from now on, and during a change those to be.
+    /// Announces the member lists that later calls will use: the current one and, during a change, the new one.
     fn prepare(&mut self, members: &[Member], next: Option<&[Member]>) {
         let _ = (members, next);
     }
 
-    /// A copy, because a node can be cloned.
+    /// Clones the strategy, so that nodes can be cloned.
     fn boxed(&self) -> Box<dyn Strategy>;
 }
 
@@ -49,12 +48,10 @@ impl std::fmt::Debug for dyn Strategy {
     }
 }
 
-/// Owners by a [`Placement`] that is built from the members, as those of `quorate-ring` are. It is built again whenever they
-/// change.
+/// Adapts a [`Placement`], such as a consistent hash ring from `quorate-ring`. It is rebuilt when the members change.
 ///
 /// ```
-/// use quorate_core::NodeId;
-/// use quorate_replication::{Config, Member, Placed, View};
+/// use quorate_replication::{Config, Member, NodeId, Placed, View};
 /// use quorate_ring::Ring;
 /// let members = (1..=5).map(|node| Member::new(NodeId::new(node)));
 /// let mut config = Config::new(NodeId::new(1), View::new(3, members));
@@ -62,6 +59,7 @@ impl std::fmt::Debug for dyn Strategy {
 ///     Ring::new(members.iter().map(|member| member.node)).expect("each member is named once")
 /// }));
 /// ```
+#[doc(alias = "consistent hashing")]
 #[derive(Clone, Debug)]
 pub struct Placed<F, P> {
     build: F,
@@ -73,7 +71,7 @@ impl<F, P> Placed<F, P>
 where
     F: Fn(&[Member]) -> P,
 {
-    /// By what `build` makes of the members: the same on every node.
+    /// Creates the strategy. `build` must give the same placement on all nodes.
     pub const fn by(build: F) -> Self {
         Self { build, built: Vec::new() }
     }
@@ -102,11 +100,10 @@ where
     }
 }
 
-/// Rendezvous hashing (Thaler and Ravishankar 1998), spread over zones and machines: the owners are of different zones as
-/// long as there are any left, then of different machines.
+/// Rendezvous hashing (Thaler and Ravishankar 1998) that spreads replicas over zones first, then over hosts.
 ///
-/// When a member comes or goes, only keys that it owns change owners. It looks at every member for every key, about 5 ns
-/// each, so it suits clusters of up to some hundred; take a ring beyond.
+/// Adding or removing a member moves only the keys that it replicates. Each lookup hashes all members, so use a ring
+/// for more than a few hundred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ZonedRendezvous;
 

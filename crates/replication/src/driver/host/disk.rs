@@ -152,7 +152,7 @@ fn run(
     }));
     let result = outcome.unwrap_or_else(|payload| {
         let reason = panic_text(payload.as_ref());
-        Err(StorageError::Failed { doing: "its work", reason, outcome: Outcome::Unknown })
+        Err(StorageError::Failed { doing: "handling a request", reason, outcome: Outcome::Unknown })
     });
     result.map_err(|error| StopReason::Storage(Arc::new(error)))
 }

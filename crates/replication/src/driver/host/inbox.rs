@@ -140,7 +140,10 @@ impl<C: Hosted> Handler for Inbox<C> {
                 drop(inner);
                 // Once for each power of two, so that a peer can't fill the log.
                 if refused.is_power_of_two() {
-                    tracing::warn!(peer = %from.node, %error, refused, "a message can't be decoded");
+                    tracing::warn!(
+                        peer = %from.node, %error, refused,
+                        "dropped a message that cannot be decoded; check the peer's version and protocol ID"
+                    );
                 }
             }
         }
