@@ -1,85 +1,83 @@
-//! A whole transport over a message broker, and the kit that tells whether it is right.
-//!
-//! The broker here is a table of topics inside the process, each a bounded queue with one subscriber. A node has a topic for
-//! each lane, and each of its boots new ones, so nothing that was published for an earlier boot can reach a later one.
+//! A complete transport over an in-process message broker, checked by the conformance kit.
+//! `docs/tutorial.md` explains it step by step.
 //!
 //! `cargo run -p quorate-transport --example custom_transport --features conformance`
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_transport::{
-    CallError, Handler, Lane, Letter, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
-    Registry, SendError, Transport, conformance,
+    BODY_MAX_LEAST, BootId, CallError, ClusterId, Handler, Lane, Letter, Message, NodeId, NodeIdentity,
+    ProtocolId, RegisterError, Registration, Registry, SendError, Transport, conformance,
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-/// What is published: a letter, and who says so.
-type Published = (NodeIdentity, Letter);
-/// A node that was ever here stays known. The topics of one that has gone are closed.
-type Topics = BTreeMap<NodeId, [mpsc::Sender<Published>; 3]>;
+const CALLS_MAX: usize = 64;
+const QUEUE_MESSAGES: usize = 256;
+const QUEUE_BYTES: usize = 8 << 20;
 
-#[derive(Clone, Default)]
-struct Broker(Arc<Mutex<Topics>>);
+/// The sender, the envelope, and its share of the queue's byte limit.
+type Queued = (NodeIdentity, Letter, OwnedSemaphorePermit);
+type Queue = (mpsc::Sender<Queued>, Arc<Semaphore>);
+/// One queue per node and lane. A stopped node keeps its entry, with closed queues.
+type Broker = Arc<Mutex<BTreeMap<NodeId, [Queue; 3]>>>;
 
-impl Broker {
-    fn topics(&self) -> MutexGuard<'_, Topics> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-struct OverBroker {
+struct BrokerTransport {
     local: NodeIdentity,
     broker: Broker,
     registry: Registry,
-    _subscriptions: JoinSet<()>,
+    _receivers: JoinSet<()>,
 }
 
-impl OverBroker {
-    fn subscribe(broker: &Broker, local: NodeIdentity) -> Self {
-        let (registry, mut subscriptions) = (Registry::new(CALLS_MAX), JoinSet::new());
-        let topics = Lane::ALL.map(|_| {
-            let (topic, letters) = mpsc::channel(QUEUE_MAX);
-            subscriptions.spawn(read(letters, registry.clone()));
-            topic
+impl BrokerTransport {
+    fn start(broker: &Broker, local: NodeIdentity) -> Self {
+        let (registry, mut receivers) = (Registry::new(CALLS_MAX), JoinSet::new());
+        // New queues keep the previous incarnation's messages from reaching this one.
+        let queues = Lane::ALL.map(|_| {
+            let (sender, receiver) = mpsc::channel(QUEUE_MESSAGES);
+            receivers.spawn(receive(receiver, registry.clone()));
+            (sender, Arc::new(Semaphore::new(QUEUE_BYTES)))
         });
-        broker.topics().insert(local.node, topics);
-        Self { local, broker: broker.clone(), registry, _subscriptions: subscriptions }
+        broker.lock().unwrap_or_else(PoisonError::into_inner).insert(local.node, queues);
+        Self { local, broker: broker.clone(), registry, _receivers: receivers }
     }
 
     fn publish(&self, to: NodeId, letter: Letter) -> Result<(), SendError> {
-        let (lane, max) = (letter.message().lane.index(), self.body_max());
-        if letter.message().body.len() > max {
+        let (len, max) = (letter.message().body.len(), self.body_max());
+        if len > max {
             return Err(SendError::TooLarge { message: letter.into_message(), max });
         }
-        match self.broker.topics().get(&to).filter(|_| to != self.local.node) {
-            None => Err(SendError::UnknownPeer(letter.into_message())),
-            Some(topics) => match topics[lane].try_send((self.local, letter)) {
-                Ok(()) => Ok(()),
-                Err(TrySendError::Full((_, letter))) => Err(SendError::Full(letter.into_message())),
-                Err(TrySendError::Closed((_, letter))) => Err(SendError::Disconnected(letter.into_message())),
-            },
-        }
+        let nodes = self.broker.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(queues) = nodes.get(&to).filter(|_| to != self.local.node) else {
+            return Err(SendError::UnknownPeer(letter.into_message()));
+        };
+        let (sender, free_bytes) = &queues[letter.message().lane.index()];
+        let Ok(permit) = free_bytes.clone().try_acquire_many_owned(len as u32) else {
+            return Err(SendError::Full(letter.into_message()));
+        };
+        sender.try_send((self.local, letter, permit)).map_err(|error| match error {
+            TrySendError::Full((_, letter, _)) => SendError::Full(letter.into_message()),
+            TrySendError::Closed((_, letter, _)) => SendError::Disconnected(letter.into_message()),
+        })
     }
 }
 
-/// Gives letters to their handlers. The calls end with the subscription.
-async fn read(mut letters: mpsc::Receiver<Published>, registry: Registry) {
+/// Dispatches one queue in order. Aborting this task also aborts its calls.
+async fn receive(mut queue: mpsc::Receiver<Queued>, registry: Registry) {
     let mut calls = JoinSet::new();
-    while let Some((from, letter)) = letters.recv().await {
-        if let Some(answer) = letter.open(from, &registry, quorate_transport::BODY_MAX_LEAST) {
-            calls.spawn(async move { answer.await.send() });
+    while let Some((from, letter, _permit)) = queue.recv().await {
+        if let Some(call) = letter.open(from, &registry, BODY_MAX_LEAST) {
+            calls.spawn(async move { call.await.send() });
         }
         while calls.try_join_next().is_some() {}
     }
 }
 
-#[async_trait]
-impl Transport for OverBroker {
+#[async_trait::async_trait]
+impl Transport for BrokerTransport {
     fn local(&self) -> &NodeIdentity {
         &self.local
     }
@@ -91,27 +89,28 @@ impl Transport for OverBroker {
         self.publish(to, letter)?;
         reply.wait().await
     }
-    fn register(&self, to: ProtocolId, handler: Arc<dyn Handler>) -> Result<Registration, RegisterError> {
-        self.registry.register(to, handler)
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        self.registry.register(protocol, handler)
     }
 }
 
-const CALLS_MAX: usize = 64;
-const QUEUE_MAX: usize = 256;
-
-#[tokio::main(flavor = "current_thread")]
-async fn main() -> std::process::ExitCode {
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn main() {
     let report = conformance::run(|count| async move {
         let (broker, mut boots) = (Broker::default(), 0);
         let start = move |index| {
             boots += 1;
-            let (node, boot) = (NodeId::new(index as u64 + 1), BootId::new(boots));
-            let local = NodeIdentity::new(ClusterId::new(1), node, boot);
-            Arc::new(OverBroker::subscribe(&broker, local)) as Arc<dyn Transport>
+            let local =
+                NodeIdentity::new(ClusterId::new(1), NodeId::new(index as u64 + 1), BootId::new(boots));
+            Arc::new(BrokerTransport::start(&broker, local)) as Arc<dyn Transport>
         };
         conformance::Members::start(count, start).with_calls_max(CALLS_MAX).with_lanes_together()
-    });
-    let report = report.await;
+    })
+    .await;
     print!("{report}");
-    std::process::ExitCode::from(u8::from(report.breaches().next().is_some()))
+    report.assert_kept();
 }
