@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate_core::{ClusterId, NodeId};
 use quorate_transport::{
-    Body, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, ProtocolId, Status, Transport,
+    Body, ClusterId, Handler, Incoming, MemoryNetwork, Message, NodeId, NodeIdentity, ProtocolId, Status,
+    Transport,
 };
 
 struct Greeter;
@@ -15,7 +15,7 @@ struct Greeter;
 #[async_trait]
 impl Handler for Greeter {
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        Ok(format!("hello, node {}: {} bytes came", from.node, call.body.len()).into())
+        Ok(format!("hello, node {}: received {} bytes", from.node, call.body.len()).into())
     }
 }
 

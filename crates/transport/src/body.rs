@@ -2,12 +2,11 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 
-/// The bytes of a message: a small header and any number of payload slices, never copied to be joined.
+/// A zero-copy message body made of one or more [`Bytes`] chunks.
 ///
-/// A sender encodes a header of a few bytes and appends payloads that it already holds as [`Bytes`]; a
-/// network transport writes the chunks with one vectored write, so one payload goes to many peers without a
-/// copy. A clone costs one reference count a chunk. The receiver sees the bytes joined, as
-/// [`Incoming::body`](crate::Incoming::body); chunk borders don't travel.
+/// Encode a small header and append payloads that you already hold. A network transport can use vectored writes, so one
+/// payload goes to many peers without a copy. Cloning increments one reference count per chunk, and a single-chunk body
+/// allocates nothing of its own. The receiver gets contiguous bytes in [`Incoming::body`](crate::Incoming::body).
 ///
 /// ```
 /// use bytes::Bytes;
@@ -20,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 /// assert_eq!(body.chunks().count(), 2);
 /// assert_eq!(body.to_bytes()[3..], payload);
 /// ```
+#[doc(alias = "payload")]
 #[derive(Clone, Default)]
 pub struct Body {
     head: Bytes,
@@ -28,12 +28,12 @@ pub struct Body {
 }
 
 impl Body {
-    /// A body of no bytes. Doesn't allocate.
+    /// Creates an empty body without allocating.
     pub const fn new() -> Self {
         Self { head: Bytes::new(), rest: Vec::new(), len: 0 }
     }
 
-    /// A header followed by payload slices, none of them copied.
+    /// Creates a body from a header and payload slices without copying them.
     pub fn with_slices(header: impl Into<Bytes>, slices: impl IntoIterator<Item = Bytes>) -> Self {
         let mut body = Self::from(header.into());
         for slice in slices {
@@ -42,7 +42,7 @@ impl Body {
         body
     }
 
-    /// Appends a slice without copying it. An empty one changes nothing.
+    /// Appends a slice without copying it. Empty slices are ignored.
     pub fn push(&mut self, slice: Bytes) {
         self.len += slice.len();
         if slice.is_empty() {
@@ -55,27 +55,27 @@ impl Body {
         }
     }
 
-    /// How many bytes all chunks have together. Costs nothing.
+    /// Returns the total length in bytes, in constant time.
     pub const fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are no bytes.
+    /// Returns whether the body is empty.
     pub const fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The chunks in order, none of them empty.
+    /// Iterates over the chunks in order. No chunk is empty.
     pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
         Some(&self.head).filter(|head| !head.is_empty()).into_iter().chain(&self.rest)
     }
 
-    /// All bytes in one piece: copied if there are several chunks, otherwise only counted.
+    /// Returns the body as contiguous bytes. Copies only if there are several chunks.
     pub fn to_bytes(&self) -> Bytes {
         if self.rest.is_empty() { self.head.clone() } else { self.joined() }
     }
 
-    /// As [`to_bytes`](Self::to_bytes), without a clone of a single chunk.
+    /// Like [`to_bytes`](Self::to_bytes), but consumes the body.
     pub fn into_bytes(self) -> Bytes {
         if self.rest.is_empty() { self.head } else { self.joined() }
     }
@@ -126,11 +126,11 @@ impl From<String> for Body {
     }
 }
 
-/// Bodies are equal if their bytes are, wherever the borders of their chunks lie.
+/// Compares the bytes and ignores chunk boundaries.
 impl PartialEq for Body {
     fn eq(&self, other: &Self) -> bool {
         if self.rest.is_empty() && other.rest.is_empty() {
-            // As slices, which compare many bytes at a time.
+            // Slice comparison is much faster than the bytewise path below.
             return self.head == other.head;
         }
         self.len == other.len && self.chunks().flatten().eq(other.chunks().flatten())
@@ -139,7 +139,7 @@ impl PartialEq for Body {
 
 impl Eq for Body {}
 
-/// The lengths of the chunks, not their bytes: payloads don't belong in logs.
+/// Prints only the chunk lengths, to keep payloads out of logs.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let chunks: Vec<usize> = self.chunks().map(Bytes::len).collect();

@@ -1,4 +1,4 @@
-//! Only the files in here know which serialisation libraries are in use.
+//! Serde codecs. No other module names a serialization library.
 
 #[cfg(feature = "bincode")]
 mod bincode;
@@ -17,59 +17,64 @@ pub use self::bincode::Bincode;
 #[cfg(feature = "postcard")]
 pub use self::postcard::Postcard;
 
-/// Turns values into bytes and back, for payloads that are not worth a hand-written layout.
+/// Serializes serde values to and from message bodies.
 ///
-/// A codec is canonical (one value, one encoding), bounded, and exact: bytes left over after a value are an
-/// error. Declare byte strings as [`Bytes`] or through `serde_bytes`: a plain `Vec<u8>` is decoded byte by
-/// byte and takes some twelve times as long.
+/// A codec is canonical (one encoding per value), limits the encoded size and rejects trailing bytes. Declare byte
+/// strings as [`Bytes`] or with `serde_bytes`: a plain `Vec<u8>` is decoded byte by byte, which is much slower.
 ///
-/// Both codecs of this crate refuse what a hostile peer may try. A collection of values without bytes, such as a
-/// `Vec<()>`, is never decoded: its claimed length costs time without costing bytes, past every limit. What a length
-/// claims is never allocated beyond the input's own length in elements. Nesting ends at 128 levels. Unordered or
-/// repeated keys of a map are taken, as serde doesn't look at them; a type that mustn't have them checks for itself.
+/// # Untrusted input
 ///
-/// Why bincode 2.0.1 by default, though it is no longer maintained: with fixed-width integers every value has one
-/// encoding, which is that of bincode 1 and of the maintained wincode too, so that there is a way out without a change
-/// of one byte on the wire. It is pinned, never in a public signature, and behind the checks above.
+/// The built-in codecs, `Bincode` and `Postcard`, apply these limits:
+///
+/// - Non-empty collections of zero-sized values, such as `Vec<()>`, are rejected. Their declared length would cost CPU
+///   time without consuming input.
+/// - A declared length reserves at most as many elements as the input has bytes.
+/// - Nesting is limited to 128 levels.
+///
+/// Maps are an exception to canonical encoding: unordered and duplicate keys are accepted. A type that forbids them
+/// must check for them.
+#[doc(alias = "serialization", alias = "serde")]
 pub trait Codec: Send + Sync + 'static {
     /// Encodes a value.
     ///
     /// # Errors
     ///
-    /// [`CodecError::TooLarge`], or [`CodecError::Encode`] for a value that the format can't hold.
+    /// [`CodecError::TooLarge`] if the result exceeds the limit, or [`CodecError::Encode`] if the format cannot
+    /// represent the value.
     fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Bytes, CodecError>;
 
-    /// Decodes exactly one value. Never panics, and never allocates more than a small multiple of the input.
+    /// Decodes exactly one value. Implementations must not panic on malformed input, and must keep allocation
+    /// proportional to the input length.
     ///
     /// # Errors
     ///
-    /// [`CodecError::TooLarge`] for an input over the limit, [`CodecError::Decode`] for one that isn't the
-    /// encoding of a `T`, [`CodecError::Trailing`] for bytes after it.
+    /// [`CodecError::TooLarge`] if the input exceeds the limit, [`CodecError::Decode`] if it is not an encoded `T`, or
+    /// [`CodecError::Trailing`] if bytes remain.
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError>;
 }
 
-/// Why bytes and value didn't match.
+/// An error from encoding or decoding a value.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum CodecError {
-    /// The encoding is longer than the codec's limit.
-    #[error("{len} bytes are over the codec's limit of {max}")]
+    /// The encoded value exceeds the codec's limit.
+    #[error("encoded value of {len} bytes exceeds the codec limit of {max}; split it or raise `limit`")]
     TooLarge {
         /// The length in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// The value can't be encoded.
-    #[error("can't be encoded: {0}")]
+    /// The format cannot represent the value.
+    #[error("cannot encode value: {0}")]
     Encode(String),
-    /// The bytes are not the encoding of such a value.
-    #[error("can't be decoded: {0}")]
+    /// The input is not a valid encoding of the requested type.
+    #[error("cannot decode value: {0}; check that both sides use the same type and codec")]
     Decode(String),
-    /// Bytes are left after the value.
-    #[error("{count} bytes are left after the value")]
+    /// The input continues after the value.
+    #[error("cannot decode value: {count} trailing bytes; check that both sides use the same type and codec")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         count: usize,
     },
 }

@@ -1,13 +1,10 @@
-//! The test kit for implementers of [`Transport`]: the contract in the trait's documentation, a case or more
-//! a clause.
+//! The conformance kit: tests a [`Transport`] implementation against the trait's numbered contract.
 //!
-//! Where a transport can be started by a closure and ends when it is dropped, [`Members`] is the cluster, and a test
-//! is this:
+//! Use [`Members`] if a closure can start a node and dropping the transport stops it. Otherwise implement [`Cluster`].
 //!
 //! ```
 //! use std::sync::Arc;
-//! use quorate_core::{ClusterId, NodeId};
-//! use quorate_transport::{MemoryNetwork, Transport, conformance};
+//! use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Transport, conformance};
 //!
 //! fn start(network: &MemoryNetwork, index: usize) -> Arc<dyn Transport> {
 //!     Arc::new(network.join(NodeId::new(index as u64 + 1)))
@@ -22,7 +19,11 @@
 //! # });
 //! ```
 //!
-//! Otherwise implement [`Cluster`] for a handful of nodes over the transport.
+//! # Limits
+//!
+//! - The kit crashes and restarts nodes, but does not partition the network.
+//! - A queue that is bounded only by message count passes the byte-bound case.
+//! - A transport must detect a crashed peer within 5 s.
 
 mod bodies;
 mod calls;
@@ -50,41 +51,38 @@ use crate::Transport;
 pub use self::members::Members;
 pub use self::report::{CaseOutcome, Report, clause};
 
-/// A few nodes of one cluster that know each other, over the transport under test. Dropping it ends them.
+/// A test fixture: several nodes that are peers of each other. Dropping it must stop them.
 ///
-/// The two methods with defaults say what the transport can do. A case that needs more is reported as not
-/// applicable, never as kept.
+/// The provided methods declare optional capabilities. Cases that need a missing capability are reported as not
+/// applicable.
 #[async_trait]
 pub trait Cluster: Send + Sync {
-    /// The transport of the node at `index`, from zero. The kit drops what it got before it crashes a node.
+    /// Returns the transport of the node at zero-based `index`. The kit drops its references before crashing that node.
     fn node(&self, index: usize) -> Arc<dyn Transport>;
 
-    /// Ends a node at once, as the death of its process would.
+    /// Stops a node immediately, as if its process had been killed.
     async fn crash(&mut self, index: usize);
 
-    /// Brings a crashed node back: the same node in a new boot, where the others can reach it.
+    /// Restarts a crashed node with the same node ID and a new boot ID, reachable by the others.
     async fn restart(&mut self, index: usize);
 
-    /// How many calls of one protocol a node answers at a time (clause 19). By default the cases of that clause
-    /// don't run: no limit, or one that the kit isn't told.
+    /// Returns a node's limit on concurrent calls per protocol. The default, `None`, skips clause 19.
     ///
-    /// As many calls are made at once, so start the cluster with a limit of a few dozen.
+    /// The kit makes this many calls at once, so configure a limit of a few dozen.
     fn calls_max(&self) -> Option<usize> {
         None
     }
 
-    /// Whether urgent messages pass leisurely ones (clause 20). True by default; a transport over a single queue
-    /// says false.
+    /// Returns whether higher-priority lanes overtake lower ones. Default: `true`. Returning `false` skips clause 20.
     fn lanes_apart(&self) -> bool {
         true
     }
 }
 
-/// Runs every case, each on a cluster of its own.
+/// Runs all cases, each on a new cluster.
 ///
-/// `start` makes a cluster of as many nodes as it is told. A case that hasn't ended after 60 s of the
-/// runtime's time counts as broken, so nothing hangs. The runtime needs its timer, and may be
-/// single-threaded; with tokio's paused clock the kit takes well under a second.
+/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time. The runtime needs its timer
+/// enabled and may be single-threaded. For in-process transports, Tokio's paused clock removes the waits.
 pub async fn run<S, F, C>(start: S) -> Report
 where
     S: Fn(usize) -> F,
@@ -127,11 +125,11 @@ where
     report
 }
 
-/// What a case hands back.
+/// The result of a case.
 type Verdict = Result<(), Stop>;
 type Running<'a> = Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
 
-/// Why a case ended before its end.
+/// Why a case ended early.
 enum Stop {
     /// How the clause was broken.
     Broken(String),
@@ -160,7 +158,7 @@ struct Case {
 impl Case {
     async fn run(self, mut cluster: Box<dyn Cluster>) -> CaseOutcome {
         let verdict = tokio::time::timeout(CASE_MAX, (self.body)(&mut *cluster)).await;
-        let verdict = verdict.unwrap_or_else(|_| Err(format!("not over after {CASE_MAX:?}").into()));
+        let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {CASE_MAX:?}").into()));
         let (breach, not_applicable) = match verdict {
             Ok(()) => (None, None),
             Err(Stop::Broken(how)) => (Some(how), None),
@@ -186,7 +184,7 @@ fn all() -> Vec<Case> {
     all
 }
 
-/// A list of cases from the numbers of their clauses and the functions that bear their names.
+/// Builds a case list from clause numbers and function names.
 macro_rules! cases {
     ($($clause:literal $name:ident),* $(,)?) => {
         vec![$(Case { clause: $clause, name: stringify!($name), body: |cluster| Box::pin($name(cluster)) }),*]
@@ -198,7 +196,7 @@ fn ensure(holds: bool, breach: impl FnOnce() -> String) -> Verdict {
     if holds { Ok(()) } else { Err(Stop::Broken(breach())) }
 }
 
-/// Lets an unexpected error tell what was being done.
+/// Adds context to an unexpected error.
 trait During<T> {
     fn during(self, what: &str) -> Result<T, String>;
 }
@@ -209,6 +207,6 @@ impl<T, E: fmt::Debug> During<T> for Result<T, E> {
     }
 }
 
-/// As many nodes does each case get.
+/// Nodes per case.
 const NODES: usize = 3;
 const CASE_MAX: Duration = Duration::from_secs(60);

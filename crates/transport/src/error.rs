@@ -5,35 +5,35 @@ use thiserror::Error;
 
 use crate::{Message, ProtocolId};
 
-/// Why a one-way message was not taken. Each variant hands the message back, unchanged.
+/// An error from [`try_send`](crate::Transport::try_send). Nothing was sent, and each variant returns the message
+/// unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The queue of this peer and lane is at its bound, in messages or in bytes. Drop the message, send it
-    /// later, or slow down.
-    #[error("the queue to the peer is full")]
+    /// Backpressure: the queue for this peer and lane has reached its message or byte limit.
+    #[error("message not sent: send queue is full; slow down or retry later")]
     Full(Message),
-    /// No address is known for the node, or it is the sender itself.
-    #[error("no such peer")]
+    /// The destination has no known address or is the local node.
+    #[error("message not sent: destination is not a known peer; check its node ID and address")]
     UnknownPeer(Message),
-    /// The body is longer than [`body_max`](crate::Transport::body_max), or than what the peer takes. Send it in chunks.
-    #[error("a body of {} bytes is over the limit of {max}", message.body.len())]
+    /// The body exceeds the local or the peer's [`body_max`](crate::Transport::body_max).
+    #[error("message not sent: body of {} bytes exceeds the limit of {max}; split it", message.body.len())]
     TooLarge {
         /// The message.
         message: Message,
         /// The limit in bytes.
         max: usize,
     },
-    /// The last attempt to reach the peer failed, and the next is being waited for.
-    #[error("the peer is disconnected")]
+    /// The peer is unreachable. The transport reconnects automatically.
+    #[error("message not sent: peer is disconnected; retry later")]
     Disconnected(Message),
     /// The transport has been shut down.
-    #[error("the transport is closed")]
+    #[error("message not sent: transport is shut down")]
     Closed(Message),
 }
 
 impl SendError {
-    /// The message that was not taken.
+    /// Returns the unsent message.
     pub fn into_message(self) -> Message {
         match self {
             Self::Full(message)
@@ -50,7 +50,7 @@ impl SendError {
     }
 }
 
-/// The same refusal, for a request.
+/// Converts a failure to queue a request.
 impl From<SendError> for CallError {
     fn from(error: SendError) -> Self {
         match error {
@@ -63,30 +63,36 @@ impl From<SendError> for CallError {
     }
 }
 
-/// Why a call brought no answer.
+/// An error from [`call`](crate::Transport::call).
 ///
-/// Only where [`outcome`](Self::outcome) says [`Outcome::NotDone`] may the call be repeated blindly.
+/// Retry a non-idempotent request only if [`outcome`](Self::outcome) is [`Outcome::NotDone`].
+///
+/// ```
+/// use quorate_transport::{CallError, Outcome, Reason};
+///
+/// assert_eq!(CallError::NotSent(Reason::Full).outcome(), Outcome::NotDone);
+/// assert_eq!(CallError::DeadlineExceeded { sent: true }.outcome(), Outcome::Unknown);
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// No byte of the request can have left this node.
-    #[error("not sent: {0}")]
+    /// No part of the request left this node.
+    #[error("request not sent: {0}")]
     NotSent(Reason),
-    /// The request may have reached its handler, or may yet; the answer won't come.
-    #[error("outcome unknown: {0}")]
+    /// No response will arrive, but the request may have reached its handler or may still do so.
+    #[error("call outcome unknown: {0}; retry only if the request is idempotent")]
     Indeterminate(Reason),
-    /// The deadline passed.
-    #[error("deadline passed {}", if *sent { "waiting for the answer" } else { "before the request was sent" })]
+    /// The call timed out.
+    #[error("deadline exceeded: {}", if *sent { "outcome unknown; retry only if idempotent" } else { "not sent" })]
     DeadlineExceeded {
-        /// Whether any byte of the request can have left this node.
+        /// Whether any part of the request may have left this node.
         sent: bool,
     },
-    /// The other end answered that it failed, or that it refuses.
-    #[error("refused by the peer: {0}")]
+    /// The peer responded with an error status.
+    #[error("peer returned an error ({effect}): {0}", effect = .0.effect())]
     Remote(Status),
-    /// The request's body is longer than [`body_max`](crate::Transport::body_max), or than what the peer takes. Nothing was
-    /// sent.
-    #[error("a body of {len} bytes is over the limit of {max}")]
+    /// The request body exceeds the local or the peer's [`body_max`](crate::Transport::body_max). Nothing was sent.
+    #[error("request not sent: body of {len} bytes exceeds the limit of {max}; split it")]
     TooLarge {
         /// The body's length in bytes.
         len: usize,
@@ -96,7 +102,7 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// Whether the request took effect.
+    /// Returns whether the request may have taken effect.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::NotSent(_) | Self::TooLarge { .. } | Self::DeadlineExceeded { sent: false } => {
@@ -108,129 +114,136 @@ impl CallError {
     }
 }
 
-/// What stood in the way of a message, or ended a connection.
+/// The cause of a failed call or a closed connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
 pub enum Reason {
-    /// The queue of this peer and lane is at its bound.
-    #[error("the queue to the peer is full")]
+    /// The send queue, or the limit on outstanding calls or streams to this peer, is full.
+    #[error("send queue is full or too many requests are in flight")]
     Full,
-    /// No address is known for the node, or it is the caller itself.
-    #[error("no such peer")]
+    /// The destination has no known address or is the local node.
+    #[error("destination is not a known peer")]
     UnknownPeer,
-    /// This transport has been shut down.
-    #[error("the transport is closed")]
+    /// The local transport has been shut down.
+    #[error("transport is shut down")]
     Closed,
-    /// The peer can't be reached, or the connection to it was lost.
-    #[error("the peer is disconnected")]
+    /// The peer is unreachable or the connection was lost.
+    #[error("peer is disconnected")]
     Disconnected,
-    /// The peer came back as another process, and the message was meant for the one before.
-    #[error("the peer has restarted")]
+    /// The peer restarted, and the message was addressed to its previous incarnation.
+    #[error("peer restarted")]
     PeerRestarted,
-    /// The peer sent what the protocol doesn't allow, or bytes were damaged on the way; the connection was
-    /// cut.
-    #[error("the peer broke the protocol")]
+    /// The connection was closed because the peer sent invalid data or data was corrupted in transit.
+    #[error("peer sent invalid or corrupted data")]
     ProtocolViolation,
-    /// The handshake ended in a refusal.
-    #[error("the handshake was refused: {0}")]
+    /// The handshake was rejected.
+    #[error("handshake rejected: {0}")]
     Refused(Refusal),
 }
 
-/// Why two nodes don't talk, though bytes pass between them. Retrying fast doesn't help: mostly someone has to
-/// change an address, a version or a limit.
+/// The reason for a rejected handshake.
+///
+/// The address is reachable, so fast retries do not help. Usually an operator must correct an address, version, limit
+/// or certificate.
+#[doc(alias = "handshake error")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// The other end belongs to another cluster.
-    #[error("the other end belongs to cluster {theirs}")]
+    /// The peer belongs to a different cluster.
+    #[error("peer belongs to a different cluster ({theirs}); check the address and cluster ID")]
     WrongCluster {
-        /// The cluster it belongs to.
+        /// The peer's cluster.
         theirs: ClusterId,
     },
-    /// The address leads to another node than the one that was dialled.
-    #[error("the address leads to node {theirs}")]
+    /// A different node is listening at the peer's address.
+    #[error("node ID mismatch (the other end is node {theirs}); check the peer addresses")]
     WrongNode {
-        /// The node that is there.
+        /// The node at the other end.
         theirs: NodeId,
     },
-    /// The address leads back to the dialling node itself, or to one that claims its name.
-    #[error("the address leads to this node itself")]
+    /// The address leads to the local node, or to another process with its node ID.
+    #[error("peer has this node's own ID; check the address and that node IDs are unique")]
     Itself,
-    /// The ranges of protocol versions don't overlap.
-    #[error("the other end speaks versions {min} to {max}")]
+    /// The nodes share no wire protocol version.
+    #[error("peer supports only protocol versions {min} to {max}; upgrade the older node")]
     Version {
-        /// The lowest version it speaks.
+        /// The peer's lowest version.
         min: u16,
-        /// The highest version it speaks.
+        /// The peer's highest version.
         max: u16,
     },
-    /// The other end has met a later boot of this node: this process was replaced and hasn't stopped, or two have been
-    /// given one name.
-    #[error("the other end has met a later boot of this node")]
+    /// The peer has seen a newer incarnation of this node: this process was replaced, or two processes share a node ID.
+    #[error(
+        "a newer process has used the connecting node's ID; stop the duplicate, then restart the intended one"
+    )]
     OldBoot,
-    /// The address leads to a process of the peer that a later one has replaced, and that hasn't stopped.
-    #[error("the address leads to an old boot of the peer, {theirs}")]
+    /// The address leads to a superseded incarnation of the peer that is still running.
+    #[error(
+        "peer process (boot {theirs}) was superseded by a newer one; update the address or restart the peer"
+    )]
     Replaced {
-        /// The boot that is there.
+        /// The boot ID of the superseded process.
         theirs: BootId,
     },
-    /// The other end serves as many connections as it may, and this one's place, which is its node's and its class's,
-    /// isn't among them. A place may become free.
-    #[error("the other end has as many connections as it takes")]
+    /// The peer has reached its connection limit. A later attempt may succeed.
+    #[error("listener is at its connection limit; retry later or raise the limit")]
     Full,
-    /// The other end speaks a later version of the protocol, and refuses for a reason that this one doesn't know.
-    #[error("the other end has an objection that is unknown here, number {number}")]
+    /// A newer peer sent a rejection code that this version does not know.
+    #[error("unknown rejection code {number}; see the peer's log")]
     Unknown {
-        /// Which one.
+        /// The rejection code.
         number: u8,
     },
-    /// The other end doesn't speak this protocol at all.
-    #[error("the other end speaks another protocol")]
+    /// The other end does not use the quorate protocol.
+    #[error("peer does not use the quorate protocol; check the port and that TLS settings match")]
     NotQuorate,
-    /// One end doesn't accept the other's proof of who it is: mostly a certificate.
-    #[error("the proof of identity doesn't hold: {0}")]
+    /// Authentication failed on either side, usually because of a certificate.
+    #[error("authentication failed: {0}")]
     Untrusted(Mistrust),
 }
 
-/// What is wrong with a proof of identity. A transport without proofs never says any of these.
+/// An authentication failure, such as an invalid TLS certificate. Only authenticating transports report it.
+#[doc(alias = "authentication", alias = "certificate error")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
 pub enum Mistrust {
-    /// The other end's proof is good, but of another node than the one that it is dialled as or claims to be.
-    #[error("it belongs to another node")]
+    /// The peer's credential is valid but belongs to a different node.
+    #[error("peer certificate does not match its node ID; check the subject alternative name")]
     WrongName,
-    /// It is no longer valid, or this machine's clock is ahead.
-    #[error("it has expired")]
+    /// The peer's credential has expired, or the local clock is ahead.
+    #[error("peer certificate has expired; renew it or check the local clock")]
     Expired,
-    /// It isn't valid yet, or this machine's clock is behind.
-    #[error("it is not valid yet")]
+    /// The peer's credential is not yet valid, or the local clock is behind.
+    #[error("peer certificate is not valid yet; check the clocks")]
     NotYetValid,
-    /// Nobody who is trusted here vouches for it.
-    #[error("its issuer is not trusted")]
+    /// The peer's credential has no trusted issuer.
+    #[error("peer certificate has an untrusted issuer; check the root certificates")]
     UnknownIssuer,
-    /// Its issuer has taken it back.
-    #[error("it was revoked")]
+    /// The peer's credential was revoked.
+    #[error("peer certificate was revoked; issue a new one")]
     Revoked,
-    /// The other end gave none, or one end demands what the other can't give.
-    #[error("there is none")]
+    /// One side did not present a required credential.
+    #[error("a required certificate was not presented; configure one on both nodes")]
     Missing,
-    /// It is malformed, badly signed, or meant for another use.
-    #[error("it is not valid")]
+    /// The peer's credential is malformed, badly signed or issued for another purpose.
+    #[error("peer certificate is invalid; check its encoding, key usage and revocation list coverage")]
     Invalid,
-    /// The other end doesn't accept this node's proof; its own log says more.
-    #[error("the other end refuses ours")]
+    /// The peer rejected this node's credential.
+    #[error("peer rejected this node's certificate; see the peer's debug log")]
     OursRefused,
 }
 
-/// Why a protocol could not be registered.
+/// An error from registering a handler.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum RegisterError {
-    /// It has a handler already, whose [`Registration`](crate::Registration) is still alive.
-    #[error("protocol {0} has a handler already")]
+    /// The protocol already has a handler.
+    #[error(
+        "handler not registered: protocol {0} already has one; drop its `Registration` or use another ID"
+    )]
     Taken(ProtocolId),
     /// The transport has been shut down.
-    #[error("the transport is closed")]
+    #[error("handler not registered: transport is shut down")]
     Closed,
 }
 
@@ -241,7 +254,14 @@ impl RegisterError {
     }
 }
 
-/// A failure as the answering side states it.
+/// An error response to a call: a [`StatusCode`] and a description.
+///
+/// ```
+/// use quorate_transport::{Outcome, Status, StatusCode};
+///
+/// let status = Status::new(StatusCode::Rejected, "key is empty");
+/// assert_eq!(status.outcome(), Outcome::NotDone);
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[error("{code}: {text}")]
 pub struct Status {
@@ -250,10 +270,10 @@ pub struct Status {
 }
 
 impl Status {
-    /// The longest text in bytes; longer ones are cut at a character's border.
+    /// Maximum description length in bytes. Longer text is truncated at a character boundary.
     pub const TEXT_MAX: usize = 1024;
 
-    /// A status with an explanation for people.
+    /// Creates a status with a human-readable description.
     pub fn new(code: StatusCode, text: impl Into<String>) -> Self {
         let mut text = text.into();
         let mut end = text.len().min(Self::TEXT_MAX);
@@ -264,17 +284,21 @@ impl Status {
         Self { code, text }
     }
 
-    /// What kind of failure it is.
+    fn effect(&self) -> &'static str {
+        if self.outcome() == Outcome::NotDone { "no effect" } else { "outcome unknown" }
+    }
+
+    /// Returns the status code.
     pub const fn code(&self) -> StatusCode {
         self.code
     }
 
-    /// The explanation, at most [`TEXT_MAX`](Self::TEXT_MAX) bytes long.
+    /// Returns the description.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Whether the request took effect.
+    /// Returns [`Outcome::Unknown`] for [`StatusCode::Failed`], and [`Outcome::NotDone`] otherwise.
     pub const fn outcome(&self) -> Outcome {
         match self.code {
             StatusCode::Failed => Outcome::Unknown,
@@ -283,24 +307,23 @@ impl Status {
     }
 }
 
-/// What kind of failure a [`Status`] is. The numbers are on the wire.
+/// The category of a [`Status`]. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 #[repr(u8)]
 pub enum StatusCode {
-    /// The handler failed part-way, or panicked: it may have had effects.
+    /// The handler failed or panicked. The request may have taken effect.
     Failed = 1,
-    /// The handler refused and did nothing.
+    /// The request was rejected and had no effect.
     Rejected = 2,
-    /// Too many calls of the protocol are in progress there; this one was not begun.
+    /// The peer reached a concurrency limit and did not start the call.
     Overloaded = 3,
-    /// No handler takes calls of this protocol there.
+    /// The peer has no call handler for the protocol.
     Unsupported = 4,
 }
 
 impl StatusCode {
-    /// The code with this number on the wire. An unknown one, of a newer peer, reads as
-    /// [`Failed`](Self::Failed): the outcome is then unknown, which is never wrong.
+    /// Decodes a wire value. Unknown values become [`Failed`](Self::Failed), which makes no claim about the outcome.
     pub const fn from_wire(number: u8) -> Self {
         match number {
             2 => Self::Rejected,

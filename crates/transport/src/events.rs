@@ -6,45 +6,44 @@ use tokio::sync::broadcast;
 
 use crate::{NodeIdentity, Reason, Refusal};
 
-/// A change in the reach of a peer.
+/// A change in a peer's connectivity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum PeerEvent {
-    /// Messages to the peer now have a way to go.
+    /// The peer is connected.
     Up {
-        /// Who is there.
+        /// The connected peer.
         peer: NodeIdentity,
     },
-    /// The way to the peer is gone.
+    /// The peer is no longer connected.
     Down {
-        /// Who was there.
+        /// The peer that was connected.
         peer: NodeIdentity,
-        /// Why.
+        /// The cause.
         why: Reason,
     },
-    /// The address of a peer was reached, but the two ends refuse to talk. Told once until that changes.
+    /// The handshake was rejected. Repeated rejections for the same reason emit one event.
     Refused {
         /// The peer that was dialled.
         node: NodeId,
-        /// Why.
+        /// The cause.
         why: Refusal,
     },
-    /// This listener was too slow, and has missed events. The present state follows, as at the beginning: whoever isn't told
-    /// as up there is down.
+    /// This subscriber lagged and lost events. The current state follows; treat peers without a new `Up` as down.
+    #[doc(alias = "lagged")]
     Missed {
-        /// How many, at least.
+        /// A lower bound on the number of lost events.
         count: u64,
     },
 }
 
-/// The reach of peers: first the present state, an [`Up`](PeerEvent::Up) or [`Refused`](PeerEvent::Refused) for each peer
-/// that is up or refuses, and then every change.
+/// A subscription to peer connectivity events.
 ///
-/// So a program can wait for a peer before it calls it for the first time:
+/// It first yields the current state, as one [`Up`](PeerEvent::Up) or [`Refused`](PeerEvent::Refused) per such peer,
+/// and then the changes. To wait for a peer before the first call:
 ///
 /// ```
-/// use quorate_core::{ClusterId, NodeId};
-/// use quorate_transport::{MemoryNetwork, PeerEvent, Transport};
+/// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, PeerEvent, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
@@ -58,23 +57,22 @@ pub enum PeerEvent {
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// They are hints for people and failure detectors, not facts to build safety on: a peer that is up may be
-/// gone before the event is read.
+/// Events are hints. Do not base safety on them: a peer may fail before its `Up` is read.
 #[derive(Debug)]
 pub struct PeerEvents {
     present: VecDeque<PeerEvent>,
     changes: Option<broadcast::Receiver<PeerEvent>>,
-    /// Where to ask for the present state again.
+    /// Used to resubscribe after lagging.
     told: Weak<Told>,
 }
 
 impl PeerEvents {
-    /// No events, ended from the start: for transports that can't tell.
+    /// Returns an empty subscription, for transports that do not track connectivity.
     pub const fn none() -> Self {
         Self { present: VecDeque::new(), changes: None, told: Weak::new() }
     }
 
-    /// The next event; `None` once the transport is gone.
+    /// Waits for the next event. Returns `None` after the transport is dropped.
     ///
     /// # Cancel safety
     ///
@@ -99,27 +97,27 @@ impl PeerEvents {
     }
 }
 
-/// For transports: where peer events are told, to any number of listeners. Clones share them.
+/// Broadcasts [`PeerEvent`]s, for transport implementers. Clones share the subscribers.
 #[derive(Clone, Debug)]
 pub struct PeerEventSender(Arc<Told>);
 
 #[derive(Debug)]
 struct Told {
     changes: broadcast::Sender<PeerEvent>,
-    /// The last word on each peer that is up or refuses. Locked while a change is told, so that no listener misses one or
-    /// hears it twice.
+    /// The latest event of each connected or rejected peer. Locked while emitting, so that a new subscriber sees each
+    /// change exactly once.
     present: Mutex<BTreeMap<NodeId, PeerEvent>>,
 }
 
 impl PeerEventSender {
-    /// A sender that keeps up to `capacity` events (at least one) for listeners that are behind.
+    /// Creates a sender that buffers `capacity` events for slow subscribers. The capacity is clamped to 1..=65,536.
     pub fn new(capacity: usize) -> Self {
         let changes = broadcast::Sender::new(capacity.clamp(1, 1 << 16));
         Self(Arc::new(Told { changes, present: Mutex::default() }))
     }
 
-    /// Tells an event to those who listen now, and keeps what it says of a peer for those who will. Waits for nothing but a
-    /// short lock.
+    /// Emits an event and records the peer's state for future subscribers. Does not wait for subscribers.
+    #[doc(alias = "emit")]
     pub fn tell(&self, event: PeerEvent) {
         let mut present = self.0.lock();
         match event {
@@ -132,11 +130,11 @@ impl PeerEventSender {
             }
             PeerEvent::Missed { .. } => {}
         }
-        // An error only says that nobody listens.
+        // Fails only if there are no subscribers.
         let _ = self.0.changes.send(event);
     }
 
-    /// Forgets that a peer refuses, because it can't be reached at all any more or isn't wanted. Nobody is told.
+    /// Clears a recorded rejection without emitting an event. Call it when the peer becomes unreachable or is removed.
     pub fn forget_refusal(&self, node: NodeId) {
         let mut present = self.0.lock();
         if matches!(present.get(&node), Some(PeerEvent::Refused { .. })) {
@@ -144,7 +142,8 @@ impl PeerEventSender {
         }
     }
 
-    /// A new listener, who hears of the present state first.
+    /// Subscribes to the current state and later changes.
+    #[doc(alias = "subscribe")]
     pub fn listen(&self) -> PeerEvents {
         self.0.listen()
     }

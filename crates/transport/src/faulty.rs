@@ -1,4 +1,4 @@
-//! Faults at will, over any transport.
+//! Fault injection for any transport.
 
 mod calls;
 mod fate;
@@ -23,13 +23,14 @@ use crate::{
     SendError, Transport,
 };
 
-/// Any transport with faults: loss, duplication, delay, reordering, corruption, cuts one way or both, and limited
-/// bandwidth. For all peers or for some, changeable while it runs, and drawn from a seed.
+/// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and bandwidth
+/// limits.
+///
+/// Faults are seeded, apply to all peers or to single ones, and can change at run time.
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_core::{ClusterId, NodeId};
-/// use quorate_transport::{Cut, Faults, Faulty, MemoryNetwork, Message, ProtocolId, Transport};
+/// use quorate_transport::{ClusterId, Cut, Faults, Faulty, MemoryNetwork, Message, NodeId, ProtocolId, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
@@ -38,67 +39,67 @@ use crate::{
 /// let mut faults = Faults::default();
 /// faults.cut = Cut::Outbound;
 /// one.set(faults);
-/// // Nobody is told that it is lost.
-/// one.try_send(NodeId::new(2), Message::new(ProtocolId::USER, "into the void"))?;
+/// // The message is dropped silently.
+/// one.try_send(NodeId::new(2), Message::new(ProtocolId::USER, "ping"))?;
 /// assert_eq!(one.counts().lost, 1);
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// # What is touched
+/// # Scope
 ///
-/// Everything that this node sends, its calls both ways, and, by a cut, what others send to it and what it answers. What
-/// passes untouched goes straight to the transport underneath. Decorate every node for faults everywhere.
+/// Faults affect this node's outgoing messages, its requests and their responses. Only partitions ([`Cut`]) also affect
+/// traffic that peers initiate. Wrap each node to inject faults everywhere.
 ///
-/// Outcomes stay honest. A lost request or answer leaves its call waiting, until the deadline
-/// ([`CallError::DeadlineExceeded`]) or, without one, until [`FaultyConfig::give_up`] has passed
-/// ([`CallError::Indeterminate`]). What is held back is lost when the peer goes down or comes back as another boot, as
-/// far as the transport underneath tells events; it never reaches the later boot.
+/// If a request or response is lost, this node's call waits until its deadline ([`CallError::DeadlineExceeded`]) or,
+/// without one, for [`FaultyConfig::give_up`] ([`CallError::Indeterminate`]). A peer's call into a partition waits
+/// until its own deadline or until the connection closes. Delayed messages are dropped when the peer disconnects or
+/// restarts, provided that the inner transport emits peer events.
 ///
-/// Of the contract, loss and duplication break clause 4, reordering clause 5 and corruption clause 3; delays and
-/// bandwidth break none. One thing is different while messages are held back or lost: one to a stranger is taken
-/// before anyone can know, unless faults are set for peers by name.
+/// Loss and duplication violate clause 4 of the contract, reordering clause 5, and corruption clause 3. A delayed or
+/// dropped message to an unknown peer is accepted instead of rejected; per-peer faults avoid this.
 ///
-/// # Costs
+/// # Cost and determinism
 ///
-/// Without faults, a lock for each message. Time is tokio's, to the millisecond, so a paused clock works: with a
-/// single-threaded runtime, the same seed gives the same faults. Queues are bounded by [`FaultyConfig`].
+/// Without faults, the wrapper only adds locking. Delays use Tokio's millisecond timer. On a single-threaded runtime
+/// with a paused clock, the same seed produces the same faults. [`FaultyConfig`] bounds the queues.
+#[doc(alias = "fault injection", alias = "chaos")]
 #[derive(Debug)]
 pub struct Faulty {
     shared: Arc<Shared>,
 }
 
 impl Faulty {
-    /// A transport without faults yet, whose draws follow from `seed`.
+    /// Wraps `inner` with no faults enabled. `seed` determines the random choices.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime: what is held back is kept by a task on it.
+    /// If called outside a Tokio runtime.
     pub fn new(inner: Arc<dyn Transport>, seed: u64) -> Self {
         Self::with_config(inner, FaultyConfig { seed, ..FaultyConfig::default() })
     }
 
-    /// As [`new`](Self::new), with other bounds.
+    /// Like [`new`](Self::new), with custom limits.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime.
+    /// If called outside a Tokio runtime.
     pub fn with_config(inner: Arc<dyn Transport>, config: FaultyConfig) -> Self {
         Self { shared: Shared::start(inner, config) }
     }
 
-    /// Sets the faults of all peers that have none of their own.
+    /// Sets the faults for peers without a per-peer setting.
     pub fn set(&self, faults: Faults) {
         self.shared.lock().faults = faults;
         self.shared.changed.notify_one();
     }
 
-    /// Gives a peer faults of its own.
+    /// Overrides the faults for one peer.
     pub fn set_peer(&self, peer: NodeId, faults: Faults) {
         self.shared.lock().peers.insert(peer, faults);
         self.shared.changed.notify_one();
     }
 
-    /// Cuts both ways to these peers, and leaves their other faults as they are.
+    /// Partitions this node from the given peers in both directions. Their other faults are kept.
     pub fn partition(&self, from: impl IntoIterator<Item = NodeId>) {
         let mut state = self.shared.lock();
         for peer in from {
@@ -107,7 +108,7 @@ impl Faulty {
         }
     }
 
-    /// Takes all faults away. What is held back goes on its way; what is lost stays lost.
+    /// Removes all faults. Delayed messages are still delivered.
     pub fn heal(&self) {
         let mut state = self.shared.lock();
         state.faults = Faults::default();
@@ -116,17 +117,17 @@ impl Faulty {
         self.shared.changed.notify_one();
     }
 
-    /// The faults of a peer.
+    /// Returns the faults in effect for a peer.
     pub fn faults(&self, peer: NodeId) -> Faults {
         self.shared.lock().faults_of(peer)
     }
 
-    /// How often each fault has struck so far.
+    /// Returns the number of faults injected so far.
     pub fn counts(&self) -> FaultCounts {
         self.shared.lock().counts
     }
 
-    /// What the transport underneath refuses at once, whatever the faults.
+    /// Whether the inner transport would reject the message immediately.
     fn is_refused(&self, to: NodeId, message: &Message) -> bool {
         to == self.shared.inner.local().node || message.body.len() > self.shared.inner.body_max()
     }

@@ -5,67 +5,83 @@ use bytes::Bytes;
 
 use crate::{Body, Lane, NodeIdentity, ProtocolId, Status, StatusCode};
 
-/// What takes the messages of a protocol in.
+/// Receives the messages and calls of one protocol.
 ///
-/// Both methods have defaults, so a protocol implements only the half that it uses. A handler that panics
-/// harms its own message alone: the transport carries on, and the caller is told
+/// Implement either method or both. A panic affects only the message being handled, and its caller receives
 /// [`StatusCode::Failed`].
+///
+/// ```
+/// use quorate_transport::{Handler, Incoming, NodeIdentity};
+/// use tokio::sync::mpsc;
+///
+/// /// Passes one-way messages to another task.
+/// struct Inbox(mpsc::Sender<Incoming>);
+///
+/// impl Handler for Inbox {
+///     fn on_message(&self, _from: NodeIdentity, message: Incoming) {
+///         // Drop the message if the task is behind. Blocking would stall the connection.
+///         let _ = self.0.try_send(message);
+///     }
+/// }
+/// ```
+#[doc(alias = "service")]
 #[async_trait]
 pub trait Handler: Send + Sync + 'static {
-    /// Takes a one-way message.
+    /// Handles a one-way message. The default drops it.
     ///
-    /// Called in the order of sending for each (peer, lane), by the task that reads the connection: it must
-    /// not block, and should hand longer work over through a bounded queue of its own. What it can't take it
-    /// drops; one-way messages may always be lost.
+    /// Runs on the connection's read task, in send order per peer and lane, and must not block. Pass longer work to a
+    /// bounded queue and drop the message if that is full.
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let _ = (from, message);
     }
 
-    /// Answers a call.
+    /// Handles a request and returns the response. The default returns [`StatusCode::Unsupported`].
+    ///
+    /// The first poll may run on the connection's read task to avoid a spawn, so it must not block.
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped when the caller gives up, when the deadline passes and when the connection is
-    /// lost: at any `.await`. Work that must not be cut in half is to be handed to another task.
-    ///
-    /// The first poll may run on the task that reads the connection, so that an answer that needs no waiting
-    /// costs no task: the code before the first `.await` must not block.
+    /// The future can be dropped at any `.await`: on cancellation, at the deadline or on connection loss. Move work
+    /// that must complete to another task.
     ///
     /// # Errors
     ///
-    /// A [`Status`] reaches the caller as it is. [`StatusCode::Rejected`] promises that nothing was done.
+    /// The [`Status`] reaches the caller unchanged. Return [`StatusCode::Failed`] if the request may have taken effect;
+    /// the other codes tell the caller that it did not.
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         let _ = from;
-        Err(Status::new(StatusCode::Unsupported, format!("protocol {} takes no calls", call.protocol)))
+        Err(Status::new(
+            StatusCode::Unsupported,
+            format!("protocol {} accepts only one-way messages", call.protocol),
+        ))
     }
 }
 
-/// A message that has arrived.
+/// A received message or request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Incoming {
-    /// The protocol it was sent to.
+    /// The destination protocol.
     pub protocol: ProtocolId,
     /// The instance of the protocol.
     pub channel: u64,
-    /// The lane it came by.
+    /// The lane that carried the message.
     pub lane: Lane,
-    /// What remained of its deadline when it arrived; `None` if it has none.
+    /// The time remaining on arrival, or `None` if there is no deadline.
     pub deadline: Option<Duration>,
-    /// The bytes, in one piece. They may be a slice of a larger read, whose memory they keep from being freed:
-    /// copy what is short and kept for long.
+    /// The body. It may keep a larger read buffer alive, so copy small values that you keep for long.
     pub body: Bytes,
 }
 
 impl Incoming {
-    /// For transports: what arrived, on channel 0 and the normal lane, without a deadline.
+    /// Creates a received message on channel 0 and the normal lane, without a deadline.
     pub const fn new(protocol: ProtocolId, body: Bytes) -> Self {
         Self { protocol, channel: 0, lane: Lane::Normal, deadline: None, body }
     }
 }
 
 impl From<crate::Message> for Incoming {
-    /// What the receiver sees of a message that took no time to travel. Joins the body's chunks.
+    /// Joins the body's chunks and leaves the deadline unchanged.
     fn from(message: crate::Message) -> Self {
         let crate::Message { protocol, channel, lane, deadline, body } = message;
         Self { protocol, channel, lane, deadline, body: body.into_bytes() }

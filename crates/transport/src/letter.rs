@@ -8,12 +8,12 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{CallError, Incoming, Message, NodeIdentity, Reason, Registry, Status, StatusCode};
 
-/// For transports whose queues lie in the process of the receiver: a message on its way, with its deadline and, for a
-/// call, the way back. What the contract demands of the two ends of a call is in here, whatever the queue.
+/// An in-process message envelope, for transport implementers.
 ///
-/// The sender makes it and puts it into a queue; the receiver [opens](Self::open) it. One that is dropped in between
-/// ends its call as not sent, and one that is dropped later, as indeterminate. The example `custom_transport` is a whole
-/// transport made of this and a queue.
+/// It implements deadlines, cancellation and outcome reporting over any in-process queue. The sender queues it and the
+/// receiver [opens](Self::open) it. Dropping it unopened fails the call with [`CallError::NotSent`]. It cannot be
+/// serialized. The `custom_transport` example builds a complete transport on it.
+#[doc(alias = "envelope")]
 #[derive(Debug)]
 pub struct Letter {
     message: Message,
@@ -22,13 +22,13 @@ pub struct Letter {
 }
 
 impl Letter {
-    /// A one-way message.
+    /// Wraps a one-way message and starts its deadline.
     pub fn one_way(message: Message) -> Self {
         let expires = expiry(&message);
         Self { message, expires, pending: None }
     }
 
-    /// A request, and where its answer is waited for.
+    /// Wraps a request and starts its deadline. The [`Reply`] receives the response.
     ///
     /// # Errors
     ///
@@ -44,21 +44,25 @@ impl Letter {
         Ok((Self { message, expires, pending: Some(pending) }, Reply { answered, expires, sent }))
     }
 
-    /// What is in it.
+    /// Returns the message.
     pub const fn message(&self) -> &Message {
         &self.message
     }
 
-    /// Takes it apart again, to hand the message back to its sender. Its call, if any, ends as not sent.
+    /// Unwraps the message. Its call, if any, fails with [`CallError::NotSent`].
     pub fn into_message(self) -> Message {
         self.message
     }
 
-    /// Gives it to its handler: a one-way message at once, and a request when the returned future is polled, which is
-    /// for a task of its own. Nothing is returned for a call whose caller has gone or whose deadline has passed.
+    /// Dispatches the message to its handler.
     ///
-    /// Dropping the future ends the call as indeterminate, and the handler with it. An answer of more than `body_max`
-    /// bytes becomes a failure.
+    /// For a request, returns a future that runs the handler; spawn it. Returns `None` after delivering a one-way
+    /// message, and for an expired or cancelled one. A response over `body_max` bytes becomes [`StatusCode::Failed`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the handler and fails the call with [`CallError::Indeterminate`].
+    #[doc(alias = "dispatch")]
     pub fn open(
         self,
         from: NodeIdentity,
@@ -91,7 +95,7 @@ impl Letter {
             };
             let result = match answer {
                 Ok(body) if body.len() > body_max => {
-                    let text = format!("an answer of {} bytes is over the limit of {body_max}", body.len());
+                    let text = format!("response of {} bytes exceeds the limit of {body_max}", body.len());
                     Err(CallError::Remote(Status::new(StatusCode::Failed, text)))
                 }
                 Ok(body) => Ok(body.into_bytes()),
@@ -102,18 +106,17 @@ impl Letter {
     }
 }
 
-/// The answer to a call, still at the end where it was worked out. Dropping it loses it: the caller hears that the outcome
-/// is unknown.
+/// A response that has not been sent yet. Dropping it fails the call with [`CallError::Indeterminate`].
 #[derive(Debug)]
-#[must_use = "an answer that isn't sent is lost"]
+#[must_use = "call `send` to deliver the response"]
 pub struct Answered {
     pending: Pending,
-    /// None if nobody waits for it.
+    /// `None` if the call was cancelled.
     result: Option<Result<Bytes, CallError>>,
 }
 
 impl Answered {
-    /// Gives the answer to the caller, if that still waits.
+    /// Sends the response if the caller is still waiting.
     pub fn send(mut self) {
         if let Some(result) = self.result.take() {
             self.pending.finish(result);
@@ -121,7 +124,7 @@ impl Answered {
     }
 }
 
-/// Where the caller of a [`Letter`] waits. Dropping it cancels the call.
+/// The pending response to a [`Letter`]. Dropping it cancels the call.
 #[derive(Debug)]
 pub struct Reply {
     answered: oneshot::Receiver<Result<Bytes, CallError>>,
@@ -130,7 +133,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Waits for the answer, and no longer than until the deadline.
+    /// Waits for the response or the deadline.
     ///
     /// # Cancel safety
     ///
@@ -138,7 +141,7 @@ impl Reply {
     ///
     /// # Errors
     ///
-    /// What [`Transport::call`](crate::Transport::call) says.
+    /// The same as [`Transport::call`](crate::Transport::call).
     pub async fn wait(mut self) -> Result<Bytes, CallError> {
         let ended = match self.expires {
             None => (&mut self.answered).await,
@@ -151,7 +154,7 @@ impl Reply {
     }
 }
 
-/// The callee's side of a call. Dropping it without an answer ends the call honestly.
+/// The receiver's side of a call. Dropping it fails the call with the correct outcome.
 #[derive(Debug)]
 struct Pending {
     answer: Option<oneshot::Sender<Result<Bytes, CallError>>>,
@@ -188,7 +191,7 @@ impl Drop for Pending {
     }
 }
 
-/// Whether a call is still in its queue, has left it, or has been withdrawn before it could: decided once.
+/// Decides atomically whether a queued call is dispatched or withdrawn.
 #[derive(Clone, Debug, Default)]
 struct Sent(Arc<AtomicU8>);
 
@@ -215,7 +218,7 @@ const QUEUED: u8 = 0;
 const SENT: u8 = 1;
 const WITHDRAWN: u8 = 2;
 
-/// When a message stops being worth anything; `None` for never.
+/// The message's absolute deadline, if any.
 fn expiry(message: &Message) -> Option<Instant> {
     message.deadline.and_then(|deadline| Instant::now().checked_add(deadline))
 }

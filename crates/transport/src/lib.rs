@@ -1,4 +1,27 @@
-#![doc = include_str!("../README.md")]
+//! One-way messages and request/response (RPC) between cluster nodes, with deadlines, priorities and backpressure.
+//!
+//! Send a [`Message`] through a [`Transport`] and receive it in a [`Handler`]. Delivery is at most once, and a
+//! [`CallError`] says whether a retry is safe. [`Transport`] documents the full contract. For TCP, TLS and QUIC, use
+//! the `quorate-net` crate.
+//!
+//! # Example
+//!
+#![doc = concat!("```\n", include_str!("../examples/hello_transport.rs"), "```")]
+//!
+//! # Features
+//!
+//! | Feature | Enables |
+//! |---|---|
+//! | `memory` (default) | `MemoryNetwork`, with controllable partitions and restarts |
+//! | `bincode` (default), `postcard` | The serde codecs `Bincode` and `Postcard` |
+//! | `codec` | Only the `Codec` trait |
+//! | `faulty` | `Faulty`, for fault injection |
+//! | `metrics`, `tracing` | `Metered` and `Traced` |
+//! | `letter` | `Letter`, the envelope for in-process transports |
+//! | `conformance` | The test kit for transport implementations |
+//!
+//! The crate's `README.md` covers installation and limits, `docs/tutorial.md` shows how to write a transport, and
+//! `docs/design.md` explains the design.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -71,3 +94,11 @@ pub use traced::Traced;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
+
+#[cfg(all(doctest, feature = "memory"))]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+#[cfg(all(doctest, feature = "conformance"))]
+#[doc = include_str!("../docs/tutorial.md")]
+struct Tutorial;

@@ -1,4 +1,4 @@
-//! A network inside one process: for tests, and for clusters that live in one process.
+//! An in-process network for tests and single-process clusters.
 
 mod link;
 mod network;
@@ -16,9 +16,7 @@ use crate::{
     Registration, SendError, Transport,
 };
 
-/// A node's end of a [`MemoryNetwork`].
-///
-/// Dropping it takes the node off the network, as a crash would.
+/// One node's [`Transport`] on a [`MemoryNetwork`]. Dropping it simulates a crash.
 #[derive(Debug)]
 pub struct MemoryTransport {
     member: Arc<Member>,

@@ -5,19 +5,20 @@ use quorate_core::{BootId, ClusterId, NodeId};
 
 use crate::Body;
 
-/// Who is at one end of a transport: which node of which cluster, in which run of its process.
+/// Identifies one process incarnation of a node in a cluster.
+#[doc(alias = "incarnation")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeIdentity {
-    /// The cluster; nodes of different clusters refuse to talk.
+    /// The cluster ID. Nodes of different clusters do not connect.
     pub cluster: ClusterId,
-    /// The member.
+    /// The node ID, which is stable across restarts.
     pub node: NodeId,
-    /// The run of its process, new at each start.
+    /// The process incarnation, which changes on each start.
     pub boot: BootId,
 }
 
 impl NodeIdentity {
-    /// An identity of its three parts.
+    /// Creates an identity.
     pub const fn new(cluster: ClusterId, node: NodeId, boot: BootId) -> Self {
         Self { cluster, node, boot }
     }
@@ -30,23 +31,23 @@ impl fmt::Display for NodeIdentity {
     }
 }
 
-/// Which protocol a message belongs to, and so which [`Handler`](crate::Handler) takes it.
+/// The number that routes a message to its [`Handler`](crate::Handler).
 ///
-/// 0x0001 to 0x00ff are this workspace's, 0x8000 and above are for applications, the rest is for other
-/// libraries. One constant a protocol, for ever: the number is on the wire.
+/// `0x0001` to `0x00ff` are reserved for quorate, `0x8000` and above for applications, and the rest for other
+/// libraries. The number is sent on the wire, so keep it stable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtocolId(u16);
 
 impl ProtocolId {
-    /// Where the numbers for applications start.
+    /// The first application protocol ID, `0x8000`.
     pub const USER: Self = Self(0x8000);
 
-    /// Wraps a number.
+    /// Creates a protocol ID.
     pub const fn new(id: u16) -> Self {
         Self(id)
     }
 
-    /// The number.
+    /// Returns the numeric value.
     pub const fn get(self) -> u16 {
         self.0
     }
@@ -64,23 +65,24 @@ impl fmt::Debug for ProtocolId {
     }
 }
 
-/// How urgent a message is. Each lane has its own bounded queue to each peer and its own order.
+/// A message's priority class. Each lane has its own bounded queue per peer; order holds only within a lane.
+#[doc(alias = "priority", alias = "QoS")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Lane {
-    /// Heartbeats, votes, leases: small, and harmful when late. Goes before anything else.
+    /// Highest priority, for small latency-sensitive messages: heartbeats, votes and leases.
     Control,
-    /// Requests, replies, log entries.
+    /// The default, for requests, responses and log entries.
     #[default]
     Normal,
-    /// Snapshots and repair, in chunks. Goes beside the other two and must not delay them.
+    /// Background transfers that must not delay the other lanes, such as snapshot chunks and repair.
     Bulk,
 }
 
 impl Lane {
-    /// All lanes, the most urgent first.
+    /// All lanes, highest priority first.
     pub const ALL: [Self; 3] = [Self::Control, Self::Normal, Self::Bulk];
 
-    /// The lane's place in [`ALL`](Self::ALL), which is also its number on the wire.
+    /// Returns the lane's index in [`ALL`](Self::ALL), which is also its wire value.
     pub const fn index(self) -> usize {
         match self {
             Self::Control => 0,
@@ -89,7 +91,7 @@ impl Lane {
         }
     }
 
-    /// The lane with this number; `None` above 2.
+    /// Returns the lane at `index`, or `None` if `index` exceeds 2.
     pub const fn from_index(index: usize) -> Option<Self> {
         match index {
             0 => Some(Self::Control),
@@ -100,8 +102,7 @@ impl Lane {
     }
 }
 
-/// What is sent: one way by [`try_send`](crate::Transport::try_send), or with an answer by
-/// [`call`](crate::Transport::call).
+/// An outgoing message for [`try_send`](crate::Transport::try_send) or [`call`](crate::Transport::call).
 ///
 /// ```
 /// use std::time::Duration;
@@ -116,43 +117,44 @@ impl Lane {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Message {
-    /// Who takes it at the other end.
+    /// Selects the handler on the receiving node.
     pub protocol: ProtocolId,
-    /// Which instance of the protocol: a raft group, a queue. Carried, never interpreted.
+    /// Identifies an instance of the protocol, such as a Raft group. The transport does not interpret it.
     pub channel: u64,
-    /// How urgent it is.
+    /// The priority class.
     pub lane: Lane,
-    /// How long from the moment of sending it is worth anything; `None` for as long as the connection lasts.
+    /// The timeout, measured from sending, or `None` for no limit.
     ///
-    /// A one-way message past it may be thrown away before it is sent. A call past it ends with
-    /// [`CallError::DeadlineExceeded`](crate::CallError::DeadlineExceeded), and its handler is dropped. It
-    /// travels as remaining time, so clocks need not agree; time spent in the network isn't counted off.
+    /// An expired one-way message may be dropped. An expired call fails with
+    /// [`CallError::DeadlineExceeded`](crate::CallError::DeadlineExceeded) and its handler is dropped. The remaining
+    /// time is transmitted, so clocks need not agree. The receiver does not subtract network latency.
     pub deadline: Option<Duration>,
-    /// The bytes.
+    /// The payload.
     pub body: Body,
 }
 
 impl Message {
-    /// A message on channel 0 and the normal lane, without a deadline.
+    /// Creates a message on channel 0 and the normal lane, without a deadline.
     pub fn new(protocol: ProtocolId, body: impl Into<Body>) -> Self {
         Self { protocol, channel: 0, lane: Lane::Normal, deadline: None, body: body.into() }
     }
 
-    /// The same message on another channel.
+    /// Sets the channel.
     #[must_use]
     pub fn on_channel(mut self, channel: u64) -> Self {
         self.channel = channel;
         self
     }
 
-    /// The same message on another lane.
+    /// Sets the lane.
     #[must_use]
     pub fn on_lane(mut self, lane: Lane) -> Self {
         self.lane = lane;
         self
     }
 
-    /// The same message with a deadline, counted from the moment it is sent.
+    /// Sets the [`deadline`](Self::deadline), measured from sending.
+    #[doc(alias = "timeout")]
     #[must_use]
     pub fn within(mut self, deadline: Duration) -> Self {
         self.deadline = Some(deadline);

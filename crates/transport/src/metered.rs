@@ -14,12 +14,11 @@ use crate::{
     RegisterError, Registration, SendError, Status, Transport,
 };
 
-/// Any transport, counted and timed through the `metrics` facade.
+/// Records metrics for any [`Transport`] through the `metrics` crate.
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_core::{ClusterId, NodeId};
-/// use quorate_transport::{MemoryNetwork, Metered, Transport};
+/// use quorate_transport::{ClusterId, MemoryNetwork, Metered, NodeId, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
@@ -28,22 +27,28 @@ use crate::{
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// | metric | kind | unit | labels | what |
-/// |---|---|---|---|---|
-/// | `quorate_transport_messages_sent_total` | counter | messages | `peer`, `lane` | one-way messages that were taken |
-/// | `quorate_transport_bytes_sent_total` | counter | bytes | `peer`, `lane` | bodies of messages that were taken, and of requests |
-/// | `quorate_transport_messages_refused_total` | counter | messages | `peer`, `reason` | one-way messages handed back: `full`, `unknown_peer`, `too_large`, `disconnected`, `closed` |
-/// | `quorate_transport_messages_received_total` | counter | messages | `peer`, `lane` | one-way messages that came |
-/// | `quorate_transport_bytes_received_total` | counter | bytes | `peer`, `lane` | bodies of what came: messages and requests |
-/// | `quorate_transport_calls_in_flight` | gauge | calls | `peer` | calls of this node under way |
-/// | `quorate_transport_call_seconds` | histogram | seconds | `peer`, `result` | how long a call took: `ok`, `not_sent`, `indeterminate`, `deadline`, `failed`, `rejected`, `overloaded`, `unsupported`, `too_large`, `cancelled` |
-/// | `quorate_transport_calls_answering` | gauge | calls | `peer` | calls of the peer that this node is answering |
-/// | `quorate_transport_peer_up` | gauge | 0 or 1 | `peer` | whether the peer can be reached, as the transport tells |
-/// | `quorate_transport_peer_changes_total` | counter | changes | `peer`, `to` | changes of that: `up`, `down`, `refused` |
+/// | Metric | Type | Labels | Meaning |
+/// |---|---|---|---|
+/// | `quorate_transport_messages_sent_total` | counter | `peer`, `lane` | One-way messages queued |
+/// | `quorate_transport_bytes_sent_total` | counter | `peer`, `lane` | Body bytes of queued messages and requests |
+/// | `quorate_transport_messages_refused_total` | counter | `peer`, `reason` | One-way messages not sent |
+/// | `quorate_transport_messages_received_total` | counter | `peer`, `lane` | One-way messages received |
+/// | `quorate_transport_bytes_received_total` | counter | `peer`, `lane` | Body bytes of messages and requests |
+/// | `quorate_transport_calls_in_flight` | gauge | `peer` | Outgoing calls in flight |
+/// | `quorate_transport_call_seconds` | histogram | `peer`, `result` | Call latency |
+/// | `quorate_transport_calls_answering` | gauge | `peer` | Incoming calls being handled |
+/// | `quorate_transport_peer_up` | gauge | `peer` | 1 if connected, otherwise 0 |
+/// | `quorate_transport_peer_changes_total` | counter | `peer`, `to` | Transitions to `up`, `down` or `refused` |
 ///
-/// The recorder that is in force when a peer is first met is the one that hears of it. There are some twenty series
-/// a peer; a node that isn't a peer is counted under the label `unknown`. A message costs a read lock and two
-/// counters.
+/// - `reason` is `full`, `unknown_peer`, `too_large`, `disconnected` or `closed`.
+/// - `result` is `ok`, `not_sent`, `indeterminate`, `deadline`, `failed`, `rejected`, `overloaded`, `unsupported`,
+///   `too_large` or `cancelled`.
+/// - `peer` is the node ID. It is `unknown` for one-way messages to unknown peers, and for nodes beyond the first
+///   4,096.
+///
+/// Install the recorder first: most series are bound when a peer is first seen. Each peer has about twenty series. A
+/// message costs one read lock and two counter updates.
+#[doc(alias = "metrics", alias = "prometheus")]
 pub struct Metered {
     inner: Arc<dyn Transport>,
     meters: Arc<Meters>,
@@ -51,11 +56,11 @@ pub struct Metered {
 }
 
 impl Metered {
-    /// Counts what `inner` does from now on.
+    /// Wraps `inner` and spawns a task that tracks peer events.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime: the reach of peers is followed by a task on it.
+    /// If called outside a Tokio runtime.
     pub fn new(inner: Arc<dyn Transport>) -> Self {
         let meters = Arc::new(Meters::default());
         let watch = tokio::spawn(watch(inner.events(), meters.clone())).abort_handle();
@@ -147,7 +152,7 @@ impl Handler for MeteredHandler {
     }
 }
 
-/// Follows the reach of the peers.
+/// Tracks peer connectivity.
 async fn watch(mut events: PeerEvents, meters: Arc<Meters>) {
     while let Some(event) = events.next().await {
         let (node, up, to) = match event {
@@ -186,7 +191,7 @@ impl Meters {
         })
     }
 
-    /// Nobody is known to be up, until that is told again.
+    /// Marks all peers as down until their next `Up` event.
     fn all_down(&self) {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         peers.values().for_each(|meter| meter.up.set(0.0));
@@ -313,5 +318,5 @@ fn result(ended: &Result<Bytes, CallError>) -> &'static str {
     }
 }
 
-/// More peers than this share the label `unknown`, so that nobody fills the memory with names.
+/// Bounds label cardinality. Further peers share the label `unknown`.
 const PEERS_MAX: usize = 4096;

@@ -8,19 +8,20 @@ use std::task::Poll;
 
 use crate::{Body, Handler, Incoming, NodeIdentity, ProtocolId, RegisterError, Status, StatusCode};
 
-/// The claim on a protocol: while it lives, messages of the protocol go to the handler that it was given.
+/// A guard that unregisters a handler when dropped.
 ///
-/// Dropping it unregisters. A handler may still be running then; no new message reaches it.
+/// Handlers that are already running continue.
 #[must_use = "dropping the registration unregisters the handler at once"]
 pub struct Registration(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 impl Registration {
-    /// For transports: a claim that is given up by calling `unregister`.
+    /// Creates a guard that runs `unregister` when dropped. For transport implementers.
     pub fn new(unregister: impl FnOnce() + Send + Sync + 'static) -> Self {
         Self(Some(Box::new(unregister)))
     }
 
-    /// Leaves the handler registered for as long as the transport lives.
+    /// Detaches the guard, keeping the handler registered for the life of the transport.
+    #[doc(alias = "detach")]
     pub fn forever(mut self) {
         self.0 = None;
     }
@@ -40,10 +41,11 @@ impl fmt::Debug for Registration {
     }
 }
 
-/// For transports: the table of handlers, which also keeps a handler's panic and its overload away from
-/// everything else. Clones share one table.
+/// A handler dispatch table, for transport implementers.
 ///
-/// A look-up takes a read lock for some 20 ns; the lock is not held while a handler runs.
+/// It catches handler panics and limits concurrent calls per protocol. A lookup takes a read lock, which is released
+/// before the handler runs. Clones share the table.
+#[doc(alias = "dispatcher", alias = "router")]
 #[derive(Clone)]
 pub struct Registry {
     table: Arc<RwLock<Table>>,
@@ -63,17 +65,17 @@ struct Entry {
 }
 
 impl Registry {
-    /// A table whose protocols answer up to `calls_max` calls at a time each. A further one is refused as
+    /// Creates a table that allows `calls_max` concurrent calls per protocol. Further calls get
     /// [`StatusCode::Overloaded`].
     pub fn new(calls_max: usize) -> Self {
         Self { table: Arc::default(), calls_max }
     }
 
-    /// Gives a protocol its handler.
+    /// Registers the handler for a protocol.
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`] if it has one, [`RegisterError::Closed`] after [`close`](Self::close).
+    /// [`RegisterError::Taken`] if it already has one, or [`RegisterError::Closed`] after [`close`](Self::close).
     pub fn register(
         &self,
         protocol: ProtocolId,
@@ -97,18 +99,19 @@ impl Registry {
         }))
     }
 
-    /// Gives a one-way message to its handler, if there is one.
+    /// Dispatches a one-way message, or drops it if the protocol has no handler.
     pub fn deliver(&self, from: NodeIdentity, message: Incoming) {
         let Some(entry) = self.entry(message.protocol) else { return };
-        // What a handler leaves behind when it panics is its own affair: it is behind a shared reference.
-        // The panic has been reported by the panic hook.
+        // The handler is responsible for its own state after a panic. The panic hook has already reported it.
         let _ = catch_unwind(AssertUnwindSafe(|| entry.handler.on_message(from, message)));
     }
 
-    /// Has a call answered. The handler runs inside the returned future; dropping that drops the handler.
+    /// Dispatches a request. The returned future runs the handler, and dropping it cancels the handler.
     ///
-    /// A missing handler, an overload and a panic are answered as the contract demands, and after [`close`](Self::close) every
-    /// call is [`StatusCode::Rejected`].
+    /// # Errors
+    ///
+    /// The handler's status, or [`StatusCode::Unsupported`] without a handler, [`StatusCode::Overloaded`] at the limit,
+    /// [`StatusCode::Failed`] after a panic, or [`StatusCode::Rejected`] after [`close`](Self::close).
     pub fn answer(
         &self,
         from: NodeIdentity,
@@ -116,13 +119,16 @@ impl Registry {
     ) -> impl Future<Output = Result<Body, Status>> + Send + use<> {
         let permit = match self.entry(call.protocol) {
             // A connection may outlive the table for a moment.
-            None if self.read().closed => Err(Status::new(StatusCode::Rejected, "the node is leaving")),
+            None if self.read().closed => Err(Status::new(StatusCode::Rejected, "the node is shutting down")),
             None => {
                 let text = format!("protocol {} has no handler", call.protocol);
                 Err(Status::new(StatusCode::Unsupported, text))
             }
             Some(entry) => Permit::take(entry, self.calls_max).ok_or_else(|| {
-                Status::new(StatusCode::Overloaded, format!("{} calls are in progress", self.calls_max))
+                Status::new(
+                    StatusCode::Overloaded,
+                    format!("retry later: {} calls are in progress", self.calls_max),
+                )
             }),
         };
         async move {
@@ -140,7 +146,7 @@ impl Registry {
         }
     }
 
-    /// Lets all handlers go and takes no more.
+    /// Drops all handlers and rejects further registrations.
     pub fn close(&self) {
         let mut table = self.write();
         table.closed = true;
@@ -168,7 +174,7 @@ impl fmt::Debug for Registry {
     }
 }
 
-/// One call's place among those that its protocol answers at a time.
+/// One slot in a protocol's concurrency limit.
 struct Permit(Arc<Entry>);
 
 impl Permit {

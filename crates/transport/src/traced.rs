@@ -11,12 +11,11 @@ use crate::{
     Registration, SendError, Status, Transport,
 };
 
-/// Any transport, with a `tracing` span around each call, at both ends.
+/// Adds `tracing` spans and events to any [`Transport`].
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_core::{ClusterId, NodeId};
-/// use quorate_transport::{MemoryNetwork, Traced, Transport};
+/// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Traced, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));
@@ -25,17 +24,23 @@ use crate::{
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The target is `quorate_transport`. Spans, at debug level: `call` (`node`, `peer`, `protocol`, `channel`, `lane`,
-/// `bytes`, and at its end `outcome`) and `answer` (`node`, `peer`, `boot`, `protocol`, `channel`, `lane`, `bytes`,
-/// and at its end `outcome`), inside of which the handler runs; `message` around a handler's
-/// [`on_message`](Handler::on_message), at trace level. Events: a refused message at debug level, a taken one at trace
-/// level. Bodies are never recorded. Without a subscriber a call costs some nanoseconds more.
+/// | Name | Kind | Level | Covers | Extra fields |
+/// |---|---|---|---|---|
+/// | `call` | span | debug | An outgoing call | `outcome` |
+/// | `answer` | span | debug | [`Handler::on_call`] | `boot`, `outcome` |
+/// | `message` | span | trace | [`Handler::on_message`] | `boot` |
+/// | `sent` | event | trace | A queued one-way message | |
+/// | `refused` | event | debug | A failed `try_send` | `error` |
+///
+/// All have the target `quorate_transport` and the fields `node`, `peer`, `protocol`, `channel`, `lane` and `bytes`.
+/// Bodies are not recorded. Trace context is not propagated between nodes.
+#[doc(alias = "tracing")]
 pub struct Traced {
     inner: Arc<dyn Transport>,
 }
 
 impl Traced {
-    /// Traces what `inner` does.
+    /// Wraps `inner`.
     pub fn new(inner: Arc<dyn Transport>) -> Self {
         Self { inner }
     }

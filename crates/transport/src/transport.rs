@@ -8,110 +8,133 @@ use crate::{
     CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError, Registration, SendError,
 };
 
-/// Moves whole messages between the nodes of a cluster: what every other crate holds as
-/// `Arc<dyn Transport>`.
+/// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
-/// Implement it to ride on what a program already has: a message broker, a service mesh, memory. To bring
-/// another kind of byte stream, implement the `Connector` of `quorate-net` instead and keep its framing,
-/// handshake, lanes and reconnecting. The kit in the `conformance` feature runs the contract below against
-/// any implementation, and names the clause that is broken.
+/// The quorate protocols take an `Arc<dyn Transport>`. Implement it to run them over an existing message system. For a
+/// new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net` instead. The `conformance` feature
+/// tests an implementation against the contract and reports violations by clause number.
 ///
 /// # Contract
 ///
-/// Identity
-/// 1. [`local`](Self::local) never changes, and is what peers see as the sender of this node's messages:
-///    cluster, node and boot.
-/// 2. A node is not its own peer: sending to itself, or to a node without an address, is refused as an
-///    unknown peer.
+/// ## Identity
 ///
-/// Messages
+/// 1. [`local`](Self::local) never changes. Peers see it as the sender of this node's messages.
+/// 2. Sending to the local node, or to a node without an address, fails with `UnknownPeer`.
 ///
-/// 3. A message arrives as it was sent (protocol, channel, lane, bytes) or not at all: never corrupted,
-///    never at another node, never made up. Bodies of every length from zero to
-///    [`body_max`](Self::body_max) travel, however they are cut into chunks.
-/// 4. A message, one-way or a call's request, arrives at most once. It may be lost with a connection, not
-///    otherwise.
-/// 5. One-way messages of one sender to one peer on one lane arrive in the order of sending while the
-///    connection lasts, and [`Handler::on_message`] is called for one of them at a time.
-/// 6. What was sent to one boot of a peer never reaches a later boot.
-/// 7. [`try_send`](Self::try_send) never waits. Every queue is bounded; a message over the bound is handed
-///    back unchanged in [`SendError::Full`].
-/// 8. A body over [`body_max`](Self::body_max) is refused as too large before any of it is sent, and harms
-///    neither the connection nor later messages.
+/// ## Messages
 ///
-/// Calls
+/// 3. A message arrives at its destination with protocol, channel, lane and body unchanged, or not at all. The
+///    transport invents no messages. Any body from zero to [`body_max`](Self::body_max) bytes is supported, however it
+///    is chunked.
+/// 4. A message or request arrives at most once. Unless its deadline expires, it is lost only with its connection.
+/// 5. One-way messages arrive in order per sender, receiver, lane and connection. [`Handler::on_message`] handles them
+///    one at a time.
+/// 6. A message sent to one incarnation (boot) of a peer never reaches a later one.
+/// 7. [`try_send`](Self::try_send) never waits. Queues are bounded, and a full queue returns the message unchanged in
+///    [`SendError::Full`].
+/// 8. A body over [`body_max`](Self::body_max) fails with `TooLarge` before any of it is sent. The connection and later
+///    messages are unaffected.
 ///
-/// 9. Every answer belongs to its own request, however many are under way; a slow call doesn't hold up a
-///    quick one.
-/// 10. A handler's [`Status`](crate::Status) reaches the caller as it is, code and text; a handler that
-///     panics answers [`StatusCode::Failed`](crate::StatusCode::Failed) and harms nothing else.
-/// 11. A call to a protocol without a handler ends with
-///     [`StatusCode::Unsupported`](crate::StatusCode::Unsupported); a one-way message to it is dropped.
-/// 12. A call ends by its deadline, at the latest, with [`CallError::DeadlineExceeded`]. One whose deadline
-///     is zero is never sent.
-/// 13. The handler, of a call or of a message, is told what remains of the deadline: never more than was set, to
-///     the next millisecond.
-/// 14. When the caller drops the call or is lost, or the deadline passes, the handler's future is dropped soon
-///     after. A call that is dropped in its queue isn't sent.
-/// 15. [`CallError::NotSent`] is only said when no byte of the request can have left; when the peer or the
-///     connection is lost under a call, it ends, with [`CallError::Indeterminate`] or an honest `NotSent`. A peer that has the time to say that it leaves
-///     may refuse it as [`StatusCode::Rejected`](crate::StatusCode).
+/// ## Calls
 ///
-/// Handlers
+/// 9. Each response is matched to its request. A slow call does not block other calls.
+/// 10. A handler's [`Status`](crate::Status) reaches the caller unchanged. A handler panic returns
+///     [`StatusCode::Failed`](crate::StatusCode::Failed) and affects nothing else.
+/// 11. If a protocol has no handler, calls fail with [`StatusCode::Unsupported`](crate::StatusCode::Unsupported) and
+///     one-way messages are dropped.
+/// 12. A call that is pending at its deadline fails with [`CallError::DeadlineExceeded`]. A call with a zero deadline
+///     is never sent.
+/// 13. The handler receives the remaining time, which is at most the original deadline rounded up to a millisecond.
+/// 14. The handler's future is dropped soon after the caller cancels, the caller is lost or the deadline expires. A
+///     call cancelled while queued is not sent.
+/// 15. [`CallError::NotSent`] means that no part of the request left the node. When the peer or connection is lost,
+///     calls fail with [`CallError::Indeterminate`], or with `NotSent` where that is true. A peer that is shutting down
+///     may return [`StatusCode::Rejected`](crate::StatusCode::Rejected).
 ///
-/// 16. A protocol has at most one handler; a second is refused as
-///     [`RegisterError::Taken`] and leaves the first in place. Dropping the [`Registration`] makes room for
-///     another.
+/// ## Handlers
 ///
-/// Life
+/// 16. A protocol has at most one handler. A second registration fails with [`RegisterError::Taken`] and keeps the
+///     first. Dropping the [`Registration`] frees the protocol.
 ///
-/// 17. A peer that was lost and comes back is reached again without anyone asking for it.
-/// 18. Where [`events`](Self::events) are told at all, a peer's `Up` comes before its `Down`, with the boot
-///     that was reached, and a listener that comes late hears first who is up.
+/// ## Reconnection
 ///
-/// Load
+/// 17. The transport reconnects automatically when a lost peer returns.
+/// 18. If the transport emits [`events`](Self::events), a peer's `Up` precedes its `Down`, and both name the
+///     incarnation. A new subscriber first receives the connected peers.
 ///
-/// 19. Where calls of a protocol are limited, one beyond the limit ends with
-///     [`StatusCode::Overloaded`](crate::StatusCode::Overloaded), isn't begun, and takes nothing from other
-///     protocols.
-/// 20. Where lanes have ways of their own, what is on a more urgent lane passes what waits on another.
+/// ## Load
+///
+/// 19. If concurrent calls per protocol are limited, an excess call fails with
+///     [`StatusCode::Overloaded`](crate::StatusCode::Overloaded) before its handler starts. Other protocols are
+///     unaffected.
+/// 20. If the transport prioritizes lanes, higher-priority messages overtake those queued on lower lanes.
+#[doc(alias = "RPC", alias = "network")]
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
-    /// Who this end is.
+    /// Returns the identity of this node.
     fn local(&self) -> &NodeIdentity;
 
-    /// Puts a one-way message in the peer's queue. Never blocks; the message may still be lost.
+    /// Queues a one-way message without blocking. Success does not guarantee delivery.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use quorate_transport::{ClusterId, NodeId};
+    /// use quorate_transport::{Lane, Message, ProtocolId, Transport};
+    /// # let network = quorate_transport::MemoryNetwork::new(ClusterId::new(1));
+    /// # let (transport, _peer) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
+    ///
+    /// let heartbeat = Message::new(ProtocolId::USER, "alive").on_lane(Lane::Control);
+    /// transport.try_send(NodeId::new(2), heartbeat)?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
-    /// Every [`SendError`] hands the message back; nothing of it was sent.
+    /// A [`SendError`], which contains the unsent message.
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError>;
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for the response.
     ///
-    /// Without a deadline it waits for as long as the connection lasts, or can still be made. The answer may be
-    /// a slice of a larger read, whose memory it keeps from being freed: copy what is short and kept for long.
+    /// There is no default timeout: set one with [`Message::within`]. The response may keep a larger read buffer alive,
+    /// so copy small values that you keep for long.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    /// use quorate_transport::{Message, NodeId, Outcome, ProtocolId, Transport};
+    /// # let network = quorate_transport::MemoryNetwork::new(quorate_transport::ClusterId::new(1));
+    /// # let transport = network.join(NodeId::new(1));
+    ///
+    /// let request = Message::new(ProtocolId::USER, "increment").within(Duration::from_secs(1));
+    /// match transport.call(NodeId::new(2), request).await {
+    ///     Ok(response) => println!("{response:?}"),
+    ///     Err(error) if error.outcome() == Outcome::NotDone => println!("safe to retry: {error}"),
+    ///     Err(error) => println!("may have taken effect: {error}"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future cancels the call: what is still queued isn't sent, and the handler's future is
-    /// dropped. The request may have had its effect all the same.
+    /// Dropping the future cancels the call: a queued request is not sent, and a running handler is dropped. The
+    /// request may still have taken effect.
     ///
     /// # Errors
     ///
-    /// [`CallError`], whose [`outcome`](CallError::outcome) says whether the request took effect.
+    /// A [`CallError`]. Check its [`outcome`](CallError::outcome) before retrying.
+    #[doc(alias = "request")]
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError>;
 
-    /// Gives a protocol its handler, until the returned guard is dropped.
+    /// Registers the handler for a protocol until the returned guard is dropped.
     ///
-    /// The transport holds the handler. One that forwards or asks others needs the transport in its turn, and has to hold it
-    /// as a [`Weak`](std::sync::Weak): with an [`Arc`] the two would keep each other alive, and the node would go on answering
-    /// after the program has let go of it.
+    /// The transport owns the handler. A handler that uses the transport must hold a [`Weak`](std::sync::Weak)
+    /// reference: an [`Arc`] forms a cycle that keeps the node running.
     ///
     /// ```
     /// use std::sync::{Arc, Weak};
-    /// use quorate_core::NodeId;
-    /// use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, Status, StatusCode, Transport};
+    /// use quorate_transport::{Body, Handler, Incoming, Message, NodeId, NodeIdentity, Status, StatusCode, Transport};
     ///
     /// struct Forwards {
     ///     by: Weak<dyn Transport>,
@@ -122,7 +145,7 @@ pub trait Transport: Send + Sync + 'static {
     /// impl Handler for Forwards {
     ///     async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
     ///         let failed = |why: String| Status::new(StatusCode::Failed, why);
-    ///         let by = self.by.upgrade().ok_or_else(|| failed("the node is leaving".to_owned()))?;
+    ///         let by = self.by.upgrade().ok_or_else(|| failed("the node is shutting down".to_owned()))?;
     ///         let answer = by.call(self.to, Message::new(call.protocol, call.body)).await;
     ///         answer.map(Body::from).map_err(|error| failed(error.to_string()))
     ///     }
@@ -131,19 +154,20 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`] if it has one already, [`RegisterError::Closed`] after a shutdown.
+    /// [`RegisterError::Taken`] if the protocol already has a handler, or [`RegisterError::Closed`] after shutdown.
     fn register(
         &self,
         protocol: ProtocolId,
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError>;
 
-    /// The reach of peers: who is up now, and then the changes. By default there are none to be told.
+    /// Subscribes to peer connectivity. The default implementation yields no events.
     fn events(&self) -> PeerEvents {
         PeerEvents::none()
     }
 
-    /// The longest body in bytes, on every lane; at least [`BODY_MAX_LEAST`].
+    /// Returns the maximum body size in bytes, which is at least [`BODY_MAX_LEAST`].
+    #[doc(alias = "max_message_size")]
     fn body_max(&self) -> usize {
         BODY_MAX_LEAST
     }
@@ -156,5 +180,5 @@ pub trait Transport: Send + Sync + 'static {
     }
 }
 
-/// The body length that every transport carries: 1 MiB. What is longer goes in chunks.
+/// The body size that all transports must support: 1 MiB. Split larger payloads to stay portable.
 pub const BODY_MAX_LEAST: usize = 1 << 20;

@@ -7,8 +7,9 @@ use serde::de::DeserializeOwned;
 use super::guard::{Guard, Watch};
 use super::{Codec, CodecError};
 
-/// The default codec: bincode 2 over serde, with fixed-width little-endian integers, which makes it
-/// canonical and byte-compatible with bincode 1 and wincode.
+/// The default [`Codec`]: bincode 2 with fixed-width little-endian integers.
+///
+/// The encoding is byte-compatible with bincode 1 and wincode.
 ///
 /// ```
 /// use quorate_transport::{Bincode, Codec};
@@ -18,13 +19,13 @@ use super::{Codec, CodecError};
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Bincode {
-    /// The longest encoding in bytes that is made or read, up to [`LIMIT_MAX`](Self::LIMIT_MAX). 16 MiB by
-    /// default.
+    /// Maximum encoded size in bytes, for encoding and decoding. Capped at [`LIMIT_MAX`](Self::LIMIT_MAX). Default: 16
+    /// MiB.
     pub limit: usize,
 }
 
 impl Bincode {
-    /// No limit is above this: 256 MiB.
+    /// The upper bound on [`limit`](Self::limit): 256 MiB.
     pub const LIMIT_MAX: usize = 256 << 20;
 
     fn check(self, len: usize) -> Result<(), CodecError> {

@@ -1,5 +1,5 @@
-//! A deserializer around another that refuses what a hostile peer may try: collections of values without bytes,
-//! whose claimed length costs time and no input; allocation by a claimed length; and nesting without an end.
+//! A deserializer wrapper for untrusted input. It rejects collections of zero-sized values and bounds preallocation and
+//! nesting depth.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,26 +8,26 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-/// What is seen of one decoding.
+/// The state of one decoding.
 pub(super) struct Watch {
-    /// Values that took bytes. A byte or more is read between two equal counts, or nothing at all.
+    /// Counts values that consumed input. An unchanged count means that no byte was read.
     read: Cell<u64>,
     depth: Cell<u32>,
-    /// How long the input is: no collection has more elements.
+    /// The input length, an upper bound on the length of any collection.
     len: usize,
-    /// Told before each value what its bytes may be.
+    /// Set before each value is read.
     pub(super) mode: Cell<Mode>,
 }
 
-/// What the next bytes are, for a format that has to be told canonical from other integers.
+/// How to interpret the next byte when checking for overlong varints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Mode {
-    /// A byte for itself.
+    /// A raw byte.
     Byte,
-    /// An integer of varying length, at its first byte.
+    /// The first byte of a varint.
     Varint,
     #[cfg_attr(not(feature = "postcard"), expect(dead_code, reason = "only postcard looks at single bytes"))]
-    /// An integer of varying length, of which there was a byte that says that another follows.
+    /// A continuation byte of a varint.
     VarintGoesOn,
 }
 
@@ -59,7 +59,7 @@ impl Drop for Level<'_> {
     }
 }
 
-/// Anything of serde's, watched.
+/// Applies the limits to a serde deserializer, visitor or accessor.
 pub(super) struct Guard<'w, T>(pub(super) T, pub(super) &'w Watch);
 
 macro_rules! values {
@@ -84,8 +84,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         deserialize_identifier Varint, deserialize_ignored_any Varint,
     }
 
-    // For what is owned, bincode allocates as much as the input claims before it looks whether that is there. What is lent
-    // is checked first, and copied by the visitor.
+    // For owned values, bincode allocates the declared length before checking that the input is that long. Borrowed
+    // values are checked first and then copied by the visitor.
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.deserialize_str(visitor)
@@ -216,10 +216,10 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for Guard<'_, T> {
     }
 }
 
-/// An element of a collection whose length the input claims.
+/// Rejects a collection element that consumed no input.
 fn element<T, E: Error>(watch: &Watch, read: u64, element: Option<T>) -> Result<Option<T>, E> {
     if element.is_some() && watch.read.get() == read {
-        return Err(E::custom("a collection of values without bytes"));
+        return Err(E::custom("collections of zero-sized values are not supported"));
     }
     Ok(element)
 }
@@ -288,7 +288,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Guard<'_, A> {
     }
 }
 
-/// The visitor of a tuple or a struct, and its elements: as many as the type says, some of which may have no bytes.
+/// Visits a tuple or struct. The type fixes its length, so zero-sized fields are allowed.
 struct Fixed<'w, T>(T, &'w Watch);
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Fixed<'_, V> {
@@ -316,5 +316,5 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Fixed<'_, A> {
     }
 }
 
-/// As deep as values may be nested: deeper than any message is, and far from the end of a stack.
+/// Deep enough for real messages and far from a stack overflow.
 const DEPTH_MAX: u32 = 128;

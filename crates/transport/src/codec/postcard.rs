@@ -6,10 +6,9 @@ use serde::de::DeserializeOwned;
 use super::guard::{Guard, Mode, Watch};
 use super::{Codec, CodecError};
 
-/// A smaller encoding: postcard 1, whose integers take as few bytes as they need.
+/// A compact [`Codec`]: postcard 1 with variable-length integers.
 ///
-/// Its own decoder takes some values in several encodings. This one refuses all but the shortest, and so is
-/// canonical.
+/// Unlike postcard's own decoder, this one accepts only the shortest encoding of each integer.
 ///
 /// ```
 /// use quorate_transport::{Codec, Postcard};
@@ -21,7 +20,7 @@ use super::{Codec, CodecError};
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Postcard {
-    /// The longest encoding in bytes that is made or read. 16 MiB by default.
+    /// Maximum encoded size in bytes, for encoding and decoding. Default: 16 MiB.
     pub limit: usize,
 }
 
@@ -57,7 +56,7 @@ impl Codec for Postcard {
     }
 }
 
-/// The input, which looks at the bytes of integers as they are read.
+/// An input source that rejects overlong varints.
 struct Input<'de, 'w> {
     rest: &'de [u8],
     watch: &'w Watch,
@@ -73,7 +72,7 @@ impl<'de, 'w: 'de> Flavor<'de> for Input<'de, 'w> {
         let mode = &self.watch.mode;
         match mode.get() {
             Mode::Byte => {}
-            // The last byte of an integer has nothing to add: a shorter encoding says the same.
+            // A final zero byte means that a shorter encoding exists.
             Mode::VarintGoesOn if *first == 0 => return Err(::postcard::Error::DeserializeBadVarint),
             Mode::Varint | Mode::VarintGoesOn => {
                 mode.set(if *first & 0x80 == 0 { Mode::Varint } else { Mode::VarintGoesOn });

@@ -25,7 +25,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Bodies of telling lengths, with telling bytes, in one chunk and in several.
+/// Patterned bodies of boundary lengths, in one chunk and in several.
 fn bodies(max: usize) -> Vec<Body> {
     let lens = [0, 1, 2, 31, 32, 33, 255, 256, 4095, 4096, 4097, 65_535, 65_536, 65_537, 300_000];
     let mut bodies: Vec<Body> =
@@ -48,7 +48,7 @@ async fn bodies_of_messages_arrive_whole(cluster: &mut dyn Cluster) -> Verdict {
             let message = Ask::Echo.message(mark, body.clone()).on_lane(lane);
             let (_, incoming) =
                 arrive(&*one, to, message, &mut recording, |incoming| number(incoming) == mark).await?;
-            ensure(body.to_bytes() == incoming.body, || format!("{body:?} arrived differently"))?;
+            ensure(body.to_bytes() == incoming.body, || format!("{body:?} was altered in transit"))?;
         }
     }
     Ok(())
@@ -64,7 +64,7 @@ async fn bodies_of_calls_arrive_whole(cluster: &mut dyn Cluster) -> Verdict {
             answered(&*one, to, Ask::Echo.message(mark, body.clone()).on_lane(lane)).await?;
             while let Ok((_, call)) = answering.begun.try_recv() {
                 let whole = number(&call) != mark || call.body == body.to_bytes();
-                ensure(whole, || format!("{body:?} arrived differently"))?;
+                ensure(whole, || format!("{body:?} was altered in transit"))?;
             }
         }
     }
@@ -81,7 +81,7 @@ async fn answers_of_every_length_arrive_whole(cluster: &mut dyn Cluster) -> Verd
                 continue;
             }
             let answer = answered(&*one, to, Ask::Sized.message(len as u64, "").on_lane(lane)).await?;
-            ensure(answer == pattern(len), || format!("an answer of {len} bytes came back differently"))?;
+            ensure(answer == pattern(len), || format!("a response of {len} bytes was altered in transit"))?;
         }
     }
     Ok(())
@@ -130,9 +130,11 @@ async fn channels_and_lanes_of_calls_arrive(cluster: &mut dyn Cluster) -> Verdic
 }
 
 fn labels(incoming: &crate::Incoming, channel: u64, lane: Lane) -> Verdict {
-    ensure(incoming.protocol == PROTOCOL, || format!("it came to {}", incoming.protocol))?;
-    ensure(incoming.channel == channel, || format!("channel {channel} came as {}", incoming.channel))?;
-    ensure(incoming.lane == lane, || format!("{lane:?} came as {:?}", incoming.lane))
+    ensure(incoming.protocol == PROTOCOL, || {
+        format!("the message was delivered to protocol {}", incoming.protocol)
+    })?;
+    ensure(incoming.channel == channel, || format!("channel {channel} arrived as {}", incoming.channel))?;
+    ensure(incoming.lane == lane, || format!("{lane:?} arrived as {:?}", incoming.lane))
 }
 
 async fn a_message_reaches_no_other_node(cluster: &mut dyn Cluster) -> Verdict {
@@ -150,7 +152,7 @@ async fn a_message_reaches_no_other_node(cluster: &mut dyn Cluster) -> Verdict {
     }
     for (name, wrong) in [("a third node", &mut elsewhere), ("its sender", &mut back)] {
         let astray = rest(&mut wrong.messages).await.len();
-        ensure(astray == 0, || format!("{astray} messages came to {name}"))?;
+        ensure(astray == 0, || format!("{astray} messages were misdelivered to {name}"))?;
     }
     Ok(())
 }
@@ -170,7 +172,9 @@ async fn a_message_reaches_no_other_protocol(cluster: &mut dyn Cluster) -> Verdi
     }
     for (mark, recording) in [(0, &mut first), (1, &mut second)] {
         for (_, incoming) in rest(&mut recording.messages).await {
-            ensure(number(&incoming) % 2 == mark, || format!("it came to {} instead", incoming.protocol))?;
+            ensure(number(&incoming) % 2 == mark, || {
+                format!("the message was delivered to protocol {} instead", incoming.protocol)
+            })?;
         }
     }
     Ok(())
@@ -178,7 +182,7 @@ async fn a_message_reaches_no_other_protocol(cluster: &mut dyn Cluster) -> Verdi
 
 async fn the_limit_is_at_least_a_mebibyte(cluster: &mut dyn Cluster) -> Verdict {
     let max = cluster.node(0).body_max();
-    ensure(max >= BODY_MAX_LEAST, || format!("only {max} bytes are carried"))
+    ensure(max >= BODY_MAX_LEAST, || format!("body_max is {max} bytes, expected at least 1 MiB"))
 }
 
 async fn a_body_of_the_limit_is_carried(cluster: &mut dyn Cluster) -> Verdict {
@@ -187,7 +191,7 @@ async fn a_body_of_the_limit_is_carried(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*two, answerer)?;
     let max = one.body_max().min(LONGEST);
     match answer(&*one, to, Ask::Echo.message(1, vec![7; max]).on_lane(Lane::Bulk)).await? {
-        Ok(answer) => ensure(answer.len() == max, || format!("{} of {max} bytes came", answer.len())),
+        Ok(answer) => ensure(answer.len() == max, || format!("{} of {max} bytes arrived", answer.len())),
         Err(error) => Err(format!("{max} bytes were refused: {error}").into()),
     }
 }
@@ -196,7 +200,9 @@ async fn a_body_of_the_limit_is_carried(cluster: &mut dyn Cluster) -> Verdict {
 fn oversized(one: &dyn Transport) -> Result<(Body, usize), super::Stop> {
     let max = one.body_max();
     if max >= OVERSIZED_MAX {
-        return Err(super::Stop::NotApplicable(format!("the limit is {max} bytes: no longer body is made")));
+        return Err(super::Stop::NotApplicable(format!(
+            "body_max of {max} bytes is too high to test an oversized request"
+        )));
     }
     Ok((vec![1; max + 1].into(), max))
 }
@@ -208,8 +214,10 @@ async fn an_oversized_message_is_handed_back(cluster: &mut dyn Cluster) -> Verdi
         let message = Ask::Echo.message(1, body.clone()).on_lane(lane);
         match one.try_send(to, message.clone()) {
             Err(SendError::TooLarge { message: back, max: told }) if back == message && told == max => {}
-            Err(error) => return Err(format!("it was refused as: {error}, or changed").into()),
-            Ok(()) => return Err("it was taken".into()),
+            Err(error) => {
+                return Err(format!("expected TooLarge with the original message, got: {error}").into());
+            }
+            Ok(()) => return Err("an oversized message was accepted".into()),
         }
     }
     Ok(())
@@ -222,10 +230,10 @@ async fn an_oversized_call_is_refused(cluster: &mut dyn Cluster) -> Verdict {
     let (body, max) = oversized(&*one)?;
     let ended = call(&*one, to, Ask::Echo.message(1, body)).await;
     let expected = Err(CallError::TooLarge { len: max + 1, max });
-    ensure(ended.as_ref() == Some(&expected), || format!("it ended with {ended:?}"))?;
+    ensure(ended.as_ref() == Some(&expected), || format!("expected TooLarge, got {ended:?}"))?;
     reach(&*one, to).await;
     while let Ok((_, call)) = answering.begun.try_recv() {
-        ensure(number(&call) != 1, || "its handler was run".to_owned())?;
+        ensure(number(&call) != 1, || "the handler ran for an oversized request".to_owned())?;
     }
     Ok(())
 }
@@ -247,7 +255,7 @@ async fn an_oversized_message_harms_no_other(cluster: &mut dyn Cluster) -> Verdi
         came.append(&mut rest(&mut recording.messages).await);
         arrived += usize::from(came.iter().any(|(_, incoming)| number(incoming) == round * 2 + 1));
     }
-    ensure(arrived > 0, || "what was sent after it was lost".to_owned())
+    ensure(arrived > 0, || "messages after an oversized one were lost".to_owned())
 }
 
 async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> Verdict {
@@ -257,7 +265,7 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     let (body, max) = oversized(&*one)?;
     if max + 1 >= 1 << 24 {
         return Err(super::Stop::NotApplicable(format!(
-            "the limit is {max} bytes: no longer answer is made"
+            "body_max of {max} bytes is too high to test an oversized response"
         )));
     }
     let oversized = || Ask::Sized.message(body.len() as u64, "");
@@ -266,7 +274,7 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     let mut under_way = begin(&*one, to, Ask::Stick.message(2, ""), &mut answering.begun).await?;
     let _ = call(&*one, to, oversized()).await;
     let harmed = poll_once(&mut under_way).await;
-    ensure(harmed.is_none(), || format!("a call under way ended: {harmed:?}"))?;
+    ensure(harmed.is_none(), || format!("an unrelated call ended: {harmed:?}"))?;
     drop(under_way);
     answered(&*one, to, Ask::Echo.message(3, "after")).await?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Clauses 9, 12 and 13: answers and deadlines.
+//! Clauses 9, 12 and 13: responses and deadlines.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Sixteen bytes that say twice which call they belong to.
+/// Encodes a call number with a check value.
 fn sealed(mark: u64) -> Vec<u8> {
     [mark.to_le_bytes(), (!mark).to_le_bytes()].concat()
 }
 
-/// The call that an answer belongs to; `None` if it was spoilt, which is another clause's affair.
+/// Decodes the call number. Returns `None` for corruption, which clause 3 tests.
 fn seal(answer: &[u8]) -> Option<u64> {
     let (mark, check) = answer.split_at_checked(8)?;
     let mark = u64::from_le_bytes(mark.try_into().ok()?);
@@ -131,10 +131,10 @@ async fn a_deadline_ends_a_call(cluster: &mut dyn Cluster) -> Verdict {
         let ended = call(&*one, to, Ask::Stick.message(1, "").on_lane(lane).within(SHORT)).await;
         let took = began.elapsed();
         ensure(matches!(ended, Some(Err(CallError::DeadlineExceeded { .. }))), || {
-            format!("it got {ended:?}")
+            format!("the call returned {ended:?}")
         })?;
-        ensure(took >= SHORT, || format!("it ended after {took:?}"))?;
-        ensure(took < SHORT + LENIENCE, || format!("it ended only after {took:?}"))?;
+        ensure(took >= SHORT, || format!("the call ended after {took:?}"))?;
+        ensure(took < SHORT + LENIENCE, || format!("the call ended only after {took:?}"))?;
     }
     Ok(())
 }
@@ -148,7 +148,9 @@ async fn a_deadline_ends_a_call_to_an_absent_peer(cluster: &mut dyn Cluster) -> 
         let began = Instant::now();
         let ended = call(&*one, to, Ask::Echo.message(1, "").within(SHORT)).await;
         let took = began.elapsed();
-        ensure(ended.is_some() && took < SHORT + LENIENCE, || format!("it went on for {took:?}"))?;
+        ensure(ended.is_some() && took < SHORT + LENIENCE, || {
+            format!("the call was still pending after {took:?}")
+        })?;
     }
     Ok(())
 }
@@ -162,12 +164,12 @@ async fn a_call_is_not_ended_before_its_deadline(cluster: &mut dyn Cluster) -> V
         begin(&*one, to, Ask::Wait.message(1, "").within(Duration::from_secs(600)), &mut answering.begun)
             .await?;
     tokio::select! {
-        ended = &mut call => return Err(format!("it ended long before its deadline: {ended:?}").into()),
+        ended = &mut call => return Err(format!("the call ended long before its deadline: {ended:?}").into()),
         () = tokio::time::sleep(SHORT) => {}
     }
     answering.gate.add_permits(10);
     let ended = tokio::time::timeout(HANG, call).await;
-    ensure(matches!(ended, Ok(Ok(_))), || format!("it ended with {ended:?}"))
+    ensure(matches!(ended, Ok(Ok(_))), || format!("the call ended with {ended:?}"))
 }
 
 async fn the_longest_deadline_is_no_deadline(cluster: &mut dyn Cluster) -> Verdict {
@@ -178,7 +180,7 @@ async fn the_longest_deadline_is_no_deadline(cluster: &mut dyn Cluster) -> Verdi
     for longest in [Duration::MAX, Duration::from_secs(u64::from(u32::MAX)), Duration::from_secs(1 << 40)] {
         let ended = call(&*one, to, Ask::Echo.message(1, "").within(longest)).await;
         let early = matches!(ended, Some(Err(CallError::DeadlineExceeded { .. })));
-        ensure(!early, || format!("{longest:?} had passed at once"))?;
+        ensure(!early, || format!("a deadline of {longest:?} expired immediately"))?;
     }
     Ok(())
 }
@@ -190,20 +192,22 @@ async fn a_deadline_of_zero_sends_nothing(cluster: &mut dyn Cluster) -> Verdict 
     reach(&*one, to).await;
     let ended = call(&*one, to, Ask::Echo.message(1, "").within(Duration::ZERO)).await;
     let expected = Some(Err(CallError::DeadlineExceeded { sent: false }));
-    ensure(ended == expected, || format!("it got {ended:?}"))?;
+    ensure(ended == expected, || format!("the call returned {ended:?}"))?;
     answered(&*one, to, Ask::Echo.message(2, "after")).await?;
     for (_, call) in rest(&mut answering.begun).await {
-        ensure(number(&call) != 1, || "its handler was run".to_owned())?;
+        ensure(number(&call) != 1, || "the handler ran despite a zero deadline".to_owned())?;
     }
     Ok(())
 }
 
-/// That a handler was told no more than was set, to the next millisecond, and hardly less.
+/// Checks that the handler's deadline is close to the caller's and, rounded to milliseconds, not longer.
 fn told_truly(set: Duration, told: Option<Duration>) -> Verdict {
     let most = Duration::from_millis(u64::try_from(set.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
-    let Some(told) = told else { return Err(format!("{set:?} was set, none was told").into()) };
-    ensure(told <= most, || format!("{set:?} was set, {told:?} was told"))?;
-    ensure(told + LENIENCE > set, || format!("{set:?} was set, only {told:?} was told"))
+    let Some(told) = told else {
+        return Err(format!("{set:?} was set, but the handler saw no deadline").into());
+    };
+    ensure(told <= most, || format!("{set:?} was set, but the handler saw {told:?}"))?;
+    ensure(told + LENIENCE > set, || format!("{set:?} was set, but the handler saw only {told:?}"))
 }
 
 /// A deadline that is no whole number of milliseconds, and longer ones.
@@ -243,7 +247,9 @@ async fn no_deadline_is_told_as_none(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*two, answerer)?;
     answered(&*one, to, Message::new(PROTOCOL, "")).await?;
     while let Ok((_, call)) = answering.begun.try_recv() {
-        ensure(call.deadline.is_none(), || format!("none was set, {:?} was told", call.deadline))?;
+        ensure(call.deadline.is_none(), || {
+            format!("no deadline was set, but the handler saw {:?}", call.deadline)
+        })?;
     }
     Ok(())
 }

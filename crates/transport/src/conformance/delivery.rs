@@ -1,4 +1,4 @@
-//! Clauses 4 to 6: once, in order, and to the boot that was meant.
+//! Clauses 4 to 6: at-most-once delivery, ordering and incarnation fencing.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ async fn a_message_arrives_once(cluster: &mut dyn Cluster) -> Verdict {
     }
     match counts.iter().find(|(_, count)| **count > 1) {
         Some(((number, lane), count)) => {
-            Err(format!("message {number} on {lane:?} came {count} times").into())
+            Err(format!("message {number} on {lane:?} arrived {count} times").into())
         }
         None => Ok(()),
     }
@@ -67,7 +67,7 @@ async fn no_message_is_lost_while_the_connection_lasts(cluster: &mut dyn Cluster
     let came: std::collections::BTreeSet<_> =
         came.iter().map(|(_, incoming)| numbered_parts(incoming)).collect();
     let sent = (BURSTS * BURST * 3) as usize;
-    ensure(came.len() == sent, || format!("{} of {sent} messages came", came.len()))
+    ensure(came.len() == sent, || format!("{} of {sent} messages arrived", came.len()))
 }
 
 async fn a_call_is_begun_once(cluster: &mut dyn Cluster) -> Verdict {
@@ -84,7 +84,7 @@ async fn a_call_is_begun_once(cluster: &mut dyn Cluster) -> Verdict {
         *counts.entry(number(&call)).or_insert(0) += 1;
     }
     match counts.iter().find(|(_, count)| **count > 1) {
-        Some((call, count)) => Err(format!("call {call} was begun {count} times").into()),
+        Some((call, count)) => Err(format!("call {call} was handled {count} times").into()),
         None => Ok(()),
     }
 }
@@ -107,8 +107,7 @@ async fn no_call_is_lost_while_the_connection_lasts(cluster: &mut dyn Cluster) -
     Ok(())
 }
 
-/// That what came of each sender and lane came in the order of sending. What is missing, and what came twice in
-/// a row, is another clause's affair.
+/// Checks the order per sender and lane. Loss and duplicates are tested by clause 4.
 fn in_order(came: &Came) -> Verdict {
     let mut last = BTreeMap::new();
     for (from, incoming) in came {
@@ -155,7 +154,7 @@ async fn each_sender_has_its_own_order(cluster: &mut dyn Cluster) -> Verdict {
         }
     }
     let mut came = collect(&mut recording.messages, 100).await;
-    // Whom a message claims to be from is another clause's affair.
+    // Whom a message claims to be from is tested by another clause.
     came.retain(|(from, _)| [&one, &three].iter().any(|node| *from == *node.local()));
     in_order(&came)
 }
@@ -190,7 +189,7 @@ async fn a_later_boot_gets_no_message_of_an_earlier_one(cluster: &mut dyn Cluste
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
     let mut reached = [false; 3];
-    // Whether the new boot is reached at all is another clause's affair.
+    // Whether the new boot is reached at all is tested by another clause.
     for _ in 0..ATTEMPTS {
         for lane in Lane::ALL {
             let _ = one.try_send(to, numbered(NEW, lane));
@@ -198,7 +197,9 @@ async fn a_later_boot_gets_no_message_of_an_earlier_one(cluster: &mut dyn Cluste
         tokio::time::sleep(PAUSE).await;
         while let Ok((_, incoming)) = recording.messages.try_recv() {
             let (number, lane) = numbered_parts(&incoming);
-            ensure(number == NEW, || format!("message {number} was sent to the boot before"))?;
+            ensure(number == NEW, || {
+                format!("message {number} for the previous incarnation reached the restarted peer")
+            })?;
             reached[lane.index()] = true;
         }
         if reached == [true; 3] {
@@ -229,7 +230,7 @@ async fn a_later_boot_gets_no_call_of_an_earlier_one(cluster: &mut dyn Cluster) 
     reach(&*one, to).await;
     for (_, call) in rest(&mut answering.begun).await {
         ensure(call.protocol == PROTOCOL && number(&call) == 0, || {
-            format!("call {} was made to the boot before", number(&call))
+            format!("call {} for the previous incarnation reached the restarted peer", number(&call))
         })?;
     }
     Ok(())

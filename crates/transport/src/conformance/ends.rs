@@ -1,4 +1,4 @@
-//! Clauses 14 and 15: how calls are given up, by the caller and by the network.
+//! Clauses 14 and 15: cancellation and peer loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -67,11 +67,11 @@ async fn a_passed_deadline_drops_the_handler(cluster: &mut dyn Cluster) -> Verdi
     let (answerer, mut answering) = Answerer::new();
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
-    // What counts is a call that has begun and then runs out of time: one that ran out before is made up for.
+    // Retry with a longer deadline if the call expires before its handler starts.
     for mark in 1..20 {
         let deadline = Duration::from_millis(50) * mark;
         let message = Ask::Stick.message(u64::from(mark), "").within(deadline);
-        // That the caller is told is another clause's affair: it isn't waited for.
+        // The caller's error is tested by clause 12.
         let caller = one.clone();
         let call = tokio::spawn(async move { caller.call(to, message).await });
         let begun = has_begun(&mut answering, u64::from(mark)).await;
@@ -92,7 +92,7 @@ async fn a_call_dropped_in_its_queue_leaves_nothing_running(cluster: &mut dyn Cl
     for mark in 1..=20 {
         let mut call = one.call(to, Ask::Stick.message(mark, ""));
         let ended = poll_once(&mut call).await;
-        ensure(ended.is_none(), || format!("it ended at once: {ended:?}"))?;
+        ensure(ended.is_none(), || format!("the call ended at once: {ended:?}"))?;
     }
     // A transport with threads of its own may have begun some of them by now.
     let begun: BTreeSet<u64> = rest(&mut answering.begun)
@@ -115,8 +115,8 @@ async fn a_lost_caller_drops_its_handlers(cluster: &mut dyn Cluster) -> Verdict 
     reach(&*one, to).await;
     let call = tokio::spawn(async move { two.call(called, Ask::Stick.message(1, "")).await });
     let begun = collect(&mut answering.begun, 1).await;
-    ensure(!begun.is_empty(), || "the call was not begun".to_owned())?;
-    // The call holds on to its transport: its end is that of the process.
+    ensure(!begun.is_empty(), || "the handler did not start".to_owned())?;
+    // The call holds its transport, so it must end before the crash.
     call.abort();
     let _ = call.await;
     cluster.crash(1).await;
@@ -149,8 +149,8 @@ async fn a_begun_call_to_a_lost_peer_is_indeterminate(cluster: &mut dyn Cluster)
     cluster.crash(1).await;
     match timeout(HANG, call).await {
         Ok(Err(error)) if error.outcome() == Outcome::Unknown => Ok(()),
-        Ok(other) => Err(format!("it got {other:?}, but it had begun").into()),
-        Err(_) => Err(format!("it goes on after {HANG:?}").into()),
+        Ok(other) => Err(format!("expected an unknown outcome for a started call, got {other:?}").into()),
+        Err(_) => Err(format!("the call was still pending after {HANG:?}").into()),
     }
 }
 
@@ -163,11 +163,11 @@ async fn a_call_to_an_absent_peer_ends(cluster: &mut dyn Cluster) -> Verdict {
         let ended = call_once(&*one, to, Ask::Echo.message(1, "")).await;
         let honest = match &ended {
             Some(Err(CallError::NotSent(_) | CallError::Indeterminate(_))) => true,
-            // A peer that has the time to say that it leaves may refuse a call; but it does leave.
+            // A peer may reject calls while shutting down, but must eventually disconnect.
             Some(Err(CallError::Remote(status))) => status.code() == StatusCode::Rejected && attempt < 5,
             _ => false,
         };
-        ensure(honest, || format!("it got {ended:?}"))?;
+        ensure(honest, || format!("the call returned {ended:?}"))?;
     }
     Ok(())
 }
@@ -195,7 +195,7 @@ async fn what_was_not_sent_was_not_begun(cluster: &mut dyn Cluster) -> Verdict {
     }
     begun.extend(rest(&mut answering.begun).await.iter().map(|(_, call)| number(call)));
     match begun.intersection(&unsent).next() {
-        Some(call) => Err(format!("call {call} was begun, and said not to have been sent").into()),
+        Some(call) => Err(format!("call {call} reached its handler but was reported as not done").into()),
         None => Ok(()),
     }
 }
@@ -208,7 +208,7 @@ async fn the_loss_of_one_peer_ends_no_call_to_another(cluster: &mut dyn Cluster)
     let call = begin(&*one, three.local().node, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     cluster.crash(1).await;
     tokio::select! {
-        ended = call => Err(format!("it ended with {ended:?}").into()),
+        ended = call => Err(format!("the call ended with {ended:?}").into()),
         () = tokio::time::sleep(Duration::from_millis(50)) => Ok(()),
     }
 }

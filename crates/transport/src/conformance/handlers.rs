@@ -1,7 +1,6 @@
 //! The handlers that the cases register.
 //!
-//! What a handler is asked to do stands in the channel, never in the body: a transport that spoils bodies is to
-//! be found by the cases of clause 3, and not to fail all the others along with them.
+//! Instructions travel in the channel number, so a transport that corrupts bodies fails only clause 3.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -154,8 +153,7 @@ impl Handler for Recorder {
     }
 }
 
-/// Takes no message in until its [`Hold`] is dropped: a quick receiver on a thread of its own may empty a queue as fast
-/// as it is filled.
+/// Blocks delivery until its [`Hold`] is dropped. Otherwise a fast receiver could keep a queue from filling.
 pub(super) struct Holder(Arc<Gate>);
 
 /// Keeps a [`Holder`] from returning. Nothing may be awaited meanwhile, as the receiver may need this very thread.
@@ -254,7 +252,7 @@ fn planned_panic() -> ! {
     std::panic::resume_unwind(Box::new("a panic that belongs to the kit"))
 }
 
-/// Bytes that tell when they are moved, lost or repeated.
+/// A byte pattern that reveals reordering, loss and duplication.
 pub(super) fn pattern(len: usize) -> Vec<u8> {
     let block: Vec<u8> = (0..4093u32).map(|at| (at * 31 + at / 251) as u8).collect();
     let mut bytes = block.repeat(len / block.len() + 1);

@@ -1,4 +1,4 @@
-//! Clauses 10, 11, 16 and 19: what the handlers of a node answer, and which of them is asked.
+//! Clauses 10, 11, 16 and 19: statuses, registration and overload.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ async fn every_code_of_a_status_arrives(cluster: &mut dyn Cluster) -> Verdict {
     for (ask, code) in Ask::STATUSES {
         match answer(&*one, to, ask.message(1, "")).await? {
             Err(CallError::Remote(status)) if status.code() == code => {}
-            other => return Err(format!("{code} came as {other:?}").into()),
+            other => return Err(format!("{code} arrived as {other:?}").into()),
         }
     }
     Ok(())
@@ -55,7 +55,7 @@ async fn the_text_of_a_status_arrives_whole(cluster: &mut dyn Cluster) -> Verdic
     for (ask, text) in [(Ask::Rejected, REASON.to_owned()), (Ask::LongText, long_text())] {
         match answer(&*one, to, ask.message(1, "")).await? {
             Err(CallError::Remote(status)) if status.text() == text => {}
-            other => return Err(format!("{text:?} came as {other:?}").into()),
+            other => return Err(format!("{text:?} arrived as {other:?}").into()),
         }
     }
     Ok(())
@@ -68,7 +68,7 @@ async fn a_panic_fails_its_own_call(cluster: &mut dyn Cluster) -> Verdict {
     reach(&*one, to).await;
     match call(&*one, to, Ask::Panic.message(1, "")).await {
         Some(Err(CallError::Remote(status))) if status.code() == StatusCode::Failed => Ok(()),
-        other => Err(format!("it got {other:?}").into()),
+        other => Err(format!("unexpected result: {other:?}").into()),
     }
 }
 
@@ -80,7 +80,7 @@ async fn a_panic_harms_no_other_call(cluster: &mut dyn Cluster) -> Verdict {
     let mut under_way = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     let _ = call(&*one, to, Ask::Panic.message(2, "")).await;
     let ended = poll_once(&mut under_way).await;
-    ensure(ended.is_none(), || format!("a call under way ended with {ended:?}"))?;
+    ensure(ended.is_none(), || format!("an unrelated call ended with {ended:?}"))?;
     drop(under_way);
     answered(&*one, to, Ask::Echo.message(3, "")).await?;
     Ok(())
@@ -107,7 +107,7 @@ async fn a_call_without_a_handler_is_unsupported(cluster: &mut dyn Cluster) -> V
     for protocol in [NOBODYS, PROTOCOL] {
         match call(&*one, to, Message::new(protocol, "")).await {
             Some(Err(CallError::Remote(status))) if status.code() == StatusCode::Unsupported => {}
-            other => return Err(format!("it got {other:?}").into()),
+            other => return Err(format!("unexpected result: {other:?}").into()),
         }
     }
     Ok(())
@@ -129,7 +129,7 @@ async fn a_message_without_a_handler_is_dropped(cluster: &mut dyn Cluster) -> Ve
     arrive(&*one, to, Ask::Echo.message(2, ""), &mut recording, is_second).await?;
     let later = rest(&mut recording.messages).await.iter().any(|(_, incoming)| number(incoming) == 1);
     let astray = later || astray.load(Ordering::SeqCst);
-    ensure(!astray, || "it came to the handler of another protocol".to_owned())
+    ensure(!astray, || "the message reached the handler of another protocol".to_owned())
 }
 
 async fn a_call_without_a_handler_harms_no_other(cluster: &mut dyn Cluster) -> Verdict {
@@ -140,7 +140,7 @@ async fn a_call_without_a_handler_harms_no_other(cluster: &mut dyn Cluster) -> V
     let mut under_way = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     let _ = tokio::time::timeout(SHORT, one.call(to, Message::new(NOBODYS, ""))).await;
     let ended = poll_once(&mut under_way).await;
-    ensure(ended.is_none(), || format!("a call under way ended with {ended:?}"))?;
+    ensure(ended.is_none(), || format!("an unrelated call ended with {ended:?}"))?;
     drop(under_way);
     answered(&*one, to, Ask::Echo.message(2, "")).await?;
     Ok(())
@@ -151,7 +151,7 @@ async fn a_second_handler_is_refused(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*one, Recorder::new().0)?;
     match one.register(PROTOCOL, Arc::new(Recorder::new().0)) {
         Err(RegisterError::Taken(PROTOCOL)) => Ok(()),
-        other => Err(format!("it got {other:?}").into()),
+        other => Err(format!("unexpected result: {other:?}").into()),
     }
 }
 
@@ -163,7 +163,7 @@ async fn a_refused_handler_leaves_the_first_in_place(cluster: &mut dyn Cluster) 
     reach(&*one, to).await;
     let _ = call(&*one, to, Ask::Echo.message(1, "")).await;
     let asked = rest(&mut answering.begun).await.iter().any(|(_, call)| number(call) == 1);
-    ensure(asked, || "the first handler is asked no more".to_owned())
+    ensure(asked, || "the first handler no longer receives calls".to_owned())
 }
 
 async fn a_dropped_registration_ends_its_handler(cluster: &mut dyn Cluster) -> Verdict {
@@ -174,7 +174,7 @@ async fn a_dropped_registration_ends_its_handler(cluster: &mut dyn Cluster) -> V
     drop(registered);
     let _ = tokio::time::timeout(SHORT, one.call(to, Ask::Echo.message(1, ""))).await;
     for (_, call) in rest(&mut answering.begun).await {
-        ensure(number(&call) != 1, || "it was asked all the same".to_owned())?;
+        ensure(number(&call) != 1, || "an unregistered handler received a call".to_owned())?;
     }
     Ok(())
 }
@@ -186,7 +186,7 @@ async fn a_dropped_registration_makes_room(cluster: &mut dyn Cluster) -> Verdict
         let registered = register(&*two, answerer)?;
         answered(&*one, to, Ask::Echo.message(mark, "")).await?;
         let asked = collect(&mut answering.begun, 1).await.iter().any(|(_, call)| number(call) == mark);
-        ensure(asked, || "the next handler is not asked".to_owned())?;
+        ensure(asked, || "the new handler receives no calls".to_owned())?;
         drop(registered);
     }
     Ok(())
@@ -209,7 +209,7 @@ async fn loaded(
     answering: &mut super::handlers::Answering,
 ) -> Result<(JoinSet<()>, usize), Stop> {
     let Some(max) = cluster.calls_max() else {
-        return Err(Stop::NotApplicable("the cluster names no limit of calls".to_owned()));
+        return Err(Stop::NotApplicable("Cluster::calls_max is not set".to_owned()));
     };
     let (one, _two, to) = pair(cluster);
     reach(&*one, to).await;
@@ -226,7 +226,7 @@ async fn loaded(
             Some((_, call)) => drop(begun.insert(number(call))),
             None => {
                 let begun = begun.len();
-                return Err(Stop::NotApplicable(format!("only {begun} of {max} calls were begun at a time")));
+                return Err(Stop::NotApplicable(format!("only {begun} of {max} calls ran concurrently")));
             }
         }
     }
@@ -244,7 +244,9 @@ async fn an_overload_is_refused_as_such(cluster: &mut dyn Cluster) -> Verdict {
         other => return Err(format!("beside {max} others, a call got {other:?}").into()),
     }
     for (_, call) in rest(&mut answering.begun).await {
-        ensure(number(&call) != mark, || "it was refused, and begun".to_owned())?;
+        ensure(number(&call) != mark, || {
+            "the handler ran for a call that was rejected as overloaded".to_owned()
+        })?;
     }
     Ok(())
 }
@@ -267,7 +269,7 @@ async fn an_overload_ends_with_the_calls_under_way(cluster: &mut dyn Cluster) ->
     calls.shutdown().await;
     let ended = collect(&mut answering.dropped, max).await.len();
     if ended < max {
-        return Err(Stop::NotApplicable(format!("only {ended} of {max} dropped calls were given up")));
+        return Err(Stop::NotApplicable(format!("only {ended} of {max} dropped calls were cancelled")));
     }
     // A place is given back when its handler has gone, which may be a moment later.
     for _ in 0..50 {

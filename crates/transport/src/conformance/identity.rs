@@ -1,4 +1,4 @@
-//! Clauses 1 and 2: who is who.
+//! Clauses 1 and 2: node identity and unknown peers.
 
 use std::collections::BTreeSet;
 
@@ -72,7 +72,7 @@ async fn nodes_are_of_one_cluster_and_told_apart(cluster: &mut dyn Cluster) -> V
     let all: Vec<_> = (0..super::NODES).map(|index| *cluster.node(index).local()).collect();
     ensure(all.iter().all(|node| node.cluster == all[0].cluster), || format!("several clusters: {all:?}"))?;
     let names: BTreeSet<NodeId> = all.iter().map(|node| node.node).collect();
-    ensure(names.len() == all.len(), || format!("two nodes have one name: {all:?}"))
+    ensure(names.len() == all.len(), || format!("two nodes have the same ID: {all:?}"))
 }
 
 async fn a_message_to_oneself_is_refused(cluster: &mut dyn Cluster) -> Verdict {
@@ -88,7 +88,7 @@ fn message_refused(cluster: &mut dyn Cluster, to: NodeId) -> Verdict {
     let message = Ask::Echo.message(9, "to nobody");
     match cluster.node(0).try_send(to, message.clone()) {
         Err(SendError::UnknownPeer(back)) if back == message => Ok(()),
-        other => Err(format!("it got {other:?}").into()),
+        other => Err(format!("expected UnknownPeer, got {other:?}").into()),
     }
 }
 
@@ -104,7 +104,7 @@ async fn a_call_to_a_stranger_is_refused(cluster: &mut dyn Cluster) -> Verdict {
 async fn call_refused(cluster: &mut dyn Cluster, to: NodeId) -> Verdict {
     match call(&*cluster.node(0), to, Ask::Echo.message(9, "to nobody")).await {
         Some(Err(CallError::NotSent(Reason::UnknownPeer))) => Ok(()),
-        other => Err(format!("it got {other:?}").into()),
+        other => Err(format!("expected UnknownPeer, got {other:?}").into()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Clauses 17 and 18: peers that go and come back.
+//! Clauses 17 and 18: reconnection and peer events.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ async fn reborn(cluster: &mut dyn Cluster) -> Verdict {
     Ok(())
 }
 
-/// Has the second node crash and come back, and the first one call it until the new boot has heard that. An answer alone
-/// may still be one of the boot that has just crashed.
+/// Restarts the second node and calls it until the new incarnation handles a call. A response alone could still come
+/// from the old one.
 async fn reborn_and_met(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
     cluster.crash(1).await;
     cluster.restart(1).await;
@@ -57,7 +57,9 @@ async fn a_peer_that_comes_back_is_called_again(cluster: &mut dyn Cluster) -> Ve
     let to = cluster.node(1).local().node;
     reach(&*one, to).await;
     for round in 0..3 {
-        ensure(reborn_and_met(cluster).await?, || format!("after crash {round}, it was not reached"))?;
+        ensure(reborn_and_met(cluster).await?, || {
+            format!("after crash {round}, the restarted peer was unreachable")
+        })?;
     }
     Ok(())
 }
@@ -76,7 +78,7 @@ async fn a_peer_that_comes_back_gets_messages_again(cluster: &mut dyn Cluster) -
             return Ok(());
         }
     }
-    Err("no message came".into())
+    Err("no message reached the restarted peer".into())
 }
 
 async fn a_peer_that_comes_back_reaches_others(cluster: &mut dyn Cluster) -> Verdict {
@@ -85,7 +87,7 @@ async fn a_peer_that_comes_back_reaches_others(cluster: &mut dyn Cluster) -> Ver
     let _registered = register(&*one, Answerer::new().0)?;
     reach(&*cluster.node(1), to).await;
     reborn(cluster).await?;
-    ensure(reach(&*cluster.node(1), to).await, || "it reaches nobody".to_owned())
+    ensure(reach(&*cluster.node(1), to).await, || "the restarted node cannot reach its peer".to_owned())
 }
 
 async fn a_peer_that_was_long_away_is_reached(cluster: &mut dyn Cluster) -> Verdict {
@@ -98,7 +100,7 @@ async fn a_peer_that_was_long_away_is_reached(cluster: &mut dyn Cluster) -> Verd
     }
     cluster.restart(1).await;
     register(&*cluster.node(1), Answerer::new().0)?.forever();
-    ensure(reach(&*one, to).await, || "it was not reached".to_owned())
+    ensure(reach(&*one, to).await, || "the restarted peer was unreachable".to_owned())
 }
 
 async fn a_peer_that_comes_back_has_a_new_boot(cluster: &mut dyn Cluster) -> Verdict {
@@ -110,15 +112,15 @@ async fn a_peer_that_comes_back_has_a_new_boot(cluster: &mut dyn Cluster) -> Ver
     cluster.crash(1).await;
     cluster.restart(1).await;
     let after = *cluster.node(1).local();
-    ensure(after.node == before.node, || "it has another name".to_owned())?;
-    ensure(after.boot != before.boot, || "it has the same boot".to_owned())?;
+    ensure(after.node == before.node, || "the node ID changed on restart".to_owned())?;
+    ensure(after.boot != before.boot, || "the boot ID did not change on restart".to_owned())?;
     while let Ok((from, call)) = answering.begun.try_recv() {
         ensure(number(&call) > 0 || from.node == before.node, || format!("{before} appears as {from}"))?;
     }
     Ok(())
 }
 
-/// What a node tells of one other.
+/// One node's events about one peer.
 struct Watch {
     events: PeerEvents,
     of: NodeIdentity,
@@ -129,12 +131,12 @@ impl Watch {
     async fn start(cluster: &dyn Cluster) -> Result<Self, Stop> {
         let (one, two, _) = pair(cluster);
         if let Ok(None) = timeout(Duration::ZERO, one.events().next()).await {
-            return Err(Stop::NotApplicable("the transport tells no events".to_owned()));
+            return Err(Stop::NotApplicable("the transport emits no events".to_owned()));
         }
         Ok(Self { events: one.events(), of: *two.local() })
     }
 
-    /// The next change in the reach of that node.
+    /// Returns the next event about the peer.
     async fn next(&mut self) -> Result<PeerEvent, Stop> {
         let next = async {
             loop {
@@ -145,7 +147,7 @@ impl Watch {
                 }
             }
         };
-        Ok(timeout(HANG, next).await.map_err(|_| format!("nothing was told for {HANG:?}"))??)
+        Ok(timeout(HANG, next).await.map_err(|_| format!("no event was emitted within {HANG:?}"))??)
     }
 }
 
@@ -162,7 +164,7 @@ async fn a_loss_is_told_with_the_boot_that_was_there(cluster: &mut dyn Cluster) 
         match watch.next().await? {
             PeerEvent::Up { peer } if peer == before => {}
             PeerEvent::Down { peer, .. } if peer == before => return Ok(()),
-            other => return Err(format!("{other:?} was told of {before}").into()),
+            other => return Err(format!("{other:?} was emitted for {before}").into()),
         }
     }
 }
@@ -177,7 +179,7 @@ async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdic
         match watch.next().await? {
             PeerEvent::Up { peer } if peer == after => return Ok(()),
             PeerEvent::Up { peer } | PeerEvent::Down { peer, .. } if peer == before => {}
-            other => return Err(format!("{other:?} was told of {after}").into()),
+            other => return Err(format!("{other:?} was emitted for {after}").into()),
         }
     }
 }
@@ -201,7 +203,7 @@ async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
             }
             PeerEvent::Down { peer, .. } => {
                 let known = peer == before || up == Some(peer);
-                ensure(known, || format!("the loss of {peer} was told before its coming"))?;
+                ensure(known, || format!("Down was emitted before Up for {peer}"))?;
             }
             _ => {}
         }
@@ -227,7 +229,9 @@ async fn a_late_listener_is_told_who_is_up(cluster: &mut dyn Cluster) -> Verdict
     while early.next().await? != (PeerEvent::Up { peer: of }) {}
     let mut late = Watch::start(cluster).await?;
     let told = late.next().await?;
-    ensure(told == PeerEvent::Up { peer: of }, || format!("{told:?} was told first of {of}, which was up"))
+    ensure(told == PeerEvent::Up { peer: of }, || {
+        format!("{told:?} was the first event for {of}, which was up")
+    })
 }
 
 /// How often a boot that has crashed may answer in place of the new one.

@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use super::Cluster;
 use crate::Transport;
 
-/// A [`Cluster`] of transports that one closure starts, and that end when they are dropped.
+/// A [`Cluster`] whose nodes are started by a closure and crashed by dropping them.
 pub struct Members<S> {
     start: S,
     nodes: Vec<Option<Arc<dyn Transport>>>,
@@ -17,20 +17,20 @@ impl<S> Members<S>
 where
     S: FnMut(usize) -> Arc<dyn Transport> + Send + Sync,
 {
-    /// Starts as many nodes. `start` is given the index of a node, from zero, and brings it up in a new boot each time.
+    /// Starts `count` nodes. `start` receives a zero-based node index and must use a new boot ID on each invocation.
     pub fn start(count: usize, mut start: S) -> Self {
         let nodes = (0..count).map(|index| Some(start(index))).collect();
         Self { start, nodes, calls_max: None, lanes_apart: true }
     }
 
-    /// Says how many calls of one protocol a node answers at a time, as in [`Cluster::calls_max`].
+    /// Declares the limit on concurrent calls per protocol. See [`Cluster::calls_max`].
     #[must_use]
     pub fn with_calls_max(mut self, calls_max: usize) -> Self {
         self.calls_max = Some(calls_max);
         self
     }
 
-    /// Says that no lane passes another, as in [`Cluster::lanes_apart`].
+    /// Declares that the transport does not prioritize lanes. See [`Cluster::lanes_apart`].
     #[must_use]
     pub fn with_lanes_together(mut self) -> Self {
         self.lanes_apart = false;

@@ -1,4 +1,4 @@
-//! Clauses 7 and 20: bounded queues, and lanes that don't wait for each other.
+//! Clauses 7 and 20: bounded queues and lane priority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ async fn every_queue_is_bounded_in_bytes(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*two, holder)?;
     for lane in Lane::ALL {
         let (_, _, error) = filled(&one, to, lane, long(&one), MOST)?;
-        ensure(matches!(error, SendError::Full(_)), || format!("not full, but: {error}"))?;
+        ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))?;
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ async fn every_queue_is_bounded_in_messages(cluster: &mut dyn Cluster) -> Verdic
     let _registered = register(&*two, holder)?;
     // Messages of a byte cost memory all the same.
     let (_, _, error) = filled(&one, to, Lane::Normal, Bytes::from_static(b"x"), 10 * MOST)?;
-    ensure(matches!(error, SendError::Full(_)), || format!("not full, but: {error}"))
+    ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))
 }
 
 async fn a_full_queue_hands_the_message_back(cluster: &mut dyn Cluster) -> Verdict {
@@ -69,7 +69,9 @@ async fn a_full_queue_hands_the_message_back(cluster: &mut dyn Cluster) -> Verdi
     let _registered = register(&*two, holder)?;
     for lane in Lane::ALL {
         let (_, message, error) = filled(&one, to, lane, long(&one), MOST)?;
-        ensure(error.into_message() == message, || "another message was handed back".to_owned())?;
+        ensure(error.into_message() == message, || {
+            "the error does not contain the original message".to_owned()
+        })?;
     }
     Ok(())
 }
@@ -124,7 +126,7 @@ async fn a_call_into_a_full_queue_is_refused(cluster: &mut dyn Cluster) -> Verdi
     // If the queue has some room by now the call waits in it, or has been answered already, which is as well.
     match poll_once(&mut call).await {
         None | Some(Ok(_) | Err(CallError::NotSent(Reason::Full) | CallError::Remote(_))) => Ok(()),
-        Some(other) => Err(format!("it ended with {other:?}").into()),
+        Some(other) => Err(format!("the call ended with {other:?}").into()),
     }
 }
 
@@ -133,8 +135,8 @@ fn short(cluster: &dyn Cluster) -> Bytes {
     Bytes::from(vec![1; cluster.node(0).body_max().min(8192)])
 }
 
-/// Puts messages on leisurely lanes, one on an urgent lane after them, and looks which came last. In several
-/// rounds: a fast receiver may have emptied the queues before the urgent message was sent.
+/// Queues low-priority messages, then a high-priority one, and checks that it does not arrive last. Repeats because a
+/// fast receiver may empty the queues first.
 async fn overtakes(
     cluster: &dyn Cluster,
     leisurely: &[Lane],
@@ -143,7 +145,7 @@ async fn overtakes(
     count: u64,
 ) -> Verdict {
     if !cluster.lanes_apart() {
-        return Err(Stop::NotApplicable("the cluster says that its lanes share a queue".to_owned()));
+        return Err(Stop::NotApplicable("Cluster::lanes_apart is false".to_owned()));
     }
     let (one, two, to) = pair(cluster);
     let (recorder, mut recording) = Recorder::new();
@@ -162,7 +164,7 @@ async fn overtakes(
         // As long as the others: a link that carries many short messages at a time isn't seen to reorder them.
         let message = Message { body: body.clone().into(), ..numbered(mark, urgent) };
         if one.try_send(to, message).is_err() {
-            // Whether there is room on a lane is another clause's affair.
+            // Queue capacity is tested by clause 7.
             return Ok(());
         }
         let came = collect(&mut recording.messages, sent + 1).await;

@@ -1,29 +1,32 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// What came of the cases.
+/// The results of a conformance run.
+///
+/// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped).
 #[derive(Clone, Debug, Default)]
-#[must_use = "a report that isn't looked at proves nothing"]
+#[must_use = "call `assert_kept` or inspect the report"]
 pub struct Report {
     outcomes: Vec<CaseOutcome>,
 }
 
-/// What came of one case: kept, broken, or not applicable.
+/// The result of one case: passed, failed or not applicable.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct CaseOutcome {
     /// The clause of the contract, as numbered in the documentation of [`Transport`](crate::Transport).
     pub clause: u8,
-    /// The case, as a sentence.
+    /// The name of the case.
     pub name: &'static str,
-    /// How the clause was broken; `None` if it was kept or couldn't be tried.
+    /// The failure message, or `None` if the case passed or was skipped.
     pub breach: Option<String>,
-    /// Why the case couldn't be tried on this cluster; `None` if it was.
+    /// The reason for skipping the case, or `None` if it ran.
     pub not_applicable: Option<String>,
 }
 
 impl CaseOutcome {
-    /// Whether the case was tried and found nothing wrong.
+    /// Returns whether the case ran and passed.
+    #[doc(alias = "passed")]
     pub const fn is_kept(&self) -> bool {
         self.breach.is_none() && self.not_applicable.is_none()
     }
@@ -34,32 +37,33 @@ impl Report {
         self.outcomes.push(outcome);
     }
 
-    /// Every case, in the order of clauses.
+    /// Returns all results, ordered by clause.
     pub fn outcomes(&self) -> &[CaseOutcome] {
         &self.outcomes
     }
 
-    /// The cases whose clause was broken.
+    /// Iterates over the failed cases.
+    #[doc(alias = "failures", alias = "violations")]
     pub fn breaches(&self) -> impl Iterator<Item = &CaseOutcome> {
         self.outcomes.iter().filter(|outcome| outcome.breach.is_some())
     }
 
-    /// The clauses that were broken.
+    /// Returns the numbers of the violated clauses.
     pub fn broken_clauses(&self) -> BTreeSet<u8> {
         self.breaches().map(|outcome| outcome.clause).collect()
     }
 
-    /// For tests: fails unless no case found a breach, and one was kept at least. Cases that are not applicable
-    /// are passed over; print the report to see them.
+    /// Asserts that the run passed. Skipped cases are ignored; print the report to see them.
     ///
     /// # Panics
     ///
-    /// If a clause was broken; the message names it, and is the whole report.
+    /// If any case failed or none passed. The message contains the full report.
+    #[doc(alias = "assert_passed")]
     #[track_caller]
     pub fn assert_kept(&self) {
-        assert!(self.outcomes.iter().any(CaseOutcome::is_kept), "no case was run:\n{self}");
+        assert!(self.outcomes.iter().any(CaseOutcome::is_kept), "no conformance case passed:\n{self}");
         let broken = self.broken_clauses();
-        assert!(broken.is_empty(), "the contract is broken, clauses {broken:?}:\n{self}");
+        assert!(broken.is_empty(), "the transport violates contract clauses {broken:?}:\n{self}");
     }
 }
 
@@ -79,8 +83,8 @@ impl fmt::Display for Report {
     }
 }
 
-/// What a clause of the contract demands, in short; `None` for a number that no clause has. The whole of it is in
-/// the documentation of [`Transport`](crate::Transport).
+/// Returns a one-line summary of a clause of the [`Transport`](crate::Transport) contract, or `None` for an unknown
+/// number.
 pub fn clause(number: u8) -> Option<&'static str> {
     let index = usize::from(number).checked_sub(1)?;
     CLAUSES.get(index).copied()
@@ -92,19 +96,19 @@ const CLAUSES: [&str; 20] = [
     "a message arrives as it was sent, where it was sent, or not at all",
     "a message arrives at most once, and is lost with its connection only",
     "messages of one sender, peer and lane arrive in order, one at a time",
-    "what was sent to one boot never reaches a later one",
-    "sending never waits: queues are bounded, and what finds no room is handed back",
-    "a body over the limit is refused before it is sent, and harms nothing else",
-    "an answer belongs to its request, and no call waits for another",
-    "a status arrives as it is, and a panic is a failure of its own call",
+    "a message for one process incarnation never reaches a later one",
+    "sending never waits: queues are bounded, and a full queue returns the message",
+    "an oversized body is rejected before sending and affects no other message",
+    "each response matches its request, and no call waits for another",
+    "a status arrives unchanged, and a handler panic fails only its own call",
     "a call without a handler is unsupported, a message without one is dropped",
     "a call ends by its deadline, and isn't sent if that is zero",
-    "the handler is told what remains of the deadline, never more than was set",
-    "a call that is given up is given up at the other end too",
-    "a call ends with its peer, and not sent is only said when nothing was",
+    "the handler receives the remaining deadline, never more than was set",
+    "cancelling a call drops its handler",
+    "a call ends when its peer is lost, and NotSent means that nothing was sent",
     "a protocol has at most one handler, until its registration is dropped",
-    "a peer that was lost and comes back is reached again",
-    "up is told before down, each with its boot, and to late listeners too",
-    "a call beyond the limit is refused as overloaded, to the harm of no other protocol",
-    "what is urgent passes what waits on other lanes",
+    "a returning peer is reconnected automatically",
+    "Up precedes Down, both carry the boot ID, and new subscribers get the current state",
+    "a call beyond the limit is refused as overloaded, without affecting other protocols",
+    "higher-priority lanes overtake messages queued on lower ones",
 ];

@@ -1,7 +1,7 @@
-//! What the cases do over and over.
+//! Steps shared by the cases.
 //!
-//! A step that isn't what its case is about is patient: it repeats what was lost, and takes no wait for granted.
-//! So a transport that loses messages, or never ends a call, breaks the clause that forbids it and no other.
+//! Setup steps retry and use timeouts, so a transport that loses messages or hangs fails only the clause that forbids
+//! it.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -107,8 +107,7 @@ pub(super) async fn arrive(
     Err(format!("a message didn't arrive in {TRIES} attempts; the last refusal was {last:?}"))
 }
 
-/// Whether the way to a peer is open: calls until it answers in whatever manner. One that leaves its callers
-/// waiting is given up sooner than one that can't be reached yet.
+/// Calls until the peer returns any response. Gives up sooner on hanging calls than on connection errors.
 pub(super) async fn reach(node: &dyn Transport, to: NodeId) -> bool {
     let mut hung = 0;
     for _ in 0..REACH_TRIES {
@@ -185,7 +184,7 @@ pub(super) async fn begin<'a>(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(format!("a call was not begun; the last one ended with {last:?}").into())
+    Err(format!("the handler did not start; the last call ended with {last:?}").into())
 }
 
 /// Polls a future once: a call is in its queue then, if it isn't refused.
@@ -197,11 +196,11 @@ pub(super) async fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Ou
     .await
 }
 
-/// A message that found no room, after how many that did, and what was said of it.
+/// The number of accepted messages, the first rejected message and its error.
 pub(super) type Refused = (usize, Message, SendError);
 
-/// Sends messages until one is refused, without giving the runtime of this task a turn. The sender has a thread
-/// of its own, so that one who is kept waiting hangs nothing.
+/// Sends until a message is rejected, without yielding to the runtime. Uses a separate thread so that a blocking
+/// `try_send` cannot hang the kit.
 pub(super) fn fill(
     node: &Arc<dyn Transport>,
     to: NodeId,
@@ -232,16 +231,16 @@ pub(super) fn fill(
         match told.recv_timeout(WAIT_MAX) {
             Ok(None) => {}
             Ok(Some(refused)) => return Ok(refused),
-            Err(RecvTimeoutError::Timeout) => return Err(format!("a sender waited for {WAIT_MAX:?}").into()),
+            Err(RecvTimeoutError::Timeout) => return Err(format!("try_send blocked for {WAIT_MAX:?}").into()),
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(format!("a queue took {most} messages without an end").into());
+                return Err(format!("a queue accepted {most} messages without becoming full").into());
             }
         }
     }
 }
 
-/// How long a step waits for what may have been lost before it tries again: twice as long at first, since on a busy
-/// machine it may only be slow, and every attempt that is given up makes it slower. Two such steps fit into a case.
+/// The timeout of an attempt. It backs off because retries slow a busy machine further. Two such steps fit into a
+/// case's time limit.
 fn patience(attempt: u32) -> Duration {
     PATIENCE * 2u32.pow(attempt.min(3))
 }

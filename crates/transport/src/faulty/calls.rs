@@ -9,9 +9,9 @@ use super::link::Load;
 use super::pump::State;
 use crate::{CallError, Message, Reason};
 
-/// The ways of calls.
+/// Fault injection for calls.
 impl Faulty {
-    /// Makes a call that the transport underneath wouldn't refuse at once.
+    /// Makes a call that passed the destination and size checks.
     pub(super) async fn ask(&self, to: NodeId, mut message: Message) -> Result<Bytes, CallError> {
         let deadline = message.deadline.and_then(|deadline| Instant::now().checked_add(deadline));
         let fate = {
@@ -41,7 +41,7 @@ impl Faulty {
         self.way_back(to, answer, &fate, deadline).await
     }
 
-    /// What becomes of an answer on its way back.
+    /// Applies faults to the response.
     async fn way_back(
         &self,
         to: NodeId,

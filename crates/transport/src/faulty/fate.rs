@@ -9,11 +9,11 @@ use super::link::{Item, Load};
 use super::pump::{Shared, State};
 use crate::Message;
 
-/// What befalls one message or one call, drawn at once.
+/// The faults chosen for one message or call.
 pub(super) struct Fate {
     pub(super) faults: Faults,
     pub(super) lost: bool,
-    /// By chance. Whether the way back is cut shows when the answer comes.
+    /// Random loss only. Partitions are checked when the response arrives.
     pub(super) answer_lost: bool,
     pub(super) duplicated: bool,
     corrupted: Option<u64>,
@@ -24,7 +24,7 @@ pub(super) struct Fate {
 }
 
 impl Fate {
-    /// The draws are always as many, so that one fault doesn't change the others' course.
+    /// Always consumes the same number of random values, so that enabling one fault does not shift the others.
     pub(super) fn draw(state: &mut State, to: NodeId, shared: &Shared) -> Self {
         let faults = state.faults_of(to);
         let rng = &mut state.links.entry(to).or_insert_with(|| shared.link(to)).rng;
@@ -58,7 +58,7 @@ impl Fate {
         Item { load, lane, len, epoch, delay, held_back, entered }
     }
 
-    /// Counts what befalls a message or a request, and spoils its body.
+    /// Counts the faults and corrupts the body if chosen.
     pub(super) fn strike(&self, state: &mut State, message: &mut Message) {
         if self.lost {
             state.counts.lost += 1;

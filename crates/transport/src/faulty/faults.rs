@@ -1,39 +1,38 @@
 use std::time::Duration;
 
-/// What a [`Faulty`](super::Faulty) transport does to what passes between its node and a peer. By default nothing.
+/// The faults that [`Faulty`](super::Faulty) injects between a node and a peer. The default is none.
 ///
-/// Probabilities are in millionths, so that all platforms draw alike: 10,000 is one in a hundred. Each is drawn
-/// for itself.
+/// Probabilities are independent and given in parts per million (10,000 is 1%). Integers keep runs identical across
+/// platforms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Faults {
-    /// How many in a million messages, requests and answers vanish.
+    /// Probability, per million, of dropping a message, request or response.
     pub loss: u32,
-    /// How many in a million messages and requests arrive twice.
+    /// Probability, per million, of delivering a message or request twice.
     pub duplication: u32,
-    /// How many in a million messages, requests and answers have one bit flipped in their bodies. Empty bodies have
-    /// none to flip.
+    /// Probability, per million, of flipping one bit in a non-empty message, request or response body.
     pub corruption: u32,
-    /// How many in a million messages and requests are held back by [`reorder_by`](Self::reorder_by), while later
-    /// ones pass.
+    /// Probability, per million, of delaying a message or request by [`reorder_by`](Self::reorder_by) while later ones
+    /// overtake it.
     pub reordering: u32,
-    /// How long those are held back. 5 ms by default.
+    /// Extra delay of reordered messages. Default: 5 ms.
     pub reorder_by: Duration,
-    /// How long everything takes, each way. Order is kept.
+    /// One-way latency. Preserves order.
     pub delay: Duration,
-    /// Up to how much longer it takes, drawn anew for each message. Order is kept.
+    /// Maximum random extra latency per message. Preserves order.
     pub jitter: Duration,
-    /// How many bytes the link carries in a second, each way; `None` for no limit, and zero is taken as one. A
-    /// message counts as its body and [`OVERHEAD`](Self::OVERHEAD) bytes.
+    /// Bytes per second in each direction, or `None` for no limit. Zero is treated as one. A message costs its body
+    /// length plus [`OVERHEAD`](Self::OVERHEAD).
     pub bandwidth: Option<u64>,
-    /// Which message the link carries next, when several wait for it.
+    /// The queueing discipline under a bandwidth limit.
     pub queue: LinkQueue,
-    /// Which ways are cut. What is sent into a cut vanishes without a word, as in a real partition.
+    /// The partitioned directions. Affected messages are dropped silently.
     pub cut: Cut,
 }
 
 impl Faults {
-    /// What a message costs on a link beside its body, in bytes.
+    /// Bytes charged against the bandwidth per message, in addition to its body.
     pub const OVERHEAD: usize = 64;
 
     /// Whether messages are held for a time rather than passed on at once.
@@ -68,29 +67,30 @@ impl Default for Faults {
     }
 }
 
-/// Which of the messages that wait for a link of limited bandwidth goes next.
+/// The queueing discipline of a bandwidth-limited link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum LinkQueue {
-    /// The one that has waited longest, whatever its lane: one connection, one queue.
+    /// First in, first out, regardless of lane.
     #[default]
     Fifo,
-    /// The one of the most urgent lane. One that is on the link already isn't interrupted.
+    /// Highest-priority lane first. A transmission in progress is not interrupted.
     ByLane,
 }
 
-/// Which ways between a node and its peer are cut.
+/// The directions of a network partition between a node and a peer.
+#[doc(alias = "partition")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum Cut {
-    /// Neither.
+    /// No partition.
     #[default]
     None,
-    /// From the node to the peer: its messages, its requests, and its answers.
+    /// Drops messages, requests and responses sent to the peer.
     Outbound,
-    /// From the peer to the node: its messages, its requests, and its answers.
+    /// Drops messages, requests and responses received from the peer.
     Inbound,
-    /// Both.
+    /// Drops traffic in both directions.
     Both,
 }
 
@@ -104,20 +104,19 @@ impl Cut {
     }
 }
 
-/// The seed and the bounds of a [`Faulty`](super::Faulty) transport.
+/// The seed and limits of a [`Faulty`](super::Faulty) transport.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct FaultyConfig {
-    /// What all draws follow from. Zero by default. Each peer has draws of its own, so that what is sent to one
-    /// doesn't change what befalls another's messages.
+    /// The random seed. Each peer has its own generator, so traffic to one does not change the faults of another.
+    /// Default: 0.
     pub seed: u64,
-    /// The most messages held back for one (peer, lane). 4,096 by default.
+    /// Maximum delayed messages per peer and lane. Default: 4,096.
     pub queue_messages: usize,
-    /// The most bytes of bodies held back there; a single longer message is still taken. 16 MiB by default.
+    /// Maximum delayed body bytes per peer and lane. An empty queue accepts one larger message. Default: 16 MiB.
     pub queue_bytes: usize,
-    /// After this long, a call whose request or answer was lost, and that has no deadline, ends as
-    /// [`CallError::Indeterminate`](crate::CallError::Indeterminate): as a real connection is given up by its
-    /// keepalive. 10 s by default.
+    /// Time after which a lost call without a deadline fails with
+    /// [`CallError::Indeterminate`](crate::CallError::Indeterminate). Models a keepalive timeout. Default: 10 s.
     pub give_up: Duration,
 }
 
@@ -127,16 +126,16 @@ impl Default for FaultyConfig {
     }
 }
 
-/// How often each fault has struck.
+/// Counts of injected faults.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct FaultCounts {
-    /// Messages, requests and answers that vanished, by loss or by a cut.
+    /// Messages, requests and responses dropped by loss or a partition.
     pub lost: u64,
     /// Messages and requests that were sent twice.
     pub duplicated: u64,
-    /// Messages, requests and answers with a flipped bit.
+    /// Messages, requests and responses with a flipped bit.
     pub corrupted: u64,
-    /// Messages and requests that were held back while others passed.
+    /// Messages and requests delayed for reordering.
     pub reordered: u64,
 }

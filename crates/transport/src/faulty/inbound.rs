@@ -7,7 +7,7 @@ use super::faults::Cut;
 use super::pump::Shared;
 use crate::{Body, Handler, Incoming, NodeIdentity, Status};
 
-/// A handler behind a cut: what comes to it, and what it answers.
+/// Applies partitions to a handler's requests and responses.
 pub(super) struct Inbound {
     shared: Weak<Shared>,
     handler: Arc<dyn Handler>,

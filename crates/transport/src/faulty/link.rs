@@ -1,4 +1,4 @@
-//! The way from a node to one peer, as a plain value: it is told the time, and reads no clock.
+//! A sans-IO model of the link to one peer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use super::faults::{Faults, FaultyConfig, LinkQueue};
 use crate::{Lane, Message};
 
-/// What travels: a message, or the leave of a call to go on.
+/// A message, or the signal that lets a delayed call proceed.
 pub(super) enum Load {
     Message(Message),
     Call(oneshot::Sender<()>),
 }
 
-/// Something on its way.
+/// An item in flight.
 pub(super) struct Item {
     pub(super) load: Load,
     pub(super) lane: Lane,
@@ -30,7 +30,7 @@ pub(super) struct Item {
     pub(super) entered: Instant,
 }
 
-/// A link first transmits one item at a time, then each flies for its delay, then it lands in a queue of its lane.
+/// Transmits one item at a time, applies its propagation delay, then queues it for delivery by lane.
 pub(super) struct Link {
     pub(super) rng: Rng,
     waiting: [VecDeque<(u64, Item)>; 3],
@@ -160,7 +160,7 @@ impl Link {
         Some(item)
     }
 
-    /// When an answer of this length has come, that was ready now.
+    /// Returns the arrival time of a response that is ready now.
     pub(super) fn answer(&mut self, now: Instant, len: usize, faults: &Faults, delay: Duration) -> Instant {
         let start = self.answers_until.map_or(now, |busy| busy.max(now));
         let end = start + faults.transmission(len).min(FOREVER);

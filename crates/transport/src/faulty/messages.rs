@@ -6,9 +6,9 @@ use super::link::Load;
 use super::pump::State;
 use crate::{Message, SendError};
 
-/// The ways of one-way messages.
+/// Fault injection for one-way messages.
 impl Faulty {
-    /// Sends what the transport underneath wouldn't refuse at once.
+    /// Sends a message that passed the destination and size checks.
     pub(super) fn send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
         let mut state = self.shared.lock();
         state.hear();
@@ -27,7 +27,7 @@ impl Faulty {
             return Ok(());
         }
         if straight {
-            // Without the lock, as it isn't known what the transport underneath does in here.
+            // The inner transport must not run under the lock.
             drop(state);
             if let Err(error) = self.shared.inner.try_send(to, struck.clone()) {
                 return Err(handed_back(error, message));
@@ -52,7 +52,7 @@ impl Faulty {
     }
 }
 
-/// The same refusal, with the message that was given rather than what became of it.
+/// Puts the original, uncorrupted message into the error.
 fn handed_back(error: SendError, message: Message) -> SendError {
     match error {
         SendError::Full(_) => SendError::Full(message),

@@ -1,4 +1,4 @@
-//! What a faulty transport's parts share, and the task that passes on what was held back.
+//! Shared state and the task that delivers delayed messages.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use crate::{Lane, Message, PeerEvent, PeerEvents, SendError, Transport};
 pub(super) struct Shared {
     pub(super) inner: Arc<dyn Transport>,
     pub(super) config: FaultyConfig,
-    /// Something was put on a link, or the faults are others.
+    /// Notified when an item is queued or the faults change.
     pub(super) changed: Arc<Notify>,
     state: Mutex<State>,
 }
@@ -32,7 +32,7 @@ pub(super) struct State {
     events: PeerEvents,
 }
 
-/// Which connection to each peer this is: what was meant for an earlier one is lost.
+/// Connection epochs per peer. Items from an earlier epoch are dropped.
 #[derive(Default)]
 pub(super) struct Epochs {
     peers: BTreeMap<NodeId, (Option<BootId>, u64)>,
@@ -68,7 +68,7 @@ impl State {
         self.peers.get(&peer).copied().unwrap_or(self.faults)
     }
 
-    /// Takes in what has happened to the peers since the last time. Doesn't wait.
+    /// Applies pending peer events without waiting.
     pub(super) fn hear(&mut self) {
         let State { events, epochs, .. } = self;
         loop {
@@ -100,7 +100,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new link to a peer, with draws of its own.
+    /// Creates a link with its own random generator.
     pub(super) fn link(&self, to: NodeId) -> Link {
         let mut rng = Rng::from_seed(self.config.seed);
         Link::new(Rng::from_seed(rng.next_u64() ^ to.get().wrapping_mul(0x9e37_79b9_7f4a_7c15)))
@@ -123,9 +123,8 @@ impl Shared {
         retry.into_iter().chain(links).min()
     }
 
-    /// Hands over what has landed, in that order, and says whether that was all of it: the transport underneath may
-    /// have no room on a lane. The lock isn't held meanwhile, as it isn't known what that transport does; only this
-    /// task takes what has landed, so its order is kept.
+    /// Delivers due items in order. Returns false if an inner queue is full. The inner transport runs without the lock;
+    /// order holds because only this task removes items.
     fn deliver(&self, peer: NodeId) -> bool {
         let mut stalled = [false; 3];
         loop {
@@ -185,5 +184,5 @@ async fn pump(shared: Weak<Shared>, changed: Arc<Notify>) {
     }
 }
 
-/// After this long, what found no room underneath is tried again.
+/// Retry interval while an inner queue is full.
 const RETRY: Duration = Duration::from_millis(1);

@@ -7,8 +7,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::network::{Member, MemoryConfig, Shared};
 use crate::{Lane, Letter, SendError};
 
-/// The way from one boot of a node to one boot of another: three bounded queues and the task that empties
-/// them. It carries requests and one-way messages; answers go straight back.
+/// A one-way link between two incarnations: three bounded queues and a delivery task. Responses bypass it.
 pub(super) struct Link {
     queues: Mutex<Queues>,
     filled: Notify,
@@ -100,10 +99,9 @@ async fn run(link: Arc<Link>, network: std::sync::Weak<Shared>) {
             for letter in letters.drain(..) {
                 deliver(&link, &network, letter, &mut calls);
             }
-            // Other senders and receivers get their turn. Not after each letter: the runtime takes up a task that yields
-            // only when it has been through all others.
+            // Yield per batch: yielding per message would cost a full scheduler round each.
             tokio::task::yield_now().await;
-            // The queue may never be empty, and what has ended is to be let go all the same.
+            // Reap finished calls even if the queue never empties.
             while calls.try_join_next().is_some() {}
             link.take(&mut letters);
         }
@@ -122,7 +120,7 @@ fn deliver(link: &Arc<Link>, network: &std::sync::Weak<Shared>, letter: Letter, 
     let (network, here) = (network.clone(), identity.node);
     calls.spawn(async move {
         let answered = answer.await;
-        // The way back may have been cut while the handler ran; then the caller is not told.
+        // The return path may have been partitioned while the handler ran.
         if network.upgrade().is_some_and(|network| network.is_open(here, from.node)) {
             answered.send();
         }

@@ -9,17 +9,17 @@ use super::MemoryTransport;
 use super::link::Link;
 use crate::{NodeIdentity, PeerEvent, PeerEventSender, Reason, Registry};
 
-/// The bounds of a [`MemoryNetwork`].
+/// The limits of a [`MemoryNetwork`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct MemoryConfig {
-    /// The most messages waiting in the queue of one (sender, receiver, lane). 4,096 by default.
+    /// Maximum queued messages per sender, receiver and lane. Default: 4,096.
     pub queue_messages: usize,
-    /// The most bytes of bodies waiting there; a single longer message is still taken. 16 MiB by default.
+    /// Maximum body bytes in each queue. An empty queue accepts one larger message. Default: 16 MiB.
     pub queue_bytes: usize,
-    /// The longest body in bytes. 4 MiB by default.
+    /// Maximum body size in bytes. Default: 4 MiB.
     pub body_max: usize,
-    /// The most calls that a node answers at a time for each protocol. 1,024 by default.
+    /// Maximum concurrent incoming calls per node and protocol. Default: 1,024.
     pub calls_max: usize,
 }
 
@@ -29,35 +29,52 @@ impl Default for MemoryConfig {
     }
 }
 
-/// A network inside one process, whose links a test can cut and mend.
+/// An in-memory network with controllable partitions, crashes and restarts.
 ///
-/// Messages take no time but go through bounded queues and tasks, as on a real network. With a
-/// single-threaded runtime and tokio's paused clock, a run is deterministic. Boots are numbered in the order
-/// of joining. Clones share the network.
+/// Messages have no latency but pass through bounded queues and tasks. Runs are deterministic on a single-threaded
+/// runtime with Tokio's paused clock. Boot IDs are assigned in join order. Clones share the network.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId, ProtocolId, SendError, Transport};
+///
+/// let network = MemoryNetwork::new(ClusterId::new(1));
+/// let (a, b) = (NodeId::new(1), NodeId::new(2));
+/// let (sender, _receiver) = (network.join(a), network.join(b));
+/// let ping = Message::new(ProtocolId::USER, "ping");
+///
+/// network.cut(a, b);
+/// assert!(matches!(sender.try_send(b, ping.clone()), Err(SendError::Disconnected(_))));
+/// network.mend(a, b);
+/// sender.try_send(b, ping)?;
+/// # Ok(()) }
+/// ```
+#[doc(alias = "in-memory", alias = "mock")]
 #[derive(Clone, Debug)]
 pub struct MemoryNetwork(Arc<Shared>);
 
 impl MemoryNetwork {
-    /// A network of a cluster with the default bounds.
+    /// Creates a network with the default limits.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime, as `tokio::spawn` does: the links are tasks on it.
+    /// If called outside a Tokio runtime.
     pub fn new(cluster: ClusterId) -> Self {
         Self::with_config(cluster, MemoryConfig::default())
     }
 
-    /// A network with other bounds.
+    /// Creates a network with custom limits.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime.
+    /// If called outside a Tokio runtime.
     pub fn with_config(cluster: ClusterId, config: MemoryConfig) -> Self {
         Self(Arc::new(Shared { cluster, config, runtime: Handle::current(), net: Mutex::default() }))
     }
 
-    /// Puts a node on the network. If it is there already, this is its restart: the old transport is taken
-    /// off first, and the new one has a new boot.
+    /// Adds a node with a new boot ID. If the node is already present, its old transport is crashed first.
+    #[doc(alias = "restart")]
     pub fn join(&self, node: NodeId) -> MemoryTransport {
         self.crash(node);
         let mut net = self.0.lock();
@@ -81,7 +98,7 @@ impl MemoryNetwork {
         MemoryTransport::new(member, self.0.clone())
     }
 
-    /// Takes a node off the network, as the death of its process would. Does nothing if it isn't on it.
+    /// Simulates a process crash. Does nothing if the node is not running.
     pub fn crash(&self, node: NodeId) {
         let member = self.0.lock().members.get(&node).cloned();
         if let Some(member) = member {
@@ -89,13 +106,14 @@ impl MemoryNetwork {
         }
     }
 
-    /// Cuts both ways between two nodes. What is queued is lost, and calls end.
+    /// Partitions two nodes in both directions. Queued messages are lost and calls in flight fail.
+    #[doc(alias = "partition")]
     pub fn cut(&self, a: NodeId, b: NodeId) {
         self.cut_one_way(a, b);
         self.cut_one_way(b, a);
     }
 
-    /// Cuts the way from one node to another. Answers to calls the other way get lost as well.
+    /// Partitions one direction. Responses travelling from `from` to `to` are lost too.
     pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
         let link = {
             let mut net = self.0.lock();
@@ -109,7 +127,7 @@ impl MemoryNetwork {
         }
     }
 
-    /// Cuts a node off from all others that are, or have been, on the network.
+    /// Partitions a node from all nodes that have joined so far.
     pub fn isolate(&self, node: NodeId) {
         let others: Vec<NodeId> =
             self.0.lock().known.iter().copied().filter(|other| *other != node).collect();
@@ -118,7 +136,8 @@ impl MemoryNetwork {
         }
     }
 
-    /// Mends both ways between two nodes.
+    /// Heals the partition between two nodes.
+    #[doc(alias = "heal")]
     pub fn mend(&self, a: NodeId, b: NodeId) {
         let mut net = self.0.lock();
         for (from, to) in [(a, b), (b, a)] {
@@ -128,7 +147,8 @@ impl MemoryNetwork {
         }
     }
 
-    /// Mends all ways.
+    /// Heals all partitions.
+    #[doc(alias = "heal_all")]
     pub fn mend_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {
@@ -137,7 +157,7 @@ impl MemoryNetwork {
     }
 }
 
-/// One boot of a node.
+/// One incarnation of a node.
 pub(super) struct Member {
     pub(super) identity: NodeIdentity,
     pub(super) registry: Registry,
