@@ -1,4 +1,4 @@
-//! Another kind of byte stream: pipes in memory, between nodes of one process.
+//! A custom connection type: in-memory pipes between the nodes of one process.
 //!
 //! `cargo run -p quorate-net --example custom_connector`
 
@@ -7,13 +7,12 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use quorate_core::{ClusterId, NodeId};
-use quorate_net::{Accepted, Acceptor, Connector, Endpoint, Stream};
+use quorate_net::{Accepted, Acceptor, ClusterId, Connector, Endpoint, NodeId, Stream};
 use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, Transport};
 use tokio::io::duplex;
 use tokio::sync::mpsc;
 
-/// Where pipes end, by address. Clones share it.
+/// The listeners by address. Clones share the table.
 #[derive(Clone, Default)]
 struct Pipes(Arc<Mutex<BTreeMap<String, mpsc::Sender<Stream>>>>);
 
@@ -24,7 +23,7 @@ struct PipeAcceptor {
 
 impl Pipes {
     fn listen(&self, address: &str) -> PipeAcceptor {
-        // Bounded, as everything is: who dials waits for room.
+        // The accept backlog. `connect` waits while it is full.
         let (streams, arriving) = mpsc::channel(16);
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(address.to_owned(), streams);
         PipeAcceptor { arriving: tokio::sync::Mutex::new(arriving), address: address.to_owned() }
@@ -47,7 +46,7 @@ impl Acceptor for PipeAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         match self.arriving.lock().await.recv().await {
             Some(stream) => Ok(Accepted::ready("a pipe", stream)),
-            // Nobody can dial any more, which is no error.
+            // No connector is left. An error would make the endpoint log and retry.
             None => std::future::pending().await,
         }
     }
@@ -62,7 +61,7 @@ struct Greeter;
 #[async_trait]
 impl Handler for Greeter {
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        Ok(format!("hello through a pipe, node {}: {} bytes came", from.node, call.body.len()).into())
+        Ok(format!("hello through a pipe, node {}: received {} bytes", from.node, call.body.len()).into())
     }
 }
 
@@ -73,7 +72,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let two = builder(2).start(pipes.clone(), pipes.listen("two"))?;
     let _greeting = two.register(greet, Arc::new(Greeter))?;
     let one = builder(1).peer(NodeId::new(2), "two").start(pipes.clone(), pipes.listen("one"))?;
-    // All that endpoints do, they do over pipes: framing, lanes, deadlines, reconnecting.
+    // The endpoint adds framing, lanes, deadlines and reconnection.
     let answer = one.call(NodeId::new(2), Message::new(greet, vec![0; 1 << 20])).await?;
     println!("{}", String::from_utf8_lossy(&answer));
     one.shutdown().await;

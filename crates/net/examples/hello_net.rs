@@ -4,8 +4,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::{ClusterId, NodeId};
-use quorate_net::Endpoint;
+use quorate_net::{ClusterId, Endpoint, NodeId};
 use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, Transport};
 
 struct Greeter;
@@ -13,7 +12,7 @@ struct Greeter;
 #[async_trait::async_trait]
 impl Handler for Greeter {
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        Ok(format!("hello, node {}: {} bytes came", from.node, call.body.len()).into())
+        Ok(format!("hello, node {}: received {} bytes", from.node, call.body.len()).into())
     }
 }
 

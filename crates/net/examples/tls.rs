@@ -1,4 +1,4 @@
-//! Two nodes that prove to each other who they are, and a third that can't.
+//! Mutual TLS: an authenticated call, a rejected impostor and a certificate rotation.
 //!
 //! `cargo run -p quorate-net --features tls --example tls`
 
@@ -6,8 +6,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{ClusterId, NodeId};
-use quorate_net::{ClusterNames, Endpoint, NodeNames, Tcp, Tls, TlsConfig, TlsMaterial};
+use quorate_net::{ClusterId, ClusterNames, Endpoint, NodeId, NodeNames, Tcp, Tls, TlsConfig, TlsMaterial};
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, ProtocolId, Status, Transport,
 };
@@ -25,7 +24,7 @@ impl Handler for Greeter {
     }
 }
 
-/// Signs certificates. In earnest its key lies where no node can read it.
+/// A certificate authority. In production, keep its key off the nodes.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -66,7 +65,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let one_tls = tls(1)?;
     let one = start(1, &one_tls).await?;
     one.set_peer(NodeId::new(2), two.local_addr());
-    println!("node 1 hears: {}", greeting(&one).await?);
+    println!("node 1 received: {}", greeting(&one).await?);
 
     // Node 3 claims to be node 1, but its certificate says otherwise.
     let three_tls = tls(3)?;
@@ -74,18 +73,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut events = impostor.events();
     impostor.set_peer(NodeId::new(2), two.local_addr());
     match tokio::time::timeout(Duration::from_secs(10), events.next()).await? {
-        Some(PeerEvent::Refused { why, .. }) => println!("the impostor hears: {why}"),
-        other => return Err(format!("the impostor was let in: {other:?}").into()),
+        Some(PeerEvent::Refused { why, .. }) => println!("the impostor was rejected: {why}"),
+        other => return Err(format!("the impostor was not rejected: {other:?}").into()),
     }
 
     // Certificates are renewed without a restart.
     one_tls.reload(authority.issue(NodeId::new(1))?)?;
     let three = start(3, &three_tls).await?;
     let _greeting = three.register(GREET, Arc::new(Greeter))?;
-    // The connection that stands is left alone; this one is new, and shows the new certificate.
+    // Existing connections are kept. This new connection uses the new certificate.
     one.set_peer(NodeId::new(3), three.local_addr());
     let answer = one.call(NodeId::new(3), Message::new(GREET, "")).await?;
-    println!("node 1, renewed, hears of node 3: {}", String::from_utf8_lossy(&answer));
+    println!("after rotation, node 1 received from node 3: {}", String::from_utf8_lossy(&answer));
     one.shutdown().await;
     three.shutdown().await;
     two.shutdown().await;

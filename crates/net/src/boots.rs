@@ -4,19 +4,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use quorate_core::{BootId, NodeId};
 
-/// Which boots of each peer have been replaced by a later one, so that a process which is still there, or what it sent
-/// long ago, can't displace its successor, nor be taken for it when it is dialled.
+/// Tracks superseded incarnations of each peer, so that a stale process cannot displace its successor.
 ///
-/// Boots have no order of their own. Of two, the one that started later is the later one, by the clocks of their machines;
-/// if they started at the same time, the one whose first connection arrived later. Clocks may be wrong, so one that seems to
-/// be the earlier is let in where no connection to the other stands, and then neither is held to be replaced for good.
+/// Incarnations are ordered by wall-clock start time, then by first connection. Clocks may be wrong, so an apparently
+/// older one is admitted while the other is disconnected; neither is then marked as superseded.
 pub(crate) struct Boots {
     known: Mutex<BTreeMap<NodeId, Known>>,
     nodes_max: usize,
     arrivals: AtomicU64,
 }
 
-/// A boot of a peer that has introduced itself.
+/// An incarnation seen in a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Met {
     pub(crate) node: NodeId,
@@ -62,8 +60,7 @@ impl Boots {
             return known.meet(met);
         }
         if all.len() >= self.nodes_max {
-            // Whoever isn't connected, and was met anew the longest time ago, is the least likely to be in the midst of a
-            // restart.
+            // Evict the oldest disconnected node, which is the least likely to be restarting.
             let oldest = all.iter().min_by_key(|(_, known)| (known.is_standing(), known.current.arrival));
             if let Some(oldest) = oldest.map(|(node, _)| *node) {
                 all.remove(&oldest);

@@ -1,4 +1,4 @@
-//! Streams of bytes on the bulk connection: chunked, with credit, resumable by offset.
+//! Resumable byte streams with credit-based flow control, on the bulk connection.
 
 mod receive;
 mod registry;
@@ -15,30 +15,30 @@ pub(crate) use self::receive::{Event, Receiving};
 pub(crate) use self::registry::BulkRegistry;
 pub use self::send::BulkSink;
 
-/// What a bulk stream is to be: said by the sender, seen by the receiver as a [`BulkOffer`].
+/// The parameters of a new bulk stream. The receiver sees them as a [`BulkOffer`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BulkOpen {
-    /// Who takes it at the other end, by [`register_bulk`](crate::Endpoint::register_bulk). Streams and messages
-    /// of one protocol have handlers of their own.
+    /// Selects the handler registered with [`register_bulk`](crate::Endpoint::register_bulk). Stream and message
+    /// handlers are separate.
     pub protocol: ProtocolId,
-    /// Which instance of the protocol. Carried, never interpreted.
+    /// Identifies an instance of the protocol. The endpoint does not interpret it.
     pub channel: u64,
-    /// What the receiver has to know before it can say where to begin: the name of a snapshot, its length, its
-    /// checksum. At most [`BulkOpen::HEAD_MAX`] bytes.
+    /// Metadata from which the receiver chooses the start offset, such as a snapshot's name, length and checksum. At
+    /// most [`BulkOpen::HEAD_MAX`] bytes.
     pub head: Bytes,
 }
 
 impl BulkOpen {
-    /// The longest head, and the longest answer of a receiver, in bytes.
+    /// Maximum size of the metadata and of the receiver's response: 16 KiB.
     pub const HEAD_MAX: usize = 16 << 10;
 
-    /// A stream of a protocol, on channel 0.
+    /// Describes a stream on channel 0.
     pub fn new(protocol: ProtocolId, head: impl Into<Bytes>) -> Self {
         Self { protocol, channel: 0, head: head.into() }
     }
 
-    /// The same stream on another channel.
+    /// Sets the channel.
     #[must_use]
     pub fn on_channel(mut self, channel: u64) -> Self {
         self.channel = channel;
@@ -46,40 +46,43 @@ impl BulkOpen {
     }
 }
 
-/// Why a bulk stream came to no good end.
+/// An error from a bulk stream.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum BulkError {
-    /// The peer never heard of the stream. [`Reason::Full`]: too many are open to it. [`Reason::Disconnected`]: it can't
-    /// be reached, or [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max) has passed without a chance to tell it.
-    #[error("not sent: {0}")]
+    /// The stream was not offered to the peer.
+    ///
+    /// [`Reason::Full`] means that too many streams are open. [`Reason::Disconnected`] means that the peer is
+    /// unreachable, or that the offer was still queued after [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
+    #[error("bulk stream not opened: {0}")]
     NotSent(Reason),
-    /// The head is longer than it may be. Nothing was sent.
-    #[error("a head of {len} bytes is over the limit of {max}")]
+    /// The metadata exceeds [`BulkOpen::HEAD_MAX`]. Nothing was sent.
+    #[error("bulk stream not opened: head of {len} bytes exceeds the limit of {max}")]
     TooLarge {
         /// The head's length in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// The connection ended under the stream. Open it again: the receiver says what it still has of it. A connection
-    /// that [proves](crate::Stream::proven) who is there also ends of age, so that a stream which goes on at that time for
-    /// longer than [`connection_age_grace`](crate::EndpointConfig::connection_age_grace) is lost so once in a while.
-    #[error("the stream was lost: {0}")]
+    /// The connection closed. Reopen the stream to resume it.
+    ///
+    /// This also happens when an [authenticated](crate::Stream::proven) connection is renewed and the stream outlasts
+    /// [`connection_age_grace`](crate::EndpointConfig::connection_age_grace).
+    #[error("bulk stream interrupted, outcome unknown: {0}; reopen it to resume")]
     Lost(Reason),
-    /// The receiver refused the stream, or failed in the midst of it.
-    #[error("refused by the receiver: {0}")]
+    /// The receiver rejected the stream or failed while handling it.
+    #[error("bulk stream receiver returned an error: {0}")]
     Refused(Status),
-    /// The sender gave the stream up before its end. Only receivers see this.
-    #[error("the sender gave the stream up")]
+    /// The sender cancelled the stream. Only receivers see this.
+    #[error("bulk stream is incomplete: the sender cancelled it")]
     Abandoned,
-    /// The other end let [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max) pass without moving the stream on.
-    #[error("nothing moved for too long")]
+    /// The stream made no progress for [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
+    #[error("bulk stream made no progress within `bulk_idle_max`, outcome unknown; reopen it to resume")]
     Idle,
 }
 
 impl BulkError {
-    /// Whether the receiver did its work with the stream.
+    /// Returns whether the stream may have taken effect at the receiver.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::NotSent(_) | Self::TooLarge { .. } => Outcome::NotDone,
@@ -89,7 +92,7 @@ impl BulkError {
     }
 }
 
-/// What a handler that passes such an error on tells the sender.
+/// Lets a [`BulkHandler`] propagate stream errors with `?`.
 impl From<BulkError> for Status {
     fn from(error: BulkError) -> Self {
         match error {

@@ -5,103 +5,128 @@ use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
 
 use crate::StartError;
 
-/// The limits and times of an [`Endpoint`](crate::Endpoint). The defaults suit a cluster in one region.
+/// The limits and timeouts of an [`Endpoint`](crate::Endpoint). The defaults suit a cluster in one region.
 ///
-/// No duration may be above a day.
+/// Durations must be above zero and at most one day. Counts and sizes must be at least 1 unless a range is given.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_net::EndpointConfig;
+///
+/// // A cross-region link: 100 MB/s with a round trip of 150 ms.
+/// let mut config = EndpointConfig::default();
+/// config.bulk_window = 16 << 20;
+/// config.handshake_timeout = Duration::from_secs(10);
+/// assert!(config.check().is_ok());
+/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct EndpointConfig {
-    /// The longest body in bytes, sent or received, 1 MiB to 1 GiB. 4 MiB by default. What is long goes in
-    /// fragments and holds nothing urgent up; the limit is about memory: a peer can make this node hold one body
-    /// a lane that isn't whole yet. It should be the same everywhere: what is over a peer's lower limit is refused as too large, and a
-    /// one-way message that was queued before the peer was first connected is lost.
-    pub body_max: usize,
-    /// The most messages in the outgoing queue of one (peer, lane), at least 1. 4,096 by default.
-    pub queue_messages: usize,
-    /// The most bytes of bodies in that queue, at least [`body_max`](Self::body_max). 16 MiB by default.
-    /// Three such queues a peer bound the memory that a peer which stopped reading can hold. As many bytes of a peer's
-    /// requests wait here while 1 MiB of answers is still to be taken by it; further ones are refused as overloaded. Those on
-    /// the control lane don't wait; only once 2 MiB of their answers are still to be taken is nothing more heard of the peer.
-    pub queue_bytes: usize,
-    /// The most calls to one peer that wait for their answers, 1 to 2²⁰. 4,096 by default. A further one
-    /// is refused as full.
-    pub calls_out_max: usize,
-    /// The most calls of one protocol that are being answered here, at least 1. 2,048 by default. A further
-    /// one is refused as overloaded.
-    pub calls_in_max: usize,
-    /// Lower limits than [`calls_in_max`](Self::calls_in_max) for single protocols, at least 1 each. None by
-    /// default. Give one to a protocol whose calls are dear, so that they can't take the memory of all others.
-    pub calls_in_of: BTreeMap<ProtocolId, usize>,
-    /// The most calls of one peer, of all protocols, whose handlers are at work here, at least 1. 512 by default. A further
-    /// one is refused as overloaded. Those on the control lane are counted apart, up to the same limit, so that the peer's other
-    /// calls never keep them out; both together are half of [`calls_in_max`](Self::calls_in_max), so that no peer takes a
-    /// protocol from all others. Several can: give calls that must get through a protocol of their own.
+    /// Maximum body size in bytes, sent or received: 1 MiB to 1 GiB. Default: 4 MiB.
     ///
-    /// No answer is dropped because its peer is slow to take it, and a call doesn't count any more once its answer waits. So
-    /// three times this limit (for normal, bulk and control calls), times the longest answer, is what such a peer can hold of
-    /// this node's memory. Lower it, or that of a protocol, where answers are long, or send them as bulk streams.
+    /// This bounds memory: each connection can hold one partly received body per lane. Large bodies are fragmented and
+    /// do not block higher-priority lanes.
+    ///
+    /// Use the same value on all nodes. A body over a peer's lower limit fails with `TooLarge`, but such a one-way
+    /// message is dropped silently if it was queued before the first connection.
+    #[doc(alias = "max_message_size")]
+    pub body_max: usize,
+    /// Maximum messages in the send queue of one peer and lane. Default: 4,096.
+    pub queue_messages: usize,
+    /// Maximum body bytes in the send queue of one peer and lane, at least [`body_max`](Self::body_max). Default: 16
+    /// MiB.
+    ///
+    /// It also bounds the incoming requests that are deferred while a peer has 1 MiB of unread responses. Further
+    /// requests fail with `Overloaded`. Control requests are not deferred; reading stops when 2 MiB of control
+    /// responses are pending.
+    #[doc(alias = "backpressure")]
+    pub queue_bytes: usize,
+    /// Maximum outstanding calls to one peer, 1 to 2²⁰, with the bulk lane counted separately. Further calls fail with
+    /// `Full`. Default: 4,096.
+    pub calls_out_max: usize,
+    /// Maximum concurrent incoming calls per protocol. Further calls fail with `Overloaded`. Default: 2,048.
+    pub calls_in_max: usize,
+    /// Per-protocol overrides, each 1 to [`calls_in_max`](Self::calls_in_max). Use them to bound the memory of
+    /// expensive calls. Default: none.
+    pub calls_in_of: BTreeMap<ProtocolId, usize>,
+    /// Maximum concurrent incoming calls from one peer, across protocols. Further calls fail with `Overloaded`.
+    /// Default: 512.
+    ///
+    /// Control calls have a separate allowance of the same size. With the defaults, one peer can use half of
+    /// [`calls_in_max`](Self::calls_in_max). Several peers can exhaust it, so give critical calls their own protocol.
+    ///
+    /// A call stops counting once its response is queued, and responses to slow readers are not dropped. A slow peer
+    /// can therefore hold 3 × this limit × the largest response in memory. For large responses, lower the limit or use
+    /// bulk streams.
     pub peer_calls_max: usize,
-    /// The most bytes of bodies in those calls, at least 1. 64 MiB by default. A longer one is taken if it is the only one,
-    /// and a further one is refused as overloaded.
+    /// Maximum request body bytes in one peer's concurrent calls, with control calls counted separately. A larger
+    /// request is accepted if it is alone. Further calls fail with `Overloaded`. Default: 64 MiB.
     pub peer_bytes_max: usize,
-    /// The most handlers of one connection that are still running though their calls or streams were given up. At
-    /// least 1; 1,024 by default. At the limit further ones on the connection are refused as overloaded: a handler that
-    /// can't be stopped, because it blocks, must not be piled up by a caller that tries again and again.
+    /// Maximum handlers per connection that are still running after cancellation. At the limit, new calls and streams
+    /// fail with `Overloaded`, so retries cannot pile up blocked handlers. Default: 1,024.
     pub orphans_max: usize,
-    /// How many bytes of a bulk stream its sender may be ahead of its receiver, 64 KiB to 1 GiB. 1 MiB by
-    /// default: 10 ms at 100 MB/s, above the round trips of one region. For far peers, bandwidth times round trip.
-    /// A receiver that reads slowly holds up its own stream only, and costs up to three times this much memory.
+    /// Flow-control window of a bulk stream in bytes: 64 KiB to 1 GiB. Default: 1 MiB, or 10 ms at 100 MB/s.
+    ///
+    /// For distant peers, use the bandwidth-delay product. A slow receiver uses up to three times this much memory per
+    /// stream.
     pub bulk_window: usize,
-    /// The most bytes that wait in a [`BulkSink`](crate::BulkSink) to be sent, at least 1. 1 MiB by default.
+    /// Send buffer of a [`BulkSink`](crate::BulkSink) in bytes. Default: 1 MiB.
     pub bulk_buffer: usize,
-    /// The most bulk streams of one connection each way, at least 1. 16 by default. A further one is refused as
-    /// full where it is opened, or as overloaded by the receiver.
+    /// Maximum concurrent bulk streams per peer and direction. Further streams fail with `Full` at the sender or
+    /// `Overloaded` at the receiver. Default: 16.
     pub bulk_streams_max: usize,
-    /// How long a bulk stream may stand still before it is given up. 60 s by default. Above what a receiver needs to
-    /// store the last of it and answer.
+    /// Idle timeout of a bulk stream. It must cover the receiver's time to store the last data and respond. Default: 60
+    /// s.
     pub bulk_idle_max: Duration,
-    /// The most accepted connections, at least 1. 1,024 by default. A peer needs two; those that replace others of
-    /// the same peer take no more. Further ones are refused as
-    /// [full](quorate_transport::Refusal::Full), which their peers hear before they count as connected.
+    /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's slot. Further
+    /// handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default: 1,024.
     pub connections_max: usize,
-    /// The most accepted connections whose handshake isn't done, at least 1. 64 by default. At the limit,
-    /// one that is drawn is closed for the newest.
+    /// Maximum incoming handshakes in progress. At the limit, a new connection evicts a random one. Default: 64.
     pub handshakes_max: usize,
-    /// How long dialling may take, and then the handshake. 3 s by default. Above the round-trip time of the
-    /// farthest peer.
+    /// Timeout for connecting, and again for the handshake. Allow several round trips to the farthest peer. Default: 3
+    /// s.
+    #[doc(alias = "connect_timeout")]
     pub handshake_timeout: Duration,
-    /// The first pause after a failed attempt to dial. 50 ms by default.
+    /// Initial reconnect backoff, before jitter. Default: 50 ms.
     pub backoff_min: Duration,
-    /// The longest pause between attempts. 2 s by default: what a returning peer may have to wait, unless it
-    /// dials first.
+    /// Maximum reconnect backoff, at least [`backoff_min`](Self::backoff_min). A returning peer may wait this long
+    /// unless it connects first. Default: 2 s.
     pub backoff_max: Duration,
-    /// The pause after a refused handshake, which mostly only people can mend. 10 s by default. One that was refused
-    /// because the other end was full waits as long for a place to become free.
+    /// Retry delay after a rejected handshake, before jitter. It also applies when the peer is at its connection limit.
+    /// Default: 10 s.
     pub refused_retry: Duration,
-    /// After how long without traffic a connection is tested. 2 s by default.
+    /// Idle time before a keepalive ping. Default: 2 s.
+    #[doc(alias = "keepalive")]
     pub ping_interval: Duration,
-    /// After how long without a sign of life a connection is given up, at least twice
-    /// [`ping_interval`](Self::ping_interval), and above that of every peer that dials this node: an
-    /// accepted connection only answers pings. 6 s by default. Calls without a deadline end then. Whatever
-    /// arrives is a sign of life, and so is a link that was full and takes more. A peer that speaks, but takes nothing of
-    /// its answers for four times as long, is given up too.
+    /// Keepalive timeout: a connection without peer activity for this long is closed, and its calls fail. Default: 6 s.
+    ///
+    /// It must be at least twice [`ping_interval`](Self::ping_interval). It must also exceed each peer's ping interval,
+    /// because only the dialling side sends keepalives. Received data and progress of a blocked write both count as
+    /// activity. A peer that sends but reads no responses for four times this long is also disconnected.
+    #[doc(alias = "idle_timeout")]
     pub silence_max: Duration,
-    /// After how long a connection on which the other end [proved](crate::Stream::proven) who it is, as over TLS, is
-    /// replaced by a new one, so that certificates are checked again. An hour by default. The age is drawn from the
-    /// upper half, so that not all are replaced at once. The new connection is opened beside the old one, which is
-    /// then ended in order: one-way messages keep their order and none is lost. Calls that take longer than
-    /// [`connection_age_grace`](Self::connection_age_grace) end as indeterminate, and bulk streams as lost, to be opened
-    /// again from where they were. At least four times that grace, and the same on all nodes.
+    /// Maximum age of an [authenticated](crate::Stream::proven) connection. Renewal checks the certificates again.
+    /// Default: 1 hour.
+    ///
+    /// Each connection is renewed at a random age between half and all of this value. The new connection opens before
+    /// the old one drains, which preserves one-way messages and their order. Calls that outlast
+    /// [`connection_age_grace`](Self::connection_age_grace) fail with `Indeterminate`, and bulk streams with `Lost`.
+    ///
+    /// It must be at least four times the grace period. Use the same value on all nodes.
     pub connection_age_max: Duration,
-    /// For how long after that a replacement may be tried for; for how long calls and streams under way are waited for
-    /// once there is one, in the last 100 ms of which nothing new is sent; for how long what was begun to be sent may
-    /// take then; and for how long the peer may take to read it. 10 s by default. A connection that couldn't be
-    /// replaced is closed, and one that a peer doesn't replace is cut after four times this time.
+    /// Time limit for each phase of a connection renewal. Default: 10 s.
+    ///
+    /// 1. Open the replacement. If this fails, the old connection is closed.
+    /// 2. Wait for calls and streams in flight. Nothing new is sent in the last 100 ms.
+    /// 3. Finish writing partly sent messages.
+    /// 4. Wait for the peer to read them.
+    ///
+    /// The accepting side closes a connection that outlives the maximum age by four grace periods.
     pub connection_age_grace: Duration,
-    /// The longest that [`shutdown`](crate::Endpoint::shutdown) takes, above zero. 2 s by default. Fractions of it also
-    /// limit how long single connections are given for their end.
+    /// Time limit for [`shutdown`](crate::Endpoint::shutdown). Individual connections get a fraction of it to close.
+    /// Default: 2 s.
     pub shutdown_max: Duration,
-    /// The seed of the jitter; drawn from the operating system if `None`.
+    /// Seed for jitter, for reproducible tests. The default, `None`, uses operating system randomness.
     pub seed: Option<u64>,
 }
 
@@ -138,11 +163,12 @@ impl Default for EndpointConfig {
 }
 
 impl EndpointConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration. Starting an endpoint also does this.
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] names the first field that isn't.
+    /// [`StartError::Config`] with the first invalid field.
+    #[doc(alias = "validate")]
     pub fn check(&self) -> Result<(), StartError> {
         let calls_in = 1..=self.calls_in_max;
         let rules = [
@@ -195,6 +221,6 @@ impl EndpointConfig {
     }
 }
 
-/// The longest of any duration here; what is added to the present time must not overflow.
+/// Keeps deadline arithmetic from overflowing.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const A_DAY: &str = "at most a day";

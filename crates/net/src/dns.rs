@@ -1,4 +1,4 @@
-//! The domain name system, asked directly: SRV records, and lifetimes that are honoured.
+//! A DNS resolver with SRV and TTL support.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,36 +20,35 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::{Answer, Resolve, Target};
 
-/// Asks the name servers itself, and caches answers for as long as they hold, but for 60 s at most: a moved peer is
-/// found within a minute whatever lifetime its record had.
+/// A caching DNS resolver with SRV support.
 ///
-/// Two forms of addresses are understood:
+/// It accepts two address forms:
 ///
-/// - `host:port`: the host's addresses (A and AAAA records), of both families in turn.
-/// - `_service._proto.name`: its SRV records (RFC 2782), with the priority, weight and port of each target. A
-///   single record whose target is the root says that the service isn't there; beside others it is left out.
+/// - `host:port` resolves A and AAAA records and interleaves the two families.
+/// - `_service._proto.name` resolves SRV records (RFC 2782). Up to 32 targets are followed. Targets without an address
+///   and the target `.` are skipped; if none remains, resolution fails.
 ///
-/// At most 32 targets of an answer are followed; one without an address is left out. An answer takes 900 ms at most: a
-/// question that hasn't been answered by then costs its own addresses and no others.
+/// Answers are cached for their TTL, up to 60 s. A resolution returns the addresses found within 900 ms. Each query
+/// times out after 400 ms, so use [`SystemResolver`](crate::SystemResolver) with slower name servers.
 ///
 /// ```no_run
-/// use quorate_core::NodeId;
-/// use quorate_net::{DnsResolver, Names, Tcp};
+/// use quorate_net::{DnsResolver, Names, NodeId, Tcp};
 /// # fn build(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let connector = Names::new(Tcp, DnsResolver::system()?);
 /// let builder = builder.peer(NodeId::new(2), "_quorate._tcp.node-2.example.org");
 /// # Ok(()) }
 /// ```
+#[doc(alias = "SRV")]
 #[derive(Clone, Debug)]
 pub struct DnsResolver {
-    /// One for each version of addresses. The fourth has the other records as well.
+    /// One resolver per IP version. The IPv4 one also handles SRV queries.
     fourth: TokioResolver,
     sixth: TokioResolver,
 }
 
-/// Why a resolver can't be made.
+/// The system DNS configuration could not be read.
 #[derive(Debug, Error)]
-#[error("the machine's DNS settings can't be read: {0}")]
+#[error("cannot read the system DNS configuration: {0}; fix it or use `DnsResolver::with_servers`")]
 pub struct DnsError(#[source] io::Error);
 
 impl DnsError {
@@ -60,14 +59,14 @@ impl DnsError {
 }
 
 impl DnsResolver {
-    /// Asks the name servers that the machine is set up with, after its hosts file.
+    /// Creates a resolver from the system's name servers and hosts file.
     ///
-    /// The settings (`/etc/resolv.conf`, the hosts file) are read once, here: make a new resolver when the machine's
-    /// name servers have changed, or use [`SystemResolver`](crate::SystemResolver), which follows them.
+    /// The configuration is read once. To follow changes, create a new resolver or use
+    /// [`SystemResolver`](crate::SystemResolver).
     ///
     /// # Errors
     ///
-    /// [`DnsError`] if the settings can't be read.
+    /// [`DnsError`] if the configuration cannot be read.
     pub fn system() -> Result<Self, DnsError> {
         let resolver = |family| {
             let mut builder = TokioResolver::builder_tokio().map_err(|error| DnsError(error.into()))?;
@@ -80,8 +79,8 @@ impl DnsResolver {
         })
     }
 
-    /// Asks these name servers, over UDP and, for long answers, TCP. Names are taken as they are: no search domains
-    /// are appended, and no hosts file is read.
+    /// Creates a resolver that queries `servers` over UDP, with TCP for large answers. It uses no search domains or
+    /// hosts file.
     pub fn with_servers(servers: &[SocketAddr]) -> Self {
         let mut group = NameServerConfigGroup::new();
         for server in servers {
@@ -99,8 +98,7 @@ impl DnsResolver {
         Self { fourth: resolver(LookupIpStrategy::Ipv4Only), sixth: resolver(LookupIpStrategy::Ipv6Only) }
     }
 
-    /// What has come of a host's addresses by `until`. Each family is asked for by itself, because there are name servers
-    /// that never answer for one of them.
+    /// Returns the addresses found by `until`. The families are queried separately because some servers ignore one.
     async fn addresses(self, host: String, until: Instant) -> io::Result<(Vec<IpAddr>, Duration)> {
         let mut questions = JoinSet::new();
         for resolver in [self.sixth, self.fourth] {
@@ -117,7 +115,7 @@ impl DnsResolver {
         let found = asked.map_err(io::Error::other)?;
         let ttl = remaining(found.as_lookup());
         if found.iter().all(|record| record.target().is_root()) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the service isn't there"));
+            return Err(io::Error::new(io::ErrorKind::NotFound, format!("{name} has no SRV target")));
         }
         let mut questions = JoinSet::new();
         for record in found.iter().filter(|record| !record.target().is_root()).take(TARGETS_MAX) {
@@ -136,7 +134,7 @@ impl DnsResolver {
     }
 }
 
-/// What has come of some questions by `until`; an error if nothing has. Dropping the future abandons them all.
+/// Collects the results that arrive by `until`, or fails if there are none. Dropping the future cancels the queries.
 async fn gathered<T: 'static>(mut questions: JoinSet<io::Result<T>>, until: Instant) -> io::Result<Vec<T>> {
     let (mut found, mut failed) = (Vec::new(), None);
     while let Ok(Some(answered)) = timeout_at(until, questions.join_next()).await {
@@ -155,7 +153,12 @@ impl Resolve for DnsResolver {
         if address.starts_with('_') {
             return self.service(address, until).await;
         }
-        let malformed = || io::Error::new(io::ErrorKind::InvalidInput, "not of the form host:port");
+        let malformed = || {
+            io::Error::new(
+                io::ErrorKind::InvalidInput,
+                format!("address {address:?} is not a valid host:port"),
+            )
+        };
         let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
         let port = port.parse::<u16>().map_err(|_| malformed())?;
         let (addresses, ttl) = self.clone().addresses(host.to_owned(), until).await?;
@@ -181,8 +184,7 @@ fn remaining(lookup: &Lookup) -> Duration {
     lookup.valid_until().saturating_duration_since(Instant::now().into_std())
 }
 
-/// Addresses of both families in turn, the sixth version first (RFC 8305, section 4), so that a family that doesn't
-/// work here costs one attempt and not all.
+/// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one attempt.
 fn in_turn(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     // A numeric host is the answer to both questions.
     let mut seen = BTreeSet::new();

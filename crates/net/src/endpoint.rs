@@ -28,23 +28,43 @@ use crate::outbound::Route;
 use crate::reach::Reach;
 use crate::{Connector, EndpointConfig};
 
-/// A node's end of the network: a [`Transport`] over byte streams.
+/// A [`Transport`] over TCP, TLS, QUIC or any other byte stream.
 ///
-/// Each peer is dialled on two connections, one for the control and normal lanes and one, on demand, for
-/// bulk. Requests and one-way messages go out on connections that this node dialled; answers return on the
-/// connection that their request came by. So two nodes that dial each other at the same time don't get in
-/// each other's way.
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_net::{ClusterId, Endpoint, NodeId};
+/// use quorate_transport::{PeerEvent, Transport};
 ///
-/// **While a peer is away.** Messages are queued during an attempt to dial it. When the attempt fails the
-/// queue is dropped, and until the next one messages are refused as disconnected; [`events`](Transport::events) say
-/// whether the peer is up, and when. When an established connection is lost, what is still queued waits for the next one,
-/// and goes out if that leads to the same boot; if the peer has restarted it is dropped: calls end as not sent because the
-/// peer restarted. A connection that is lost within a second, for the third time in a row or more, counts as an attempt
-/// that failed.
+/// let cluster = ClusterId::new(1);
+/// let one = Endpoint::builder(cluster, NodeId::new(1)).bind("127.0.0.1:0").await?;
+/// let two = Endpoint::builder(cluster, NodeId::new(2)).bind("127.0.0.1:0").await?;
+/// one.set_peer(NodeId::new(2), two.local_addr());
+/// assert!(matches!(one.events().next().await, Some(PeerEvent::Up { .. })));
+/// one.shutdown().await;
+/// # Ok(()) }
+/// ```
 ///
-/// **Life.** Dropping the endpoint cuts its connections and stops its tasks; [`shutdown`](Self::shutdown)
-/// ends them in order. Either lets the handlers go. One that holds an `Arc` of its endpoint keeps it from being dropped:
-/// [register](Transport::register) it with a `Weak`, or shut the endpoint down.
+/// # Connections
+///
+/// The endpoint dials one connection per peer for the control and normal lanes, and a second on demand for bulk.
+/// Messages and requests use only dialled connections, so a node needs the address of each peer that it sends to.
+/// Responses return on the request's connection. The peer list is not an allowlist for incoming connections.
+///
+/// # Unreachable peers
+///
+/// - Messages are queued during a connection attempt. If it fails, they are dropped, and sends fail with `Disconnected`
+///   until the next attempt. [`events`](Transport::events) reports when the peer is up.
+/// - When an established connection is lost, queued messages wait for the next one. If the peer has restarted, they are
+///   dropped and queued calls fail with `NotSent(PeerRestarted)`.
+/// - From the third consecutive connection that lasts under a second, each counts as a failed attempt.
+///
+/// # Shutdown
+///
+/// Dropping the endpoint aborts its connections and tasks; [`shutdown`](Self::shutdown) closes them gracefully. Both
+/// release the handlers. A handler that holds an `Arc` of its endpoint prevents the drop, so use a `Weak` or call
+/// `shutdown`.
+#[doc(alias = "RPC", alias = "server", alias = "client")]
 pub struct Endpoint {
     shared: Arc<Shared>,
     address: String,
@@ -64,14 +84,14 @@ pub(crate) struct Shared {
     pub(crate) boots: Boots,
     /// When this boot started, in nanoseconds since 1970.
     started: u64,
-    /// Replaced as a whole, under `changing`: a lock for reading would be a cache line that all senders write to.
+    /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
     peers: ArcSwap<Peers>,
     changing: Mutex<()>,
     rng: Mutex<Rng>,
 }
 
 impl Shared {
-    /// What this node says of itself to one that it believes to be `to`.
+    /// Builds this node's hello for peer `to`.
     pub(crate) fn hello(&self, to: NodeId, class: Class) -> Hello {
         Hello { started: self.started, ..Hello::new(self.local, to, class, self.config.body_max) }
     }
@@ -142,21 +162,24 @@ impl Peer {
 }
 
 impl Endpoint {
-    /// Begins the building of an endpoint for a node of a cluster, in a new boot.
+    /// Returns a builder for the endpoint of `node` in `cluster`.
     pub fn builder(cluster: ClusterId, node: NodeId) -> Builder {
         Builder::new(cluster, node)
     }
 
-    /// The address that it listens on, with the port that the system chose.
+    /// Returns the listening address, including the assigned port if port 0 was requested.
     pub fn local_addr(&self) -> &str {
         &self.address
     }
 
-    /// Says where a peer is. A new peer is dialled at once. For a known one, the address counts from the next
-    /// attempt on, which then comes without a pause; a connection that stands is kept. The same address again
-    /// changes nothing.
+    /// Adds a peer or updates its address.
     ///
-    /// Does nothing for the node itself, and after a shutdown. A new peer costs a copy of the table of peers.
+    /// A new peer is dialled immediately; adding it copies the peer table. A changed address ends any backoff and
+    /// applies to the next attempt, while established connections are kept. The address is not validated: a malformed
+    /// one behaves like an unreachable peer.
+    ///
+    /// Does nothing for an unchanged address, for the local node, or after shutdown.
+    #[doc(alias = "add_peer", alias = "connect")]
     pub fn set_peer(&self, node: NodeId, address: impl Into<String>) {
         let address = address.into();
         let locked = self.shared.lock_peers();
@@ -183,14 +206,14 @@ impl Endpoint {
         }
     }
 
-    /// Forgets a peer: what is queued for it is sent if it is connected, calls under way may end, and then
-    /// its connections are closed. Messages to it are refused as to an unknown peer, and if it was up it is told as
-    /// [down](quorate_transport::PeerEvent::Down) for that reason, both at once. It may still dial this node.
+    /// Removes a peer and gracefully closes the connections to it.
     ///
-    /// A peer that is [set](Self::set_peer) again meanwhile is dialled on new connections, while what was taken
-    /// before the removal still goes out on the old ones. At the peer the new connection of a class replaces
-    /// the old one: calls under way on that end as indeterminate, and one-way messages on it may be lost. To
-    /// change an address only, set it without removing the peer.
+    /// New sends fail with `UnknownPeer`. If the peer is connected, [`Down`](quorate_transport::PeerEvent::Down) is
+    /// emitted immediately, queued messages are sent, and calls in flight may finish. The peer can still connect to
+    /// this node.
+    ///
+    /// To change an address, call only [`set_peer`](Self::set_peer). Removing and re-adding a peer replaces its
+    /// draining connections, which fails their calls with `Indeterminate` and may lose one-way messages.
     pub fn remove_peer(&self, node: NodeId) {
         let locked = self.shared.lock_peers();
         if let Some(peer) = self.shared.change_peers(&locked, |peers| peers.remove(&node)) {
@@ -201,27 +224,26 @@ impl Endpoint {
         }
     }
 
-    /// Ends the endpoint in order: [`drain`](Self::drain) with the limit of
-    /// [`shutdown_max`](EndpointConfig::shutdown_max).
+    /// Shuts down gracefully: [`drain`](Self::drain) with a limit of [`shutdown_max`](EndpointConfig::shutdown_max).
     ///
     /// # Cancel safety
     ///
-    /// As that of [`drain`](Self::drain).
+    /// The same as [`drain`](Self::drain).
     pub async fn shutdown(&self) {
         self.drain(self.shared.config.shutdown_max).await;
     }
 
-    /// Leaves the network in order. Nothing new is taken or accepted here, and the connected peers are told so: from
-    /// then on their calls end as not sent, and those that cross that news are
-    /// [`Rejected`](quorate_transport::StatusCode::Rejected), which says that nothing was done. What is queued
-    /// for connected peers goes out; calls and streams in both directions may end. What isn't done after `by` is
-    /// cut, whatever any peer does.
+    /// Shuts down gracefully, aborting whatever remains after `by`.
+    ///
+    /// The endpoint stops accepting new work and notifies connected peers. Their later calls fail with `NotSent`, and
+    /// calls that race with the notice get [`Rejected`](quorate_transport::StatusCode::Rejected). Messages queued for
+    /// connected peers are sent. Calls and streams in flight may finish.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the orderly end goes on without its limit until the endpoint is dropped;
-    /// calls still end by their deadlines. Calling it again waits again, with a limit of its own. Of several
-    /// calls at once, the limit that is reached first counts for all.
+    /// If the future is dropped, draining continues without a time limit until the endpoint is dropped. Call deadlines
+    /// still apply. `drain` can be called again; among concurrent calls, the earliest limit applies.
+    #[doc(alias = "graceful shutdown")]
     pub async fn drain(&self, by: Duration) {
         self.closing.send_replace(true);
         for peer in self.shared.peers() {
@@ -233,7 +255,7 @@ impl Endpoint {
         self.cut();
     }
 
-    /// Why there is no peer of some name.
+    /// The error reason for a node that is not in the peer table.
     fn why_unknown(&self) -> Reason {
         if *self.closing.borrow() { Reason::Closed } else { Reason::UnknownPeer }
     }

@@ -3,34 +3,34 @@ use std::io;
 use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
-/// Why an endpoint could not be started. Nothing is left running.
+/// An error from starting an endpoint. Nothing is left running.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A field of the configuration is out of its range.
-    #[error("{field} must be {range}")]
+    /// A configuration field is out of range.
+    #[error("invalid endpoint config: {field} must be {range}")]
     Config {
         /// The field's name.
         field: &'static str,
-        /// What it may be.
+        /// The allowed range.
         range: &'static str,
     },
-    /// The node was named as its own peer.
-    #[error("node {0} can't be its own peer")]
+    /// The peer list contains the local node.
+    #[error("node {0} cannot be its own peer; remove it from the peer list")]
     OwnPeer(NodeId),
-    /// The address can't be listened on.
-    #[error("can't listen on {address}: {source}")]
+    /// The listening address could not be bound.
+    #[error("cannot listen on {address}: {source}")]
     Bind {
         /// The address.
         address: String,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The operating system gave no random bytes for the seed.
-    #[error("no random bytes: {0}")]
+    /// The operating system's random number generator failed.
+    #[error("cannot get system randomness for the boot ID and seed: {0}")]
     Random(io::Error),
-    /// It was started outside of a tokio runtime.
-    #[error("an endpoint runs on a tokio runtime, and there is none here")]
+    /// There is no current Tokio runtime.
+    #[error("no Tokio runtime is running; start the endpoint inside one")]
     NoRuntime,
 }
 

@@ -1,7 +1,7 @@
-//! Frames: a header of 32 bytes with a checksum of its own, and a body.
+//! Framing: a checksummed 32-byte header and a body. See `FORMAT.md`.
 //!
-//! What each frame passes through is inlined by force: a header that is written field by field and then moved as a whole
-//! stalls the processor at each move.
+//! The per-frame path is force-inlined. Moving a header that was just written field by field causes a store-forwarding
+//! stall.
 
 mod assembler;
 mod header;
@@ -28,7 +28,7 @@ pub(crate) use self::outbox::{Abandoned, Outbox, Room};
 pub(crate) use self::reader::{Frame, FrameReader, detached};
 pub(crate) use self::writer::FrameWriter;
 
-/// What finds damage to the bodies of frames. Headers always have their checksum.
+/// How frame bodies are protected. Headers are always checksummed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Integrity {
     /// A crc32c in the header.
@@ -39,12 +39,12 @@ pub(crate) enum Integrity {
 }
 
 impl Integrity {
-    /// What two ends go by that have said these.
+    /// Negotiates the mode from both sides' offers.
     pub(crate) fn agreed(self, other: Self) -> Self {
         if self == other { self } else { Self::Checksum }
     }
 
-    /// What the header of a body of these chunks holds.
+    /// The value of the header's body checksum field.
     fn body_crc<'a>(self, chunks: impl IntoIterator<Item = &'a Bytes>) -> u32 {
         match self {
             Self::Checksum => chunks.into_iter().fold(0, |crc, chunk| crc32c::crc32c_append(crc, chunk)),
@@ -53,27 +53,27 @@ impl Integrity {
     }
 }
 
-/// What a peer sent that no honest peer sends over an honest wire. The connection ends.
+/// A protocol violation or corrupted data. It closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub(crate) enum Violation {
-    #[error("the header's checksum doesn't match")]
+    #[error("frame header checksum mismatch")]
     HeaderChecksum,
-    #[error("the body's checksum doesn't match")]
+    #[error("frame body checksum mismatch")]
     BodyChecksum,
     #[error("unknown frame kind {0}")]
     Kind(u8),
-    #[error("lane {0} doesn't belong on this connection")]
+    #[error("lane {0} is not allowed on this connection")]
     Lane(u8),
-    #[error("a body of {len} bytes is over the limit of {max}")]
+    #[error("body of {len} bytes exceeds the limit of {max}")]
     TooLong { len: u32, max: usize },
-    #[error("an unexpected frame of kind {0:?}")]
+    #[error("unexpected frame of kind {0:?}")]
     Unexpected(Kind),
-    #[error("the hello can't be read")]
+    #[error("malformed handshake message")]
     Hello,
-    #[error("request {0:#x} came a second time, or out of order")]
+    #[error("request {0:#x} is a duplicate or out of order")]
     Duplicate(u32),
-    #[error("a fragment on lane {0} belongs to no message, or a message begins within another")]
+    #[error("invalid fragment sequence on lane {0}")]
     Fragment(u8),
-    #[error("stream {0} went beyond what it was granted, or left a gap")]
+    #[error("stream {0} exceeded its credit or sent a frame out of sequence")]
     Stream(u32),
 }

@@ -1,4 +1,4 @@
-//! The first frame in each direction: who speaks, to whom, in which versions.
+//! The handshake: each side's first frame states its identity, expected peer and versions.
 
 use std::io;
 
@@ -28,9 +28,8 @@ impl Class {
         }
     }
 
-    /// How many bytes are handed to the writer at once, in an order that is fixed then, of a stream that takes no more.
-    /// On the main connection, what is urgent waits behind no more than this; on the other nothing is urgent, and more
-    /// costs less.
+    /// The minimum write budget. Small on the main connection to bound head-of-line blocking, and larger for bulk to
+    /// save system calls.
     const fn budget(self) -> usize {
         match self {
             Self::Main => 32 << 10,
@@ -55,17 +54,17 @@ impl Class {
     }
 }
 
-/// What the accepting end has against the dialling one, beside what both ends conclude from the two hellos.
+/// A rejection that only the accepting side can determine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Objection {
     None,
-    /// Its proof of identity doesn't fit.
+    /// The credential does not match the claimed identity.
     Distrust,
     /// A later boot of the node has been met.
     OldBoot,
-    /// There are as many connections as may be.
+    /// The connection limit is reached.
     Full,
-    /// What only a later version says. This one never does.
+    /// A code from a newer version.
     Unknown(u8),
 }
 
@@ -90,7 +89,7 @@ impl Objection {
         }
     }
 
-    /// What it means to an end for which `mistrust` is what a doubted proof comes to.
+    /// Converts to a refusal, using `mistrust` for authentication failures.
     const fn verdict(self, mistrust: Mistrust) -> Result<(), Refusal> {
         Err(match self {
             Self::None => return Ok(()),
@@ -102,26 +101,9 @@ impl Objection {
     }
 }
 
-/// What each end says of itself. 64 bytes, little-endian:
+/// The handshake message. `FORMAT.md` gives the layout.
 ///
-/// | bytes | what |
-/// |---|---|
-/// | 0..8 | `b"quorate\0"` |
-/// | 8..10, 10..12 | lowest and highest version of the wire protocol |
-/// | 12 | class of the connection: 0 main, 1 bulk |
-/// | 13 | what the accepting end has against the other: 0 nothing, 1 its proof of identity doesn't fit, 2 a later boot of the node has been met, 3 there is no place left; other numbers are objections too |
-/// | 14 | 1 if the dialling end still uses the connection before, and will end it in order, else 0 |
-/// | 15 | 1 if the own stream is sealed: it authenticates every byte; anything else says that it isn't |
-/// | 16..24 | cluster |
-/// | 24..32 | own node |
-/// | 32..40 | own boot |
-/// | 40..48 | the node believed to be at the other end |
-/// | 48..52 | the longest body that is accepted, in bytes |
-/// | 52..56 | zero, ignored |
-/// | 56..64 | when the own boot started, in nanoseconds since 1970 |
-///
-/// The accepting end always answers with its own, so both ends see the same two hellos and come to the same
-/// verdict; then a refused connection is closed. Later versions may append fields.
+/// The accepting side always replies, so both sides evaluate the same two hellos and reach the same verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) versions: (u16, u16),
@@ -197,14 +179,13 @@ impl Hello {
         Ok(Self { versions, class, identity, expected, body_max, objection, continues, integrity, started })
     }
 
-    /// Whom the other end meets in this, on a connection of that number.
+    /// The incarnation that this hello announces on connection number `arrival`.
     pub(crate) const fn met(&self, arrival: u64) -> Met {
         let NodeIdentity { node, boot, .. } = self.identity;
         Met { node, boot, started: self.started, arrival }
     }
 
-    /// What the dialling end, which said `dialler`, and the accepting end, which said `acceptor`, both
-    /// conclude about `theirs`, the hello that isn't their own.
+    /// The checks that both sides run. `theirs` is the remote side's hello.
     fn verdict(dialler: &Self, acceptor: &Self, theirs: &Self) -> Result<(), Refusal> {
         let (low, high) =
             (dialler.versions.0.max(acceptor.versions.0), dialler.versions.1.min(acceptor.versions.1));
@@ -235,8 +216,7 @@ pub(crate) enum HandshakeError {
     Refused(#[from] Refusal),
 }
 
-/// Introduces this end to the one that was dialled, and returns what that says of itself. `judge` is asked about a peer
-/// that nothing else is found wrong with.
+/// Runs the dialling side of the handshake. `judge` runs after all other checks pass.
 pub(crate) async fn dial<T>(
     stream: &mut Stream,
     reader: &mut FrameReader,
@@ -244,7 +224,7 @@ pub(crate) async fn dial<T>(
     judge: impl FnOnce(&Hello) -> Result<T, Refusal>,
 ) -> Result<(Hello, T), HandshakeError> {
     send(stream, ours).await?;
-    // Whoever answers with anything but a frame is no node at all, and won't become one soon.
+    // An invalid frame means another service, so fast retries are pointless.
     let theirs = receive(stream, reader).await.map_err(|error| match error {
         HandshakeError::Violation(_) => HandshakeError::Refused(Refusal::NotQuorate),
         other => other,
@@ -259,7 +239,7 @@ pub(crate) async fn dial<T>(
     Ok((theirs, judged))
 }
 
-/// Hears who dialled and says `answer`. `object` is asked about a peer that nothing else is found wrong with.
+/// Runs the accepting side of the handshake. `object` runs after all other checks pass.
 pub(crate) async fn accept(
     stream: &mut Stream,
     reader: &mut FrameReader,
@@ -282,7 +262,7 @@ pub(crate) async fn accept(
     Ok(theirs)
 }
 
-/// From here on, frames are as the two hellos have it.
+/// Applies the negotiated settings.
 fn establish(stream: &mut Stream, reader: &mut FrameReader, theirs: &Hello) {
     stream.integrity = stream.integrity.agreed(theirs.integrity);
     reader.set_integrity(stream.integrity);

@@ -1,4 +1,4 @@
-//! A connection that a peer dialled: messages, requests and streams come in, answers go out.
+//! An accepted connection: receives messages, requests and streams, and sends responses.
 
 mod hear;
 mod limits;
@@ -28,13 +28,13 @@ use crate::seldom::Seldom;
 use crate::telemetry::{self, Direction, Traffic};
 use crate::{EndpointConfig, Stream};
 
-/// What those who speak to this node may use here.
+/// State shared by all accepted connections.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) registry: Registry,
     pub(crate) limits: CallLimits,
     pub(crate) bulk: BulkRegistry,
-    /// Of connections that were cut, which any stranger can have happen.
+    /// Rate-limits warnings that any client can trigger.
     pub(crate) warnings: Arc<Seldom>,
 }
 
@@ -59,9 +59,9 @@ pub(crate) struct Inbound {
     /// Requests that wait until there is room for their answers.
     postponed: Line<Postponed>,
     postponed_bytes: usize,
-    /// Whether something was read that could not be heard, because too much that is urgent waits.
+    /// Whether frame processing is paused because too many control responses are pending.
     is_deaf: bool,
-    /// Whether the peer has asked for anything, or told it.
+    /// Whether the peer has sent a message, request or stream.
     has_heard: bool,
     /// Whether the peer was told that this node is leaving, and since when there has been nothing left to do.
     is_leaving: bool,
@@ -204,11 +204,11 @@ impl Inbound {
                 self.gather().await;
             }
             if step.reads == READS {
-                // A peer that always has more to say leaves the other tasks of the thread their turn.
+                // Yield so that a busy peer cannot starve other tasks.
                 tokio::task::yield_now().await;
             }
         }
-        // Who never said anything has nothing to lose, and need not be waited for.
+        // A peer that sent nothing has nothing to lose from an abrupt close.
         if self.has_heard {
             self.stream.finish(self.config.shutdown_max / 4).await;
         }
@@ -241,7 +241,7 @@ impl Inbound {
         LINGER.min(self.config.shutdown_max / 4)
     }
 
-    /// Has what was drained written, and what is about to be answered with it.
+    /// Batches finished handlers' responses into one write.
     async fn gather(&mut self) {
         // With one call in progress there is nothing to wait for.
         if self.outbox.pending() == 0 && self.calls.len() > self.drained.len() {
@@ -302,7 +302,7 @@ impl Inbound {
         if step.reads > 0 || step.timer || step.told { Poll::Ready(Ok(Some(step))) } else { Poll::Pending }
     }
 
-    /// Writes what there is and hears what has come; false if neither can go on for now.
+    /// Writes pending data and processes input. Returns false if neither can progress.
     fn poll_stream(&mut self, cx: &mut Context<'_>) -> Result<bool, Ending> {
         if !self.outbox.is_done() {
             self.write(cx).map_err(Ending::Lost)?;
@@ -353,7 +353,7 @@ impl Inbound {
         self.outbox.pending() + self.unsorted.load(Ordering::Relaxed) < ANSWERS_MAX
     }
 
-    /// Whether there is room for what has to be said at once. A peer that doesn't take that is not listened to.
+    /// Whether pending control responses are below the limit at which reading stops.
     fn may_hear(&self) -> bool {
         self.outbox.urgent() < URGENT_MAX
     }
@@ -375,7 +375,7 @@ impl Inbound {
             Ok(body) if body.len() <= self.answer_max => self.reply(Kind::Reply, request, lane, body),
             Ok(body) => {
                 let text =
-                    format!("an answer of {} bytes is over the limit of {}", body.len(), self.answer_max);
+                    format!("response of {} bytes exceeds the limit of {}", body.len(), self.answer_max);
                 self.refuse(request, lane, &Status::new(StatusCode::Failed, text));
             }
             Err(status) => self.refuse(request, lane, status),
@@ -398,16 +398,18 @@ impl Inbound {
     fn note(&self, ending: &Ending) {
         let peer = self.peer;
         match ending {
-            Ending::Silent => tracing::debug!(%peer, "a connection from a silent peer was closed"),
-            Ending::Stuck => {
-                tracing::debug!(%peer, "a connection from a peer that takes no answers was closed")
+            Ending::Silent => {
+                tracing::debug!(%peer, "closed incoming connection: no activity within silence_max")
             }
-            Ending::Lost(error) => tracing::debug!(%peer, %error, "a connection from a peer was lost"),
+            Ending::Stuck => {
+                tracing::debug!(%peer, "closed incoming connection: peer is not reading responses")
+            }
+            Ending::Lost(error) => tracing::debug!(%peer, %error, "incoming connection lost"),
             Ending::Violated(violation) if self.services.warnings.is_due() => {
-                tracing::warn!(%peer, %violation, "a connection from a peer was cut");
+                tracing::warn!(%peer, %violation, "closed incoming connection: protocol violation");
             }
             Ending::Violated(violation) => {
-                tracing::debug!(%peer, %violation, "another connection from a peer was cut");
+                tracing::debug!(%peer, %violation, "closed incoming connection: protocol violation");
             }
         }
     }
@@ -428,14 +430,13 @@ fn weight(result: &Result<Body, Status>) -> usize {
 
 /// How many answers are gathered for one write.
 const DRAINED_MAX: usize = 256;
-/// How many bytes may wait for a peer to take them before its requests have to wait, those on the control lane apart.
+/// Pending response bytes above which non-control requests are deferred.
 const ANSWERS_MAX: usize = 1 << 20;
-/// How many bytes of what is urgent, and of what can't be overtaken any more, may wait before nothing is heard.
+/// Pending control and already scheduled bytes above which reading stops.
 const URGENT_MAX: usize = 2 << 20;
 /// How many reads are made in a row at most.
 const READS: usize = 8;
-/// How long a leaving node waits for a peer that owes it nothing to hang up, so that requests which are on their
-/// way are answered and not lost.
+/// How long a draining node waits for an idle peer to close, so that requests in transit get a response.
 const LINGER: std::time::Duration = std::time::Duration::from_millis(250);
 
 #[cfg(test)]

@@ -1,4 +1,29 @@
-#![doc = include_str!("../README.md")]
+//! Node-to-node messaging and RPC over TCP, mutual TLS, QUIC and Unix sockets.
+//!
+//! [`Endpoint`] implements [`Transport`](quorate_transport::Transport) with multiplexing, priorities, backpressure and
+//! automatic reconnection. [`EndpointConfig`] sets its limits, and [`Endpoint::open_bulk`] sends large transfers.
+//! [`Names`] adds DNS failover. Implement [`Connector`] and [`Acceptor`] for another connection type.
+//!
+//! Plain TCP does not authenticate peers. Use `Tls` on untrusted networks.
+//!
+//! # Example
+//!
+#![doc = concat!("```\n", include_str!("../examples/hello_net.rs"), "```")]
+//!
+//! # Features
+//!
+//! None is enabled by default.
+//!
+//! | Feature | Enables |
+//! |---|---|
+//! | `tls` | `Tls`, using rustls and ring |
+//! | `tls-aws-lc` | `tls`, plus aws-lc-rs as a selectable provider |
+//! | `quic` | `tls`, plus `Quic` |
+//! | `dns` | `DnsResolver`, with SRV records |
+//! | `metrics` | Connection metrics through the `metrics` crate |
+//!
+//! The crate's `README.md` covers installation and limits. `docs/operations.md` covers certificates, troubleshooting
+//! and metrics, `docs/design.md` the design, and `FORMAT.md` the wire format.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -56,3 +81,11 @@ pub use tls::{
 #[cfg(unix)]
 #[cfg_attr(docsrs, doc(cfg(unix)))]
 pub use unix::{Unix, UnixAcceptor, UnixConfig, UnixError};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+#[cfg(all(doctest, feature = "tls"))]
+#[doc = include_str!("../docs/operations.md")]
+struct Operations;

@@ -1,5 +1,5 @@
-//! What is to go to one peer over one class of connection: queues, calls under way, and whether there is a
-//! connection at all. It outlives connections; the task in `outbound` serves it.
+//! Send queues, outstanding calls and connection state for one peer and connection class. A link outlives its
+//! connections and is driven by the task in `outbound`.
 
 mod bulk;
 mod calls;
@@ -26,7 +26,7 @@ use self::streams::Streams;
 use crate::EndpointConfig;
 use crate::frame::{Header, Room, request_lane};
 
-/// On cache lines of its own: who counts references to it doesn't take from others what its lock guards.
+/// Aligned to avoid false sharing between the reference count and the locked state.
 #[repr(align(128))]
 pub(crate) struct Link {
     state: Mutex<State>,
@@ -139,7 +139,7 @@ impl Link {
 
     /// Queues a one-way message.
     pub(crate) fn send(&self, message: Message) -> Result<(), SendError> {
-        // What is over is dropped after the lock is released.
+        // Expired messages are dropped after the lock is released.
         let mut left = Vec::new();
         let expires = expiry(&message);
         let mut state = self.lock();
@@ -158,7 +158,7 @@ impl Link {
             return Err(CallError::DeadlineExceeded { sent: false });
         }
         let mut left = Vec::new();
-        // What takes time comes before the lock, which all callers want.
+        // Keep expensive work outside the contended lock.
         let (expires, (answer, answered)) = (expiry(&message), oneshot::channel());
         let mut state = self.lock();
         if let Err(refused) = state.admit(&message, self.body_max, &mut left) {
@@ -216,10 +216,9 @@ impl Link {
         (Poll::Ready(signal), earliest)
     }
 
-    /// Takes out what to send next, up to about `budget` bytes, the most urgent lane first.
+    /// Dequeues about `budget` bytes in priority order and marks the requests as sent.
     ///
-    /// From here on the requests in it count as sent. What was queued before it was known that the peer takes no body of
-    /// that length ends here, unsent.
+    /// Messages over the peer's size limit, queued before it was known, are dropped here.
     pub(crate) fn take(&self, now: Instant, room: Room, budget: usize, batch: &mut Batch) {
         let lanes = if room == Room::Control { 1 } else { Lane::ALL.len() };
         // Declared before the lock is taken: callers are woken, and bodies dropped, after it is released.
@@ -313,12 +312,12 @@ impl State {
         if self.queues.has_room(lane, len) {
             return Ok(());
         }
-        // What nobody wants any more must not take the room of what somebody does.
+        // Evict expired messages before reporting a full queue.
         self.queues.expire(lane, Instant::now(), left);
         if self.queues.has_room(lane, len) { Ok(()) } else { Err(Refused::Full) }
     }
 
-    /// Ends what the peer knows of.
+    /// Fails the calls and streams that were already sent.
     fn end_sent(&mut self, why: Reason) -> Left {
         self.cancels.clear();
         let mut left = Left::default();
@@ -386,7 +385,7 @@ impl Refused {
     }
 }
 
-/// When a message stops being worth anything; `None` for never.
+/// The message's absolute deadline, if any.
 #[inline]
 fn expiry(message: &Message) -> Option<Instant> {
     message.deadline.and_then(|deadline| Instant::now().checked_add(deadline))

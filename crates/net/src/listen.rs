@@ -1,4 +1,4 @@
-//! The task that accepts connections, hears who is there, and keeps those that are welcome.
+//! The task that accepts connections and runs their handshakes.
 
 mod places;
 
@@ -105,8 +105,8 @@ impl Listener {
         while self.connections.join_next().await.is_some() {}
     }
 
-    /// Begins the handshake of a new connection, at the cost of another if there are too many. Which one is drawn: if it were
-    /// the oldest, whoever opens connections fast enough would keep all others from ever finishing theirs.
+    /// Starts a handshake, evicting a random one at the limit. Evicting the oldest would let a connection flood starve
+    /// all others.
     fn welcome(&mut self, accepted: Accepted) {
         self.arrivals.retain(|arrival| !arrival.is_finished());
         if self.arrivals.len() >= self.shared.config.handshakes_max {
@@ -121,7 +121,7 @@ impl Listener {
                 let mut stream = open.await?;
                 let mut reader = FrameReader::new(0);
                 let mut place = None;
-                // A place is taken before the answer is given: a peer must not be told that it is connected, and cut.
+                // Reserve the slot before replying, so that an accepted peer is not then disconnected.
                 let object = |theirs: &Hello| {
                     if shared.boots.is_old(&theirs.met(arrival)) {
                         return Objection::OldBoot;
@@ -136,8 +136,7 @@ impl Listener {
                     // Not reached: without a place there was an objection.
                     Ok((_, None)) => Err(Refusal::Full.into()),
                     Err(refused @ HandshakeError::Refused(_)) => {
-                        // The other end is to learn why, and some kinds of stream forget what was written last
-                        // when they are dropped.
+                        // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
                         stream.finish(FAREWELL_MAX).await;
                         Err(refused)
                     }
@@ -147,14 +146,14 @@ impl Listener {
             match timeout(shared.config.handshake_timeout, arriving).await {
                 Ok(Ok(arrived)) => Some(arrived),
                 Ok(Err(error)) => {
-                    tracing::debug!(%origin, %error, "a connection was refused");
+                    tracing::debug!(%origin, %error, "incoming handshake failed");
                     if let HandshakeError::Refused(why) = error {
                         telemetry::handshake_failed(Some(why));
                     }
                     None
                 }
                 Err(_) => {
-                    tracing::debug!(%origin, "a connection was closed: no handshake in time");
+                    tracing::debug!(%origin, "closed incoming connection: handshake timed out");
                     None
                 }
             }
@@ -169,7 +168,7 @@ impl Listener {
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
         let Some(standing) = self.shared.boots.meet(&theirs.met(arrival)) else {
             // Its successor was met while it shook hands. It learns so at its next attempt.
-            tracing::debug!(peer = %theirs.identity, "a connection was closed: it is of an old boot");
+            tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer process was superseded");
             return;
         };
         let (mut before, mut tasks) = (Vec::new(), Vec::new());
@@ -214,14 +213,17 @@ impl Listener {
                 None => inbound.run(closing).instrument(span).await,
                 Some(age_max) => {
                     if timeout(age_max, inbound.run(closing).instrument(span)).await.is_err() {
-                        tracing::warn!(peer = %theirs.identity, "a connection was cut: it has become too old");
+                        tracing::warn!(
+                            peer = %theirs.identity,
+                            "closed connection that the peer did not renew; check its connection_age_max"
+                        );
                     }
                 }
             }
         });
         tasks.push(task);
         self.newest.insert((node, theirs.class), Served { boot, tasks, ends });
-        // It lives, so there is no point in waiting any longer before dialling it.
+        // The peer is alive, so end any reconnect backoff.
         if let Some(peer) = self.shared.peer(node) {
             peer.link(Class::Main).heard(boot);
             peer.link(Class::Bulk).heard(boot);
@@ -229,8 +231,7 @@ impl Listener {
     }
 }
 
-/// A time in which no connection can be accepted, which mostly means that the process is out of descriptors. Nothing
-/// else waits meanwhile.
+/// Backoff after accept errors, which usually mean that file descriptors are exhausted.
 #[derive(Default)]
 struct Failing {
     resume: Option<Instant>,
@@ -248,7 +249,7 @@ impl Failing {
     fn note(&mut self, error: &io::Error) {
         self.resume = Some(Instant::now() + ACCEPT_PAUSE);
         if self.warnings.is_due() {
-            tracing::warn!(%error, "connections can't be accepted");
+            tracing::warn!(%error, "cannot accept connections, retrying; check the open file limit");
         }
     }
 }

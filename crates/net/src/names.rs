@@ -1,4 +1,4 @@
-//! Names instead of addresses: resolved at each attempt, with every address given its chance.
+//! Name resolution and failover between a peer's addresses.
 
 mod lookup;
 mod resolve;
@@ -20,11 +20,9 @@ use crate::handshake::Class;
 use crate::race::race;
 use crate::{Connector, Stream, waiter};
 
-/// Resolves the names of peers before another [`Connector`] dials them, and gives each of a name's addresses
-/// its chance.
+/// A [`Connector`] wrapper that adds DNS resolution and address failover (Happy Eyeballs).
 ///
-/// Addresses are whatever the [`Resolve`] takes; numeric ones (`10.0.0.7:7000`) aren't resolved. Put it
-/// outermost, over the connector that does the handshakes:
+/// Make it the outermost connector, around TLS. Numeric addresses such as `10.0.0.7:7000` bypass the resolver.
 ///
 /// ```
 /// use quorate_net::{Names, SystemResolver, Tcp};
@@ -32,20 +30,23 @@ use crate::{Connector, Stream, waiter};
 /// let connector = Names::new(Tcp, SystemResolver);
 /// ```
 ///
-/// **At every dial** the name is resolved anew, so a moved peer is found as soon as the answer says so. If the
-/// resolver fails or takes too long, the last good answer is used, however old it is: an outage of the name service
-/// parts nobody whose address still holds.
+/// # Resolution
 ///
-/// **Order.** Lower priorities first, and within a priority at random by weight (RFC 2782). Up to eight
-/// addresses are tried, the next one beside the others after 250 ms (RFC 8305, section 5). An address counts
-/// as good only once the handshake of the endpoint has succeeded on it: one that led to the wrong process,
-/// certificate or node goes to the end of the order for the next attempt. So does every one that is tried and fails:
-/// with more than eight addresses, the next attempt begins with those that weren't tried.
+/// The name is resolved on each connection attempt. If the resolver fails or exceeds
+/// [`resolve_max`](Self::resolve_max), the last good answer is used regardless of age. Without one, the attempt fails.
 ///
-/// **Changes.** After a failed attempt, the name is watched at the pace of its answers' lifetime (1 to 60 s; 5 s
-/// where the resolver doesn't tell it). An answer with a new address ends the pause, and the backoff begins anew. An
-/// address that led nowhere in the last five minutes is not new: a name that shows a part of its addresses in turn
-/// gives no cause to hurry.
+/// # Address order
+///
+/// Targets are ordered by priority, then randomly by weight (RFC 2782). Up to eight addresses are tried concurrently,
+/// started 250 ms apart (RFC 8305, section 5). An address that does not complete the endpoint's handshake moves to the
+/// back for the next attempt.
+///
+/// # Address changes
+///
+/// After a failed attempt, the name is resolved again at its TTL, clamped to 1–60 s (5 s if unknown). A new address
+/// resets the reconnect backoff. Addresses that failed in the last five minutes do not count as new, so rotating
+/// answers do not defeat the backoff.
+#[doc(alias = "DNS", alias = "happy eyeballs")]
 pub struct Names<C> {
     inner: Arc<C>,
     resolver: Arc<dyn Resolve>,
@@ -82,15 +83,14 @@ struct Suspect {
 }
 
 impl<C: Connector> Names<C> {
-    /// Names for `inner`, which will be given numeric addresses only.
+    /// Wraps `inner`, which receives only numeric addresses.
     pub fn new(inner: C, resolver: impl Resolve) -> Self {
-        // Only spreads the load over equal targets, so that a fixed seed where the system has none to give
-        // costs no more than balance.
+        // The seed only balances load, so a fixed fallback is harmless.
         let seed = getrandom::u64().unwrap_or(1);
         Self::with_seed(inner, resolver, seed)
     }
 
-    /// The same, with a seed for the choice among targets of equal priority.
+    /// Like [`new`](Self::new), with a fixed seed for the weighted choice of targets.
     pub fn with_seed(inner: C, resolver: impl Resolve, seed: u64) -> Self {
         let state = State { rng: Rng::from_seed(seed), known: BTreeMap::new(), attempts: 0 };
         Self {
@@ -101,9 +101,11 @@ impl<C: Connector> Names<C> {
         }
     }
 
-    /// The longest that one resolution may take, 1 s by default; then the last good answer is used. It should
-    /// be well below [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), which limits the whole
-    /// attempt. `DnsResolver` needs up to 900 ms to tell what it knows when a name server is silent.
+    /// Sets the timeout of one resolution. Default: 1 s.
+    ///
+    /// A resolver that always takes longer prevents connecting. Keep the limit well below
+    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), which covers the whole attempt. `DnsResolver`
+    /// needs up to 900 ms.
     #[must_use]
     pub fn resolve_max(mut self, limit: Duration) -> Self {
         self.resolve_max = limit;
@@ -116,7 +118,10 @@ impl<C: Connector> Names<C> {
         let mut answer = asked.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
         answer.bound();
         if answer.addresses().is_empty() {
-            return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("{address} resolved to no addresses"),
+            ));
         }
         Ok(answer)
     }
@@ -132,7 +137,9 @@ impl<C: Connector> Names<C> {
         match asked {
             Ok(answer) => state.learn(key.clone(), answer),
             Err(error) if !state.known.contains_key(&key) => return Err(error),
-            Err(error) => tracing::debug!(%address, %error, "can't be resolved: the last answer is used"),
+            Err(error) => {
+                tracing::debug!(%address, %error, "name resolution failed; using the last good answer")
+            }
         }
         let mut rng = state.rng.fork();
         let Some(known) = state.known.get_mut(&key) else { return Ok(Vec::new()) };

@@ -1,4 +1,4 @@
-//! The task that serves one link: dials, introduces itself, sends and hears answers, and dials again.
+//! The task that drives one link: connects, runs the handshake, exchanges frames and reconnects.
 
 mod connection;
 
@@ -60,11 +60,11 @@ impl Route {
                     refused = None;
                     let why = self.converse(dialled, &mut backoff, &mut fleeting).await;
                     if fleeting >= FLEETING_MAX {
-                        // What is queued must not wait for ever for the one that lasts.
+                        // A flapping connection must not keep queued calls waiting forever.
                         link.failed(why);
                     }
-                    // That the peer lives is known. If it were a reason to dial at once, two nodes that lose
-                    // every connection would wake each other for ever.
+                    // Incoming connections do not end this backoff. Otherwise two flapping nodes would wake each other
+                    // in a tight loop.
                     (backoff.next_pause(), Reawakening::Address)
                 }
                 Err(error) => (self.note_failure(error, &mut refused, &mut backoff), Reawakening::Redial),
@@ -73,8 +73,7 @@ impl Route {
         }
     }
 
-    /// Waits before the next attempt, and no longer than until the connector knows of a reason not to: but it
-    /// is heeded only so often, in case that it always has one.
+    /// Waits out the backoff. The connector can shorten it, at a limited rate.
     async fn pause(
         &self,
         pause: Duration,
@@ -127,7 +126,10 @@ impl Route {
         let body_max = dialled.theirs.body_max as usize;
         if self.link().takes(body_max) && main && body_max < self.shared.config.body_max {
             let ours = self.shared.config.body_max;
-            tracing::warn!(local = %self.shared.local.node, peer = %peer, body_max, ours, "the peer takes shorter bodies only");
+            tracing::warn!(
+                local = %self.shared.local.node, peer = %peer, body_max, ours,
+                "peer has a lower body_max, so larger messages will fail; use one value on all nodes"
+            );
         }
         self.link().connected(peer.boot);
         // The other link, which may never have had a connection, learns which boot its queue is meant for.
@@ -179,7 +181,7 @@ impl Route {
             match ended {
                 Ended::For(why) => return why,
                 Ended::Succeeded { old: before, by } => {
-                    tracing::debug!(local = %self.shared.local.node, peer = %self.node, "a connection was renewed");
+                    tracing::debug!(local = %self.shared.local.node, peer = %self.node, "connection renewed");
                     (old, dialled) = (Some(before), *by);
                 }
             }
@@ -202,13 +204,13 @@ impl Route {
                     Ok(_) => return Err(Reason::PeerRestarted),
                     Err(error) => {
                         let (local, peer) = (self.shared.local.node, self.node);
-                        tracing::debug!(%local, %peer, %error, "a connection can't be renewed yet");
+                        tracing::debug!(%local, %peer, %error, "connection renewal failed; retrying");
                     }
                 }
                 sleep(backoff.next_pause()).await;
             }
         };
-        // Whoever can no longer prove who they are is not to be talked to any more.
+        // Disconnect a peer that can no longer authenticate.
         timeout_at(Instant::now() + config.connection_age_grace, tries)
             .await
             .unwrap_or(Err(Reason::Disconnected))
@@ -227,18 +229,24 @@ impl Route {
         };
         telemetry::handshake_failed(why);
         let Some(why) = why else {
-            tracing::debug!(local = %self.shared.local.node, peer = %self.node, %error, "can't be reached");
+            tracing::debug!(
+                local = %self.shared.local.node, peer = %self.node, address = ?self.peer.address(), %error,
+                "cannot connect; retrying"
+            );
             self.link().failed(Reason::Disconnected);
             if refused.take().is_some() && self.class == Class::Main {
                 self.peer.reach.forget_refusal();
             }
             return backoff.next_pause();
         };
-        // Most refusals meet both classes, and are told once. But the last place free may be that of the main one.
+        // Report once, for the main class. Only the connection limit can reject bulk alone.
         let main = self.class == Class::Main;
         if *refused != Some(why) && (main || why == Refusal::Full) {
             let (local, peer) = (self.shared.local.node, self.node);
-            tracing::warn!(%local, %peer, class = ?self.class, %error, "the handshake was refused");
+            tracing::warn!(
+                %local, %peer, class = ?self.class, address = ?self.peer.address(), %error,
+                "handshake rejected; retrying after refused_retry"
+            );
         }
         if *refused != Some(why) && main {
             self.peer.reach.tell(PeerEvent::Refused { node: self.node, why });
@@ -249,7 +257,7 @@ impl Route {
     }
 }
 
-/// Neither a bug below or in a connector, nor an endpoint that goes before the task has begun, may leave callers waiting.
+/// Fails pending calls even if the task panics or is dropped before it starts.
 impl Drop for Route {
     fn drop(&mut self) {
         self.link().end();
@@ -259,7 +267,7 @@ impl Drop for Route {
     }
 }
 
-/// A peer that was told as up. Whatever ends its connection, an abort included, it is told as down.
+/// Emits `Down` on drop, including when the task is aborted.
 struct Up<'a> {
     route: &'a Route,
     peer: NodeIdentity,
@@ -288,7 +296,7 @@ impl Drop for Up<'_> {
     }
 }
 
-/// A connection that stands.
+/// An established connection.
 pub(crate) struct Dialled {
     stream: Stream,
     reader: FrameReader,
@@ -300,10 +308,9 @@ fn timed_out() -> io::Error {
     io::ErrorKind::TimedOut.into()
 }
 
-/// How often a connector's reasons to try again at once are heeded.
+/// Minimum interval between backoff resets by the connector.
 const HEEDED_LEAST: Duration = Duration::from_secs(1);
 /// A connection that lasted for so long was a success.
 const STEADY: Duration = Duration::from_secs(1);
-/// After so many connections in a row that weren't, what is queued is dropped at the end of each, as after an attempt
-/// that failed.
+/// Consecutive short-lived connections after which each counts as a failed attempt.
 const FLEETING_MAX: u32 = 3;

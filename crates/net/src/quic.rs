@@ -28,18 +28,14 @@ use crate::tls::refusal_of_alert;
 use crate::waiter::Used;
 use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 
-/// QUIC as a road for an [`Endpoint`](crate::Endpoint).
+/// QUIC connections for an [`Endpoint`](crate::Endpoint).
 ///
-/// Each connection of the endpoint is a QUIC connection with one stream, so that the lanes that have connections of
-/// their own have congestion windows of their own, and a full window for bulk holds up nothing else. Certificates,
-/// names and reloading are those of [`Tls`]. All connections of a process, dialled and accepted, share one UDP socket.
-///
-/// Against TCP with TLS, it saves a round trip at dialling, costs more CPU time a byte, and needs UDP to pass. There
-/// is no resumption, no early data, and no migration of connections to other addresses of the peer.
+/// Each endpoint connection is a QUIC connection with one stream, so bulk traffic has its own congestion window. All of
+/// them share one UDP socket. Certificates, node names and reloading come from [`Tls`]. Compared with TLS over TCP,
+/// QUIC saves a round trip when connecting and uses more CPU per byte.
 ///
 /// ```no_run
-/// use quorate_core::ClusterId;
-/// use quorate_net::{ClusterNames, Quic, QuicConfig, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::{ClusterId, ClusterNames, Quic, QuicConfig, Tls, TlsConfig, TlsMaterial};
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
 /// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
@@ -47,27 +43,34 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// let endpoint = builder.start(connector, acceptor)?;
 /// # Ok(()) }
 /// ```
+///
+/// # Limits
+///
+/// - Session resumption, 0-RTT data and connection migration are disabled.
+/// - Only addresses of the socket's IP version are dialled, even when it is bound to `[::]`.
+/// - The UDP port can remain bound after the endpoint's `shutdown` returns.
+/// - Detecting a restarted peer can take as long as [`QuicConfig::idle_max`].
 #[derive(Clone, Copy, Debug)]
 pub struct Quic;
 
-/// The limits and times of QUIC.
+/// QUIC limits and timeouts.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct QuicConfig {
-    /// After how long without traffic a sign of life is sent, above zero. 2 s by default. Also keeps the mappings of
-    /// address translators alive.
+    /// Idle time before a keepalive packet, above zero. This also refreshes NAT mappings. Default: 2 s.
     pub keep_alive: Duration,
-    /// After how long without a sign of life a connection is given up, above [`keep_alive`](Self::keep_alive) and at
-    /// most an hour. 6 s by default.
+    /// Idle timeout, above [`keep_alive`](Self::keep_alive) and at most one hour. Default: 6 s.
     pub idle_max: Duration,
-    /// The most bytes that a connection holds for a reader that is slow, and that may be under way, 64 KiB to 1 GiB.
-    /// 4 MiB by default: a path carries at most this much in a round trip. Beyond what can be on its way, 64 KiB wait to be
-    /// sent at most, so that what is urgent waits for no more.
+    /// Flow-control window per connection in bytes: 64 KiB to 1 GiB. Default: 4 MiB.
+    ///
+    /// It bounds the receive buffer and the data sent per round trip. At most 64 KiB beyond the congestion window is
+    /// buffered for sending, which limits head-of-line blocking.
     pub window: u32,
-    /// From how many unfinished handshakes on a peer must first show that it receives at the address it sends from,
-    /// which takes a round trip and keeps nothing in memory. 32 by default; zero to ask always. Keep it below
-    /// [`handshakes_max`](crate::EndpointConfig::handshakes_max), at which the endpoint gives up an unfinished
-    /// handshake for each new one: at that number or above, nobody is ever asked.
+    /// Number of pending handshakes at which clients must validate their address with a stateless Retry, costing one
+    /// round trip. Zero always requires it. Default: 32.
+    ///
+    /// Keep it below [`handshakes_max`](crate::EndpointConfig::handshakes_max), where the endpoint starts evicting
+    /// handshakes.
     pub unproven_max: usize,
 }
 
@@ -82,24 +85,24 @@ impl Default for QuicConfig {
     }
 }
 
-/// Why QUIC can't be started.
+/// An error from [`Quic::bind`].
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum QuicError {
-    /// A field of the configuration is out of its range.
-    #[error("{field} must be {range}")]
+    /// A configuration field is out of range.
+    #[error("invalid QUIC config: {field} must be {range}")]
     Config {
         /// The field's name.
         field: &'static str,
-        /// What it may be.
+        /// The allowed range.
         range: &'static str,
     },
-    /// The address can't be bound.
-    #[error("can't bind {address}: {source}")]
+    /// The UDP socket could not be bound.
+    #[error("cannot bind UDP socket {address}: {source}")]
     Bind {
         /// The address.
         address: String,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -112,7 +115,7 @@ impl QuicError {
 }
 
 impl Quic {
-    /// Opens a UDP socket; with port 0, on a port that the system chooses.
+    /// Binds a UDP socket and returns its connector and acceptor. Port 0 selects a free port.
     ///
     /// # Cancel safety
     ///
@@ -120,7 +123,7 @@ impl Quic {
     ///
     /// # Errors
     ///
-    /// [`QuicError`].
+    /// A [`QuicError`] if the configuration is invalid or the address cannot be bound.
     pub async fn bind(
         address: &str,
         tls: &Tls,
@@ -133,16 +136,16 @@ impl Quic {
         let endpoint = quinn::Endpoint::client(*resolved.first().ok_or_else(nowhere)?).map_err(failed)?;
         let local = endpoint.local_addr().map_err(failed)?;
         let (tls, transport, window) = (tls.clone(), Arc::new(config.transport()), config.window);
-        let road = Road { tls, transport, window, endpoint, local };
-        let server = road.server().map_err(failed)?;
-        road.endpoint.set_server_config(Some((*server).clone()));
+        let socket = Socket { tls, transport, window, endpoint, local };
+        let server = socket.server().map_err(failed)?;
+        socket.endpoint.set_server_config(Some((*server).clone()));
         let acceptor = QuicAcceptor {
-            road: road.clone(),
+            socket: socket.clone(),
             unproven_max: config.unproven_max,
             unfinished: Arc::default(),
             told: AtomicBool::new(false),
         };
-        Ok((QuicConnector { road, used: Used::default() }, acceptor))
+        Ok((QuicConnector { socket, used: Used::default() }, acceptor))
     }
 }
 
@@ -177,9 +180,9 @@ impl QuicConfig {
     }
 }
 
-/// What both directions share.
+/// State shared by the connector and acceptor.
 #[derive(Clone)]
-struct Road {
+struct Socket {
     tls: Tls,
     transport: Arc<TransportConfig>,
     window: u32,
@@ -187,7 +190,7 @@ struct Road {
     local: SocketAddr,
 }
 
-impl Road {
+impl Socket {
     /// Made anew for each handshake, so that it is always the present material that is used.
     fn client(&self) -> io::Result<(quinn::ClientConfig, u64)> {
         let current = self.tls.current();
@@ -211,10 +214,10 @@ impl Road {
     }
 }
 
-/// Dials over QUIC; made by [`Quic::bind`]. Addresses are `host:port`; several of one name are tried in turn, of
-/// those that are of the socket's own family.
+/// The QUIC [`Connector`], from [`Quic::bind`]. It resolves `host:port` and tries the addresses of the socket's IP
+/// version.
 pub struct QuicConnector {
-    road: Road,
+    socket: Socket,
     /// Which material was last used for a node.
     used: Used,
 }
@@ -222,12 +225,12 @@ pub struct QuicConnector {
 #[async_trait]
 impl Connector for QuicConnector {
     async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
-        let (config, generation) = self.road.client()?;
+        let (config, generation) = self.socket.client()?;
         self.used.note(node, generation);
-        let name = self.road.tls.server_name(node)?.to_str().into_owned();
-        let is_v6 = self.road.local.is_ipv6();
+        let name = self.socket.tls.server_name(node)?.to_str().into_owned();
+        let is_v6 = self.socket.local.is_ipv6();
         let addresses = lookup(address).await?.into_iter().filter(move |address| address.is_ipv6() == is_v6);
-        let endpoint = &self.road.endpoint;
+        let endpoint = &self.socket.endpoint;
         let connection = race(addresses, |address| {
             let connecting = endpoint.connect_with(config.clone(), address, &name);
             async move { Ok(connecting.map_err(io::Error::other)?.await?) }
@@ -235,25 +238,25 @@ impl Connector for QuicConnector {
         let connection = connection.await?;
         // One is allowed, so that it opens at once; the peer sees it with the first byte.
         let (writer, reader) = connection.open_bi().await?;
-        let writer = Writer::new(writer, connection, self.road.window.into());
+        let writer = Writer::new(writer, connection, self.socket.window.into());
         // The certificate was verified to be this node's.
         Ok(Stream::from_halves(reader, writer).sealed().proven(move |identity| identity.node == node))
     }
 
     async fn changed(&self, node: NodeId, _address: &str) {
-        self.road.tls.newer_than(self.used.last(node)).await;
+        self.socket.tls.newer_than(self.used.last(node)).await;
     }
 }
 
 impl fmt::Debug for QuicConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "QuicConnector({})", self.road.local)
+        write!(f, "QuicConnector({})", self.socket.local)
     }
 }
 
-/// Accepts over QUIC; made by [`Quic::bind`]. Dropping it refuses further connections.
+/// The QUIC [`Acceptor`], from [`Quic::bind`]. Dropping it rejects further connections.
 pub struct QuicAcceptor {
-    road: Road,
+    socket: Socket,
     unproven_max: usize,
     unfinished: Arc<AtomicUsize>,
     /// Whether it has been logged that nothing comes any more.
@@ -264,10 +267,13 @@ pub struct QuicAcceptor {
 impl Acceptor for QuicAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         loop {
-            let Some(incoming) = self.road.endpoint.accept().await else {
+            let Some(incoming) = self.socket.endpoint.accept().await else {
                 // Nothing here closes the endpoint, so what drives the socket has failed, and for good.
                 if !self.told.swap(true, Ordering::Relaxed) {
-                    tracing::error!(address = %self.road.local, "the UDP socket has failed: nothing is accepted any more");
+                    tracing::error!(
+                        address = %self.socket.local,
+                        "UDP socket failed; restart the endpoint to accept QUIC connections again"
+                    );
                 }
                 return std::future::pending().await;
             };
@@ -279,7 +285,7 @@ impl Acceptor for QuicAcceptor {
             }
             let counted = Unfinished::new(self.unfinished.clone());
             let origin = incoming.remote_address().to_string();
-            let (server, tls, window) = (self.road.server()?, self.road.tls.clone(), self.road.window);
+            let (server, tls, window) = (self.socket.server()?, self.socket.tls.clone(), self.socket.window);
             return Ok(Accepted::later(origin, async move {
                 let _counted = counted;
                 welcome(incoming, server, tls, window).await
@@ -288,19 +294,19 @@ impl Acceptor for QuicAcceptor {
     }
 
     fn address(&self) -> String {
-        self.road.local.to_string()
+        self.socket.local.to_string()
     }
 }
 
 impl Drop for QuicAcceptor {
     fn drop(&mut self) {
-        self.road.endpoint.set_server_config(None);
+        self.socket.endpoint.set_server_config(None);
     }
 }
 
 impl fmt::Debug for QuicAcceptor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "QuicAcceptor({})", self.road.local)
+        write!(f, "QuicAcceptor({})", self.socket.local)
     }
 }
 
@@ -334,7 +340,7 @@ impl Drop for Unfinished {
     }
 }
 
-/// The refusal in an error of QUIC, if it is one that only people can mend.
+/// Maps QUIC errors that need operator action to a refusal.
 pub(crate) fn refusal_of(error: &ConnectionError) -> Option<Refusal> {
     match error {
         // What this end found wrong; the certificate's error itself has become an alert and a text by here.

@@ -1,4 +1,4 @@
-//! Several addresses of one peer, tried in turn and beside each other (RFC 8305, section 5).
+//! Staggered concurrent connection attempts (Happy Eyeballs, RFC 8305, section 5).
 
 use std::future::Future;
 use std::io;
@@ -10,12 +10,10 @@ use tokio::time::timeout;
 use crate::trust::refusal_in;
 use crate::waiter;
 
-/// The first success of any candidate. If there is none, the error of the first that was refused, which people have to
-/// learn of, and else that of the last that failed.
+/// Returns the first success, or else the first refusal, or else the last error.
 ///
-/// The next candidate is begun when one has failed or hasn't succeeded for [`STAGGER`], so that one which
-/// swallows packets doesn't use up the time of all. At most [`CANDIDATES_MAX`] are tried. Dropping the future
-/// abandons all attempts.
+/// The next candidate starts after a failure or after [`STAGGER`]. At most [`CANDIDATES_MAX`] are tried. Dropping the
+/// future cancels all attempts.
 pub(crate) async fn race<C, T, F>(
     candidates: impl IntoIterator<Item = C>,
     connect: impl Fn(C) -> F,
@@ -25,7 +23,7 @@ where
     F: Future<Output = io::Result<T>> + Send + 'static,
 {
     let mut candidates = candidates.into_iter().take(CANDIDATES_MAX);
-    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut error = io::Error::new(io::ErrorKind::NotFound, "the name resolved to no usable address");
     // Dropped with this future, which aborts all attempts.
     let mut attempts = JoinSet::new();
     let link = waiter::current();

@@ -3,10 +3,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_core::NodeId;
 use quorate_transport::{NodeIdentity, PeerEvent, PeerEventSender, Reason};
 
-/// What is told of a peer, from when it is set until it is removed.
+/// Emits one peer's events until it is removed.
 ///
-/// Its connections may outlive that, to bring to an end what was under way. They are no way to the peer any more, and the
-/// same node may have been set again and have others: nothing that happens on them is told.
+/// Connections that are still draining after removal emit nothing, because the node may have been added again.
 pub(crate) struct Reach {
     node: NodeId,
     events: PeerEventSender,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Keeps a warning that others can cause as often as they like from filling the log.
+/// Rate-limits a warning that peers can trigger.
 #[derive(Default)]
 pub(crate) struct Seldom(Mutex<Option<Instant>>);
 

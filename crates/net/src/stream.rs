@@ -17,78 +17,93 @@ use tokio::time::{Instant, timeout};
 use self::watched::{Signs, Watched};
 use crate::frame::Integrity;
 
-/// Opens byte streams to peers. Implement it, with [`Acceptor`], to bring another kind of stream: a Unix
-/// socket, TLS, vsock, a simulated link. [`Endpoint`](crate::Endpoint) supplies everything above.
+/// Opens byte streams to peers.
+///
+/// Implement it together with [`Acceptor`] to add a connection type, such as vsock or a simulated link.
+/// [`Endpoint`](crate::Endpoint) adds framing, the handshake and reconnection. The `custom_connector` example
+/// implements both traits.
+///
+/// ```
+/// use quorate_net::{Connector, NodeId, Stream, Tcp};
+///
+/// struct LoggedTcp;
+///
+/// #[async_trait::async_trait]
+/// impl Connector for LoggedTcp {
+///     async fn connect(&self, node: NodeId, address: &str) -> std::io::Result<Stream> {
+///         println!("connecting to node {node} at {address}");
+///         Tcp.connect(node, address).await
+///     }
+/// }
+/// ```
+#[doc(alias = "dialer")]
 #[async_trait]
 pub trait Connector: Send + Sync + 'static {
     /// Opens a stream to `node` at `address`.
     ///
-    /// Called anew for each attempt, so names are to be resolved here, each time. `node` is for streams that
-    /// prove who is at the other end; the handshake above checks it in any case. The endpoint limits how
-    /// long it takes.
+    /// It runs on each attempt, so resolve names here. Only authenticating connectors need `node`. The endpoint applies
+    /// a timeout.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future must abandon the attempt.
+    /// Dropping the future must cancel the attempt.
     ///
     /// # Errors
     ///
-    /// Any I/O error; the endpoint tries again after a pause. One that carries a
-    /// [`Refusal`](quorate_transport::Refusal), itself or as a source, counts as a refused handshake: it is
-    /// told once, and tried again more slowly.
+    /// Any I/O error; the endpoint retries with backoff. An error with a [`Refusal`](quorate_transport::Refusal) in its
+    /// source chain counts as a rejected handshake, which is reported once and retried more slowly.
     async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream>;
 
-    /// Waits until something has changed since the last [`connect`](Self::connect) to this node and address
-    /// that makes another attempt worth while: other certificates, another answer to a name. By default
-    /// nothing ever does.
+    /// Waits for a reason to retry early, such as new certificates or DNS records since the last
+    /// [`connect`](Self::connect) to this peer. The default never completes.
     ///
-    /// The endpoint asks after a failed attempt. It then ends the pause and begins again from the shortest
-    /// one, at most once a second for each connection.
+    /// The endpoint awaits this between attempts and then resets its backoff, at most once per second and connection.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future must lose no change: the next call returns at once if there has been one.
+    /// Dropping the future must not lose a change: the next call must then return immediately.
     async fn changed(&self, node: NodeId, address: &str) {
         let _ = (node, address);
         std::future::pending().await
     }
 }
 
-/// Takes byte streams from peers. The other half of [`Connector`].
+/// Accepts byte streams from peers. The counterpart of [`Connector`].
+#[doc(alias = "listener")]
 #[async_trait]
 pub trait Acceptor: Send + Sync + 'static {
-    /// Waits for the next stream.
+    /// Waits for the next incoming stream.
     ///
-    /// It must not wait for the peer once the stream has come: what still has to be done with it (a TLS
-    /// handshake) belongs into [`Accepted::later`], or one silent client would lock all others out.
+    /// Put work that waits for the peer, such as a TLS handshake, in [`Accepted::later`]. Otherwise one silent client
+    /// blocks all others.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future must lose no stream.
+    /// Dropping the future must not lose a stream.
     ///
     /// # Errors
     ///
-    /// Any I/O error; the endpoint logs it and tries again after a pause.
+    /// Any I/O error; the endpoint logs it and retries after 100 ms.
     async fn accept(&self) -> io::Result<Accepted>;
 
-    /// The address that peers can dial.
+    /// Returns the listening address.
     fn address(&self) -> String;
 }
 
-/// A stream that has arrived, perhaps not yet ready for use.
+/// An incoming stream that may still need setup.
 pub struct Accepted {
     pub(crate) origin: String,
     pub(crate) open: Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>,
 }
 
 impl Accepted {
-    /// A stream that is ready. `origin` is for logs.
+    /// Wraps a stream that is ready for use. `origin` identifies the client in logs.
     pub fn ready(origin: impl Into<String>, stream: Stream) -> Self {
         Self::later(origin, async move { Ok(stream) })
     }
 
-    /// A stream on which `open` has to be done first; the endpoint limits how long that takes, and how many
-    /// are in that state.
+    /// Wraps a future that completes the stream's setup. The endpoint's handshake timeout and handshake limit apply to
+    /// it.
     pub fn later(
         origin: impl Into<String>,
         open: impl Future<Output = io::Result<Stream>> + Send + 'static,
@@ -103,7 +118,7 @@ impl fmt::Debug for Accepted {
     }
 }
 
-/// A two-way byte stream: ordered, and reliable until it ends.
+/// A reliable, ordered, bidirectional byte stream.
 pub struct Stream {
     pub(crate) reader: Box<dyn AsyncRead + Send + Unpin>,
     pub(crate) writer: Box<dyn AsyncWrite + Send + Unpin>,
@@ -111,21 +126,21 @@ pub struct Stream {
     pub(crate) integrity: Integrity,
     vouches: Option<Arc<Vouching>>,
     established: Option<Box<dyn FnOnce() + Send>>,
-    /// Of life, beneath the layers around it.
+    /// Peer activity below any wrapping layers.
     signs: Option<Signs>,
 }
 
-/// Whether the other end of a stream may be who it says it is.
+/// Checks a claimed identity against the peer's credential.
 type Vouching = dyn Fn(&NodeIdentity) -> bool + Send + Sync;
 
 impl Stream {
-    /// A stream of one object; its halves share a lock.
+    /// Wraps an I/O object. Reads and writes share a lock.
     pub fn new(io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
         let (reader, writer) = tokio::io::split(io);
         Self::from_halves(reader, writer)
     }
 
-    /// A stream of two halves, for kinds that can be split without a lock.
+    /// Wraps separate read and write halves, which avoids the lock.
     pub fn from_halves(
         reader: impl AsyncRead + Send + Unpin + 'static,
         writer: impl AsyncWrite + Send + Unpin + 'static,
@@ -140,13 +155,15 @@ impl Stream {
         }
     }
 
-    /// The same stream, whose other end has proved who it is: `vouches` says whether that proof fits the
-    /// identity that the other end states in the handshake. Where it doesn't, the connection is refused as
-    /// [untrusted](quorate_transport::Refusal::Untrusted). What was proved before still has to fit as well.
+    /// Marks the stream as authenticated.
     ///
-    /// Proofs get stale, so such a stream is replaced after
-    /// [`connection_age_max`](crate::EndpointConfig::connection_age_max). A stream without a proof is believed
-    /// whatever it states, and kept for as long as it lasts.
+    /// `vouches` returns whether the peer's credential matches the identity that it claims in the handshake. A mismatch
+    /// is rejected as [`Untrusted`](quorate_transport::Refusal::Untrusted). If this is called several times, all checks
+    /// must pass.
+    ///
+    /// Authenticated streams are renewed after [`connection_age_max`](crate::EndpointConfig::connection_age_max). Other
+    /// streams accept any claimed identity and have no age limit.
+    #[doc(alias = "authenticated")]
     pub fn proven(mut self, vouches: impl Fn(&NodeIdentity) -> bool + Send + Sync + 'static) -> Self {
         let before = self.vouches.take();
         self.vouches = Some(Arc::new(move |identity: &NodeIdentity| {
@@ -155,18 +172,18 @@ impl Stream {
         self
     }
 
-    /// The same stream, which authenticates every byte and fails rather than give out a changed one, as TLS and QUIC do.
+    /// Marks the stream as integrity-protected: like TLS, it fails instead of returning altered bytes.
     ///
-    /// If both ends say so, the bodies of frames go without their weaker checksum, which costs two thirds of what AES-GCM does. A
-    /// stream that is [wrapped](Self::wrapped) is not sealed any more, since nothing checks the layer's own work.
+    /// If both sides declare this, frame bodies skip their CRC32C checksum. [`wrapped`](Self::wrapped) clears the mark,
+    /// because nothing verifies the added layer.
+    #[doc(alias = "integrity")]
     pub fn sealed(mut self) -> Self {
         self.integrity = Integrity::Sealed;
         self
     }
 
-    /// The same stream, with something to do once the handshake above it has succeeded. A connector learns
-    /// from it that the address was a good one: it may lead to another process, which doesn't show before
-    /// that.
+    /// Adds a callback that runs when the endpoint's handshake succeeds, confirming that the address led to the right
+    /// node.
     pub fn when_established(mut self, act: impl FnOnce() + Send + 'static) -> Self {
         let before = self.established.take();
         self.established = Some(Box::new(move || {
@@ -178,12 +195,11 @@ impl Stream {
         self
     }
 
-    /// Puts a layer around the stream (encryption, counting, delay) that keeps what the stream has proved and
-    /// what is to be done when it is established.
+    /// Wraps the stream in a layer such as encryption, keeping its authentication checks and callbacks.
     ///
     /// # Errors
     ///
-    /// What `layer` ends with; the stream is gone then.
+    /// The error from `layer`. The stream is consumed.
     pub async fn wrapped<F, T>(mut self, layer: impl FnOnce(Self) -> F) -> io::Result<Self>
     where
         F: Future<Output = io::Result<T>>,
@@ -203,12 +219,12 @@ impl Stream {
         Ok(Self { vouches, established, signs, ..wrapped })
     }
 
-    /// Whether it [authenticates every byte](Self::sealed).
+    /// Returns whether the stream is [integrity-protected](Self::sealed).
     pub fn is_sealed(&self) -> bool {
         self.integrity == Integrity::Sealed
     }
 
-    /// Whether the other end has proved who it is.
+    /// Returns whether the stream is [authenticated](Self::proven).
     pub fn is_proven(&self) -> bool {
         self.vouches.is_some()
     }
@@ -235,11 +251,9 @@ impl Stream {
         }
     }
 
-    /// Ends the stream in order: says that nothing more comes, and takes in what the other end still says
-    /// until it has nothing more either, or `limit` has passed.
+    /// Shuts down the write half and discards input until EOF or `limit`.
     ///
-    /// A TCP socket that is closed with input unread is reset, and then the other end may never see what was
-    /// written last.
+    /// Closing a TCP socket with unread input resets it, which can lose the last write.
     pub(crate) async fn finish(mut self, limit: Duration) {
         let finishing = async {
             self.writer.shutdown().await?;
@@ -252,9 +266,8 @@ impl Stream {
     }
 }
 
-/// For connectors that wrap another one's streams. What the stream has [proved](Stream::proven) and what is to
-/// be done [when it is established](Stream::when_established) belong to the stream itself: a wrapper must carry
-/// them over, and [`wrapped`](Stream::wrapped) does.
+/// For layered connectors. Use [`wrapped`](Stream::wrapped): passing a stream to [`Stream::new`] loses its
+/// authentication checks and callbacks.
 impl AsyncRead for Stream {
     fn poll_read(
         mut self: Pin<&mut Self>,

@@ -11,23 +11,23 @@ use crate::names::lookup;
 use crate::race::race;
 use crate::{Accepted, Acceptor, Connector, Stream};
 
-/// Plain TCP. Addresses are `host:port`; the host is resolved at each attempt. If it has several addresses, the
-/// next is tried beside the others when one has failed or hasn't answered for 250 ms (RFC 8305, section 5), so
-/// that one which swallows packets doesn't use up the time of all. Where a handshake has to succeed as well
-/// before an address counts as good, put [`Names`](crate::Names) in front.
+/// Plain TCP connections, without encryption or authentication.
 ///
-/// Nagle's algorithm is off, since frames are gathered before they are written. The kernel takes no more than
-/// 64 KiB that it can't send yet (`TCP_NOTSENT_LOWAT`, on Linux and Android), so that what is urgent can still
-/// overtake what waits. Keepalive finds peers that vanished.
+/// Addresses are `host:port` and are resolved on each attempt. Up to eight addresses of a host are tried concurrently,
+/// started 250 ms apart (RFC 8305, section 5). Wrap it in [`Names`](crate::Names) to also fail over when a handshake
+/// fails.
+///
+/// Sockets use keepalive and `TCP_NODELAY`; the endpoint batches frames itself. On Linux and Android,
+/// `TCP_NOTSENT_LOWAT` limits unsent kernel data to 64 KiB, so that control messages can overtake queued data.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tcp;
 
 impl Tcp {
-    /// Listens on an address; with port 0, on one that the system chooses.
+    /// Listens on `address`. Port 0 selects a free port.
     ///
     /// # Errors
     ///
-    /// What the operating system says: the address is taken, or not this machine's, or not allowed.
+    /// An I/O error if the address is invalid, in use, not local or not permitted.
     pub async fn bind(address: &str) -> io::Result<TcpAcceptor> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -54,7 +54,7 @@ pub struct TcpAcceptor {
 impl Acceptor for TcpAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         let (stream, origin) = self.listener.accept().await?;
-        // A peer that has hung up already fails here, which is its own affair and no failure to accept.
+        // This fails if the peer has already closed, which must not count as an accept error.
         Ok(Accepted::later(origin.to_string(), async move { tuned(stream) }))
     }
 

@@ -1,6 +1,6 @@
-//! What the crate tells the `metrics` facade, under the feature of that name; without it, nothing, at no cost.
+//! Metrics, compiled out without the `metrics` feature.
 //!
-//! The names are part of the interface and stand in the README.
+//! The names are public interface and are listed in `docs/operations.md`.
 #![cfg_attr(not(feature = "metrics"), allow(unused_variables, clippy::unused_self))]
 
 use std::time::Duration;

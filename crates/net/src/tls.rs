@@ -1,4 +1,4 @@
-//! TLS over any byte stream, bound to the nodes that talk.
+//! Mutual TLS over any byte stream, with certificates bound to node IDs.
 
 mod ahead;
 mod error;
@@ -26,14 +26,13 @@ pub use self::material::TlsMaterial;
 pub use self::names::{ClusterNames, NodeNames};
 pub use self::wrap::{TlsAcceptor, TlsConnector};
 
-/// How nodes prove to each other who they are, and with what.
+/// Mutual TLS (mTLS) with certificates bound to node IDs.
 ///
-/// Make one a process, and put its [`connector`](Self::connector) and [`acceptor`](Self::acceptor) around those
-/// of any kind of stream. Clones share everything.
+/// Create one per node and wrap any connection type with [`connector`](Self::connector) and
+/// [`acceptor`](Self::acceptor). Clones share the certificates.
 ///
 /// ```no_run
-/// use quorate_core::ClusterId;
-/// use quorate_net::{ClusterNames, Endpoint, StartError, Tcp, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::{ClusterId, ClusterNames, Endpoint, StartError, Tcp, Tls, TlsConfig, TlsMaterial};
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
 /// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
@@ -44,17 +43,16 @@ pub use self::wrap::{TlsAcceptor, TlsConnector};
 /// # Ok(()) }
 /// ```
 ///
-/// **What is checked.** The certificate of whoever is dialled must be issued by one of the roots, be valid now, and
-/// carry the name that [`NodeNames`] gives to the node that was dialled. Whoever dials must show a certificate of
-/// the same roots, and it must carry the name of the node that the handshake of the endpoint then states. So a node
-/// can neither be taken for another nor pose as one, even with a good certificate of its own. What fails is told as
-/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted), at the dialling node.
+/// # Verification
 ///
-/// **What is not done.** TLS 1.3 only. Sessions aren't resumed and no data goes out early, so every connection is
-/// checked in full. No provider is installed for the process, and none that is installed is used.
+/// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
+/// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
+/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs both
+/// `serverAuth` and `clientAuth`.
 ///
-/// **Old connections** outlive a reload; their age ends them
-/// ([`connection_age_max`](crate::EndpointConfig::connection_age_max)).
+/// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each
+/// connection is fully verified. The process-wide rustls provider is neither used nor installed.
+#[doc(alias = "mTLS", alias = "SSL", alias = "encryption")]
 #[derive(Clone)]
 pub struct Tls(Arc<Inner>);
 
@@ -73,55 +71,64 @@ pub(crate) struct Current {
     pub(crate) generation: u64,
 }
 
-/// The choices of a [`Tls`] that don't change while it runs.
+/// [`Tls`] settings that cannot be reloaded.
 #[derive(Clone, Copy, Default, Debug)]
 #[non_exhaustive]
 pub struct TlsConfig {
-    /// Whose cryptography is used. [`TlsProvider::Ring`] by default.
+    /// The cryptography provider. Default: [`TlsProvider::Ring`].
     pub provider: TlsProvider,
-    /// Whether those who dial must prove who they are. [`ClientProof::Required`] by default.
+    /// The client authentication policy. Default: [`ClientProof::Required`].
     pub client_proof: ClientProof,
 }
 
-/// Whose cryptography is used.
+/// The cryptography provider for TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum TlsProvider {
-    /// The crate `ring`: builds with a C compiler alone.
+    /// `ring`, which needs only a C compiler to build.
     #[default]
     Ring,
-    /// The crate `aws-lc-rs`: faster on some machines, and with hybrid post-quantum key exchange.
+    /// `aws-lc-rs`, which is faster on some machines and supports hybrid post-quantum key exchange.
     #[cfg(feature = "tls-aws-lc")]
     #[cfg_attr(docsrs, doc(cfg(feature = "tls-aws-lc")))]
     AwsLc,
 }
 
-/// Whether those who dial must prove who they are.
+/// The TLS client authentication policy.
+#[doc(alias = "ClientAuth")]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum ClientProof {
-    /// Nobody is let in without a certificate of a trusted issuer for the node that they state.
+    /// Clients must present a trusted certificate for the node ID that they claim.
     #[default]
     Required,
-    /// Whoever shows no certificate is believed to be who they say they are. Only for networks in which
-    /// something else decides who may dial.
+    /// Clients without a certificate can claim any node ID. Use this only if something else restricts access.
     Optional,
 }
 
 impl Tls {
+    /// Creates a TLS context.
+    ///
+    /// The local certificate's validity period, name and key usage are not checked here. Peers check them in the
+    /// handshake.
+    ///
     /// # Errors
     ///
-    /// [`TlsError`]: the key doesn't belong to the certificate, or something is malformed.
+    /// A [`TlsError`] if the key does not match the certificate or the material is malformed.
     pub fn new(names: impl NodeNames, material: TlsMaterial, config: TlsConfig) -> Result<Self, TlsError> {
         let current = watch::Sender::new(build(&material, config, 0)?);
         Ok(Self(Arc::new(Inner { names: Box::new(names), config, current })))
     }
 
-    /// Uses other material from the next handshake on. Peers that couldn't be reached, or refused, are dialled
-    /// anew without waiting for the end of their pause.
+    /// Rotates certificates without a restart.
+    ///
+    /// New handshakes use `material`, and pending reconnects retry early. Existing connections continue until
+    /// [`connection_age_max`](crate::EndpointConfig::connection_age_max). An expired certificate is accepted here and
+    /// makes later handshakes fail.
     ///
     /// # Errors
     ///
-    /// As [`new`](Self::new); what was used before stays in use then.
+    /// The same as [`new`](Self::new). The previous material stays in use.
+    #[doc(alias = "rotate")]
     pub fn reload(&self, material: TlsMaterial) -> Result<(), TlsError> {
         let built = build(&material, self.0.config, 0)?;
         self.0.current.send_modify(|current| {
@@ -131,12 +138,12 @@ impl Tls {
         Ok(())
     }
 
-    /// Puts TLS around the streams that `inner` opens.
+    /// Wraps a connector in TLS.
     pub fn connector<C>(&self, inner: C) -> TlsConnector<C> {
         TlsConnector::new(self.clone(), inner)
     }
 
-    /// Puts TLS around the streams that `inner` accepts.
+    /// Wraps an acceptor in TLS.
     pub fn acceptor<A>(&self, inner: A) -> TlsAcceptor<A> {
         TlsAcceptor::new(self.clone(), inner)
     }
@@ -206,19 +213,17 @@ fn build(material: &TlsMaterial, config: TlsConfig, generation: u64) -> Result<C
     Ok(Current { client: Arc::new(client), server: Arc::new(server), generation })
 }
 
-/// Always passed on, never installed for the process: with two providers compiled in, whatever asks for the
-/// installed one panics.
+/// The provider is passed explicitly: with two compiled in, rustls panics when choosing a default.
 fn provider(chosen: TlsProvider) -> CryptoProvider {
     let mut provider = match chosen {
         TlsProvider::Ring => rustls::crypto::ring::default_provider(),
         #[cfg(feature = "tls-aws-lc")]
         TlsProvider::AwsLc => rustls::crypto::aws_lc_rs::default_provider(),
     };
-    // The shorter key is as far out of reach, and costs a fifth less.
+    // AES-128 is strong enough and about a fifth cheaper than AES-256.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider
 }
 
-/// What both ends must offer, so that a server of something else with a certificate of the same roots isn't taken
-/// for a node.
+/// Required from both sides, so that another service with the same CA is not mistaken for a node.
 const ALPN: &[u8] = b"quorate/1";

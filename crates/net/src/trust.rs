@@ -1,4 +1,4 @@
-//! Which errors of streams are refusals: what fails again unless people change something.
+//! Classifies stream errors that need operator action as refusals.
 
 use std::error::Error;
 use std::io;
@@ -8,7 +8,7 @@ use quorate_transport::Refusal;
 /// The refusal in an error, or in one of its sources.
 pub(crate) fn refusal_in(error: &io::Error) -> Option<Refusal> {
     let mut next = error.get_ref().map(|inner| inner as &(dyn Error + 'static));
-    // No honest chain is longer, and a dishonest one may have no end.
+    // Bounded in case the source chain has a cycle.
     for _ in 0..SOURCES_MAX {
         let source = next?;
         if let Some(refusal) = refusal_of(source) {

@@ -1,4 +1,4 @@
-//! Unix sockets: nodes of one machine, told apart by paths and guarded by file permissions.
+//! Unix domain sockets.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,22 +14,34 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::{Accepted, Acceptor, Connector, Stream};
 
-/// Unix sockets. Addresses are paths in the file system.
+/// Unix domain socket connections. Addresses are file system paths.
 ///
-/// Who may connect is decided by the permissions of the socket and of its directory; the default lets in the own
-/// user only. Nothing proves which node is at the other end beyond that.
+/// The permissions of the socket and its directory control access; by default only the owner can connect. Node IDs are
+/// not authenticated.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_net::{ClusterId, Endpoint, NodeId, Unix, UnixConfig};
+///
+/// let dir = tempfile::tempdir()?;
+/// let acceptor = Unix::bind(dir.path().join("node-1.sock"), UnixConfig::default())?;
+/// let endpoint = Endpoint::builder(ClusterId::new(1), NodeId::new(1)).start(Unix, acceptor)?;
+/// assert!(endpoint.local_addr().ends_with("node-1.sock"));
+/// # Ok(()) }
+/// ```
+#[doc(alias = "UDS", alias = "IPC")]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Unix;
 
-/// How a socket is put into the file system.
+/// Settings of a listening Unix socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct UnixConfig {
-    /// The permissions of the socket, 0 to `0o777`, `0o600` by default: the own user only. On Linux, connecting takes the right to
-    /// write; some other systems ask the directory's permissions alone.
+    /// The socket's permissions, 0 to `0o777`. Linux requires write permission to connect; some systems check only the
+    /// directory. Default: `0o600`.
     pub mode: u32,
-    /// How many connections may wait to be accepted, 1 to 65,535. 1,024 by default; the system may allow fewer. Further
-    /// ones wait or fail at the peer.
+    /// The listen backlog, 1 to 65,535, which the system may cap. Further connections wait or fail. Default: 1,024.
     pub backlog: u16,
 }
 
@@ -39,51 +51,51 @@ impl Default for UnixConfig {
     }
 }
 
-/// Why a socket can't be listened on. Nothing was changed, but that the lock file may have been made.
+/// An error from [`Unix::bind`]. The lock file may have been created and a stale socket removed.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UnixError {
-    /// A field of the configuration is out of its range.
-    #[error("{field} must be {range}")]
+    /// A configuration field is out of range.
+    #[error("invalid Unix socket config: {field} must be {range}")]
     Config {
         /// The field's name.
         field: &'static str,
-        /// What it may be.
+        /// The allowed range.
         range: &'static str,
     },
     /// The path is empty.
-    #[error("a socket must have a path")]
+    #[error("socket path is empty")]
     PathEmpty,
-    /// The path is too long for the system: about 107 bytes on Linux, and 103 on macOS and the BSDs.
-    #[error("{} has {} bytes, too many for a socket", path.display(), path.as_os_str().len())]
+    /// The path exceeds the system limit: about 107 bytes on Linux, and 103 on macOS and the BSDs.
+    #[error("socket path {} is too long ({} bytes); use at most 103", path.display(), path.as_os_str().len())]
     PathTooLong {
         /// The path.
         path: PathBuf,
     },
-    /// The path has no text form, which is needed to tell it to peers.
-    #[error("{} is not UTF-8", path.display())]
+    /// The path is not UTF-8, which peer addresses must be.
+    #[error("socket path {} is not valid UTF-8", path.display())]
     PathNotText {
         /// The path.
         path: PathBuf,
     },
-    /// Another process, or another endpoint of this one, listens there.
-    #[error("{} is in use", path.display())]
+    /// Another listener is using the path.
+    #[error("socket {} is in use; stop the other listener or choose another path", path.display())]
     InUse {
         /// The path.
         path: PathBuf,
     },
-    /// There is something that is no socket. It is left alone.
-    #[error("{} exists and is not a socket", path.display())]
+    /// The path exists and is not a socket. It was not modified.
+    #[error("{} exists and is not a socket; move it or choose another path", path.display())]
     NotASocket {
         /// The path.
         path: PathBuf,
     },
-    /// What the operating system says: mostly that the directory doesn't exist or may not be written to.
-    #[error("can't listen on {}: {source}", path.display())]
+    /// An I/O error, usually a missing or unwritable directory.
+    #[error("cannot listen on {}: {source}", path.display())]
     Io {
         /// The path.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -107,19 +119,22 @@ impl UnixConfig {
 }
 
 impl Unix {
-    /// Listens on a path.
+    /// Listens on `path`, replacing a stale socket file.
     ///
-    /// A socket that a dead process left there is replaced. That it is dead is known from a lock: beside the socket
-    /// lies an empty file, `PATH.lock`, which stays locked for as long as the acceptor lives, and which the system
-    /// unlocks when a process dies. The lock file itself stays, since to remove it would let two processes hold
-    /// different files of one name. The socket is removed when the acceptor is dropped.
+    /// The acceptor holds a lock on `PATH.lock`, which the system releases if the process dies. Dropping the acceptor
+    /// removes the socket. The lock file stays, because removing it would let two processes lock different files of the
+    /// same name.
     ///
-    /// The permissions are set before the first connection can be made. Blocks for a few system calls on the
-    /// directory. Needs a tokio runtime.
+    /// Permissions are set before any client can connect. The call blocks for a few file system operations.
     ///
     /// # Errors
     ///
-    /// [`UnixError`].
+    /// A [`UnixError`] if the socket is in use, the path is invalid or not a socket, the configuration is invalid, or
+    /// I/O fails.
+    ///
+    /// # Panics
+    ///
+    /// If called outside a Tokio runtime.
     pub fn bind(path: impl AsRef<Path>, config: UnixConfig) -> Result<UnixAcceptor, UnixError> {
         config.check()?;
         let path = path.as_ref().to_owned();
@@ -178,7 +193,7 @@ impl Acceptor for UnixAcceptor {
 
 impl Drop for UnixAcceptor {
     fn drop(&mut self) {
-        // Whoever has put another file there since then keeps it.
+        // Do not remove a file that has replaced this socket.
         if inode_of(&self.path).is_ok_and(|inode| inode == self.inode) {
             // If it can't be removed now, the next to listen will.
             let _ = std::fs::remove_file(&self.path);
@@ -195,7 +210,7 @@ fn halved(stream: UnixStream) -> Stream {
 fn lock(path: &Path) -> Result<File, UnixError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".lock");
-    // Whoever may write to the directory could put a link there, which must not choose another file to be locked.
+    // Do not follow a symlink placed by another user of the directory.
     let opened = OpenOptions::new()
         .create(true)
         .truncate(false)
@@ -212,8 +227,7 @@ fn lock(path: &Path) -> Result<File, UnixError> {
     }
 }
 
-/// Removes what a dead process left. Called under the lock; a process that listens without taking locks is found
-/// by connecting to it.
+/// Removes a stale socket, under the lock. A probe connection detects listeners that take no lock.
 fn remove_stale(path: &Path) -> Result<(), UnixError> {
     let failed = |source| UnixError::Io { path: path.to_owned(), source };
     match std::fs::symlink_metadata(path) {

@@ -1,8 +1,7 @@
-//! Which of the links to a peer a connector works for.
+//! A task-local that tells a connector which link (main or bulk) is dialling.
 //!
-//! The links to a peer share a connector, and dial it under the same node and address. What has
-//! [changed](crate::Connector::changed) since the last attempt differs between them, so that connectors which remember
-//! what an attempt used remember it for each link: or else an attempt of one would hide the change from the other.
+//! Both links share a connector, node and address. Connectors track [changes](crate::Connector::changed) per link, so
+//! that one link's attempt does not hide a change from the other.
 
 #[cfg(feature = "tls")]
 use std::collections::BTreeMap;
@@ -19,13 +18,12 @@ tokio::task_local! {
     static WAITER: Class;
 }
 
-/// Whoever dials within `work` is this link.
+/// Runs `work` on behalf of `link`.
 pub(crate) fn working_for<F: Future>(link: Class, work: F) -> impl Future<Output = F::Output> {
     WAITER.scope(link, work)
 }
 
-/// Whoever dials here. Outside of an endpoint, and in the tasks of connectors that dial in tasks of their own, it is
-/// taken to be the main link.
+/// The dialling link. Defaults to main outside an endpoint's tasks.
 pub(crate) fn current() -> Class {
     WAITER.try_with(|link| *link).unwrap_or(Class::Main)
 }

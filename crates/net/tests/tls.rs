@@ -399,7 +399,10 @@ async fn a_name_that_no_certificate_can_carry_is_told() {
     let refused = soon(one.call(TWO, Message::new(PROTOCOL, ""))).await;
     assert!(matches!(refused, Err(CallError::NotSent(_))), "{refused:?}");
     let error = odd.connector(Tcp).connect(TWO, two.local_addr()).await.expect_err("there is no such name");
-    assert_eq!(error.to_string(), "node 2 has the name \"node 2\", which no certificate can carry");
+    assert_eq!(
+        error.to_string(),
+        "invalid TLS name \"node 2\" for node 2; `NodeNames` must return a DNS name or IP address"
+    );
 }
 
 #[tokio::test(start_paused = true)]

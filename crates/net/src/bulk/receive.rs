@@ -14,40 +14,40 @@ use tokio::task::AbortHandle;
 use super::{BulkError, BulkOpen, BulkRegistry};
 use crate::frame::{Header, Violation};
 
-/// What takes bulk streams in. Registered with [`Endpoint::register_bulk`](crate::Endpoint::register_bulk).
+/// Receives bulk streams. See [`Endpoint::open_bulk`](crate::Endpoint::open_bulk) for an example.
 #[async_trait]
 pub trait BulkHandler: Send + Sync + 'static {
-    /// Takes one stream: looks at the offer, [accepts](BulkOffer::accept) it from the offset up to which it has the
-    /// bytes already, reads to the end, and answers. The answer, of at most [`BulkOpen::HEAD_MAX`] bytes, is
-    /// what the sender's [`finish`](crate::BulkSink::finish) returns.
+    /// Handles one stream: [accept](BulkOffer::accept) the offer, read to the end and return a response.
+    ///
+    /// The sender gets the response, at most [`BulkOpen::HEAD_MAX`] bytes, from [`finish`](crate::BulkSink::finish). An
+    /// early response is held until the sender finishes; if more data arrives instead, the stream fails.
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped when the sender gives up and when the connection is lost, at any `.await`: what must
-    /// survive that for a later resumption has to be stored as it arrives.
+    /// The future can be dropped at any `.await` when the sender cancels or the connection is lost. To support
+    /// resuming, store data as it arrives.
     ///
     /// # Errors
     ///
-    /// A [`Status`] reaches the sender as it is, at once, and ends the stream. An answer that is given before the sender has
-    /// finished waits for that; if more bytes come instead, the stream ends as failed.
+    /// A [`Status`] ends the stream immediately and reaches the sender unchanged.
     async fn on_bulk(&self, offer: BulkOffer) -> Result<Bytes, Status>;
 }
 
-/// A stream that a peer wants to send. Dropping it without accepting refuses it.
+/// An incoming bulk stream that has not been accepted yet. To reject it, return a [`Status`] from the handler.
 pub struct BulkOffer {
-    /// Who sends it.
+    /// The sender.
     pub from: NodeIdentity,
-    /// The protocol it was sent to.
+    /// The destination protocol.
     pub protocol: ProtocolId,
     /// The instance of the protocol.
     pub channel: u64,
-    /// What the sender says of it.
+    /// The sender's metadata, from [`BulkOpen::head`].
     pub head: Bytes,
     shared: Arc<Shared>,
 }
 
 impl BulkOffer {
-    /// Takes the stream from `offset` on: zero for all of it.
+    /// Accepts the stream from byte `offset`. Pass 0 for a new transfer, or the stored length to resume.
     pub fn accept(self, offset: u64) -> BulkStream {
         let mut state = self.shared.lock();
         state.at = offset;
@@ -71,16 +71,18 @@ pub struct BulkStream {
 }
 
 impl BulkStream {
-    /// The next bytes, in order and without a gap; `None` at the end. Each chunk has between one byte and 64 KiB,
-    /// whatever pieces it was written in. Taking one lets the sender send as much more.
+    /// Returns the next chunk, or `None` at the end of the stream.
+    ///
+    /// Chunks are contiguous and 1 byte to 64 KiB long, regardless of the sender's write sizes. Reading grants the
+    /// sender more credit.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future loses no bytes.
+    /// Dropping the future loses no data.
     ///
     /// # Errors
     ///
-    /// [`BulkError`]; the stream is over then.
+    /// A [`BulkError`], which ends the stream.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BulkError> {
         let polled = poll_fn(|cx| {
             let mut state = self.shared.lock();
@@ -104,7 +106,7 @@ impl BulkStream {
         tokio::time::timeout(self.shared.idle_max, polled).await.unwrap_or(Err(BulkError::Idle))
     }
 
-    /// How many bytes of the stream have been taken, those before the offset of its beginning counted.
+    /// Returns the absolute offset of the next byte to read.
     pub fn offset(&self) -> u64 {
         self.shared.lock().consumed
     }
@@ -116,7 +118,7 @@ impl fmt::Debug for BulkStream {
     }
 }
 
-/// What the task of a connection is told by handlers that run in tasks of their own.
+/// A notification from a handler task to its connection's task.
 pub(crate) enum Event {
     /// A call has its answer.
     Answered(u32, Result<Body, Status>),
@@ -149,7 +151,7 @@ struct State {
 }
 
 impl State {
-    /// Notes that bytes were taken; says up to where the sender may go if that should be told.
+    /// Records consumed bytes and returns the new credit limit if an update is due.
     fn consume(&mut self, len: usize, window: usize) -> Option<u64> {
         self.consumed += len as u64;
         let granted = self.consumed.saturating_add(window as u64);
@@ -183,7 +185,7 @@ impl Shared {
         }
     }
 
-    /// Waits until the sender says that it was all, which a handler may have known before.
+    /// Waits for the sender's finish frame after the handler has returned.
     async fn finished(shared: &Arc<Self>) -> Result<(), Status> {
         let was_accepted = shared.lock().granted > 0;
         let mut rest = BulkStream { shared: shared.clone() };
@@ -201,8 +203,7 @@ pub(crate) struct Receiving {
 }
 
 impl Receiving {
-    /// Begins a stream: its handler runs in a task of its own, tells by `events` how it goes, and holds `running` for as
-    /// long as it exists.
+    /// Spawns the handler, which reports through `events` and holds `running` until it ends.
     pub(crate) fn begin(
         from: NodeIdentity,
         header: Header,
@@ -213,7 +214,7 @@ impl Receiving {
     ) -> Result<Self, Status> {
         let protocol = ProtocolId::new(header.protocol);
         let Some(handler) = handlers.handler(protocol) else {
-            let text = format!("protocol {protocol} takes no bulk streams");
+            let text = format!("protocol {protocol} has no bulk handler");
             return Err(Status::new(StatusCode::Unsupported, text));
         };
         let (id, events, state) = (header.request, events.clone(), Mutex::default());
@@ -280,8 +281,8 @@ impl Drop for Receiving {
 }
 
 impl State {
-    /// Keeps bytes until they are taken. A slice keeps the memory of its whole read, so no more slices are kept than reads fit
-    /// into the window: what comes behind those is copied, and what is short is joined.
+    /// Buffers received data. A slice pins its whole read buffer, so slices beyond the window's worth of buffers are
+    /// copied. Small chunks are merged.
     fn keep(&mut self, body: Bytes, window: usize) {
         if body.len() >= SHORT {
             let is_slice = self.chunks.len() < window / READ_MAX;
@@ -310,7 +311,7 @@ impl Drop for Ending {
         let panicked = || Err(Status::new(StatusCode::Failed, "the handler panicked"));
         let mut result = self.result.take().unwrap_or_else(panicked);
         if result.as_ref().is_ok_and(|answer| answer.len() > BulkOpen::HEAD_MAX) {
-            result = Err(Status::new(StatusCode::Failed, "the receiver's answer is too long"));
+            result = Err(Status::new(StatusCode::Failed, "the response exceeds BulkOpen::HEAD_MAX (16 KiB)"));
         }
         self.shared.tell(Event::Ended(self.shared.id, result));
     }

@@ -10,11 +10,11 @@ use quorate_transport::{Reason, Status, StatusCode};
 use super::{BulkError, BulkOpen};
 use crate::link::Link;
 
-/// The sending end of a bulk stream, made by [`Endpoint::open_bulk`](crate::Endpoint::open_bulk).
+/// The sending end of a bulk stream, from [`Endpoint::open_bulk`](crate::Endpoint::open_bulk).
 ///
-/// Dropping it before [`finish`](Self::finish) has returned gives the stream up: what is queued isn't sent, and the
-/// receiver's handler is dropped.
-#[must_use = "dropping it gives the stream up"]
+/// Dropping it before [`finish`](Self::finish) returns cancels the stream: queued data is discarded and the receiver's
+/// handler is dropped.
+#[must_use = "dropping the sink cancels the stream"]
 pub struct BulkSink {
     link: Arc<Link>,
     id: u32,
@@ -33,7 +33,7 @@ impl BulkSink {
         let mut sink = Self { link, id, offset: 0, idle_max };
         let accepted = sink.moving(|sink, cx| sink.link.poll_accepted(sink.id, cx)).await;
         sink.offset = match accepted {
-            // Given up first, so that the answer to whether it was sent stays true.
+            // Cancel first, so that the offer cannot be sent after it was reported as unsent.
             Err(BulkError::Idle) if !sink.link.release(sink.id) => {
                 return Err(BulkError::NotSent(Reason::Disconnected));
             }
@@ -42,28 +42,25 @@ impl BulkSink {
         Ok(sink)
     }
 
-    /// Where the next byte written lies in the stream. At first that is where the receiver wants it to begin:
-    /// zero, or what it has kept of an earlier attempt.
+    /// Returns the absolute offset of the next byte to write. Initially this is the offset that the receiver chose.
     pub const fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Queues bytes, which are cut into chunks as the connection needs them. Waits while
-    /// [`bulk_buffer`](crate::EndpointConfig::bulk_buffer) bytes are queued; longer ones than that are taken once
-    /// the queue is empty.
+    /// Queues data, waiting for space in [`bulk_buffer`](crate::EndpointConfig::bulk_buffer). A write larger than the
+    /// buffer waits until it is empty.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped before it was ready, nothing of `bytes` was taken.
+    /// If the future is dropped before it completes, none of `bytes` was queued.
     ///
     /// # Errors
     ///
-    /// [`BulkError`]; the stream is over then.
+    /// A [`BulkError`], which ends the stream.
     pub async fn write(&mut self, bytes: Bytes) -> Result<(), BulkError> {
         let Some(end) = self.offset.checked_add(bytes.len() as u64) else {
             self.link.release(self.id);
-            let text =
-                format!("the stream was to begin at {}, and can't go on beyond 2^64 bytes", self.offset);
+            let text = format!("write at offset {} exceeds the stream limit of 2^64 bytes", self.offset);
             return Err(BulkError::Refused(Status::new(StatusCode::Failed, text)));
         };
         let mut bytes = bytes;
@@ -72,20 +69,20 @@ impl BulkSink {
         Ok(())
     }
 
-    /// Says that the stream is complete, and waits for what the receiver makes of it: the answer of its handler.
+    /// Completes the stream and waits for the handler's response.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future gives the stream up; the receiver may have done its work all the same.
+    /// Dropping the future cancels the stream. The receiver may still have processed it.
     ///
     /// # Errors
     ///
-    /// [`BulkError`], whose [`outcome`](BulkError::outcome) says whether the receiver did its work.
+    /// A [`BulkError`]. Check its [`outcome`](BulkError::outcome) before retrying.
     pub async fn finish(self) -> Result<Bytes, BulkError> {
         self.moving(|sink, cx| sink.link.poll_finish(sink.id, cx)).await
     }
 
-    /// Waits for something, for as long as the stream moves meanwhile.
+    /// Polls until ready, or until the stream stops making progress.
     async fn moving<T>(
         &self,
         mut poll: impl FnMut(&Self, &Context<'_>) -> Poll<Result<T, BulkError>>,

@@ -14,7 +14,7 @@ use crate::inbound::{CallLimits, Services};
 use crate::listen::Listener;
 use crate::{Acceptor, Connector, EndpointConfig, StartError, Tcp};
 
-/// Who a new [`Endpoint`] is, whom it knows, and within which limits.
+/// Configures and starts an [`Endpoint`]. Created by [`Endpoint::builder`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens until it is bound or started"]
 pub struct Builder {
@@ -30,29 +30,28 @@ impl Builder {
         Self { cluster, node, boot: None, config: EndpointConfig::default(), peers: BTreeMap::new() }
     }
 
-    /// A boot of your own choosing, for tests that replay. By default it is drawn from the operating system at the start.
+    /// Sets the process incarnation ID, for reproducible tests. The default is random.
     ///
-    /// It has to be another at each start of the node: it is how peers tell a restarted process from the one before. With
-    /// the same again, what they had queued for the dead one reaches its successor.
+    /// It must differ on each start. Otherwise peers miss the restart and deliver messages that were meant for the
+    /// previous process.
     pub fn boot(mut self, boot: BootId) -> Self {
         self.boot = Some(boot);
         self
     }
 
-    /// Limits and times other than the default ones.
+    /// Sets the limits and timeouts.
     pub fn config(mut self, config: EndpointConfig) -> Self {
         self.config = config;
         self
     }
 
-    /// A peer and its address, which is resolved at each attempt to dial it. More can be said later, with
-    /// [`Endpoint::set_peer`].
+    /// Adds a peer. Its address is resolved on each connection attempt. See also [`Endpoint::set_peer`].
     pub fn peer(mut self, node: NodeId, address: impl Into<String>) -> Self {
         self.peers.insert(node, address.into());
         self
     }
 
-    /// Starts the endpoint over TCP, listening on `address` (`127.0.0.1:0` for a free port of this machine).
+    /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port.
     ///
     /// # Cancel safety
     ///
@@ -60,7 +59,7 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// [`StartError`]: a limit out of its range, an address that can't be listened on, no random bytes.
+    /// [`StartError::Bind`] if the address cannot be bound, or an error of [`start`](Self::start).
     pub async fn bind(self, address: &str) -> Result<Endpoint, StartError> {
         self.config.check()?;
         let bound = Tcp::bind(address).await;
@@ -68,11 +67,12 @@ impl Builder {
         self.start(Tcp, acceptor)
     }
 
-    /// Starts the endpoint over any kind of byte stream.
+    /// Starts the endpoint over the given connection type.
     ///
     /// # Errors
     ///
-    /// [`StartError`]: a limit out of its range, no tokio runtime, no random bytes.
+    /// A [`StartError`] if the configuration is invalid, the node is its own peer, there is no Tokio runtime, or system
+    /// randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
         let Self { cluster, node, boot, config, peers } = self;
         config.check()?;

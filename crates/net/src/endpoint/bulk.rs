@@ -7,32 +7,66 @@ use super::Endpoint;
 use crate::handshake::Class;
 use crate::{BulkError, BulkHandler, BulkOpen, BulkSink};
 
-/// Bulk streams: what is too long for a message, on the connection of the bulk lane.
+/// Bulk streams, for data that is too large for one message.
 impl Endpoint {
-    /// Opens a stream to a peer, and waits until its handler has said from which offset on it wants it.
+    /// Opens a resumable byte stream and waits for the receiver to choose the start offset.
     ///
-    /// Each stream has its own credit, so a slow receiver holds up its own stream only; streams share their
-    /// connection with the messages and calls of [`Lane::Bulk`](quorate_transport::Lane::Bulk) in turns, and none
-    /// of them touches the control and normal lanes. Nothing is kept for a peer that can't be reached: open the stream
-    /// again, and go on from [`offset`](BulkSink::offset).
+    /// Each stream has its own flow control, so a slow receiver blocks only that stream. Streams share a connection
+    /// with [`Lane::Bulk`](quorate_transport::Lane::Bulk) messages, separate from the other lanes. After a failure,
+    /// reopen the stream and continue from [`offset`](BulkSink::offset).
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::sync::Arc;
+    /// use bytes::Bytes;
+    /// use quorate_net::{BulkHandler, BulkOffer, BulkOpen, ClusterId, Endpoint, NodeId};
+    /// use quorate_transport::{ProtocolId, Status};
+    ///
+    /// struct Snapshots;
+    ///
+    /// #[async_trait::async_trait]
+    /// impl BulkHandler for Snapshots {
+    ///     async fn on_bulk(&self, offer: BulkOffer) -> Result<Bytes, Status> {
+    ///         let mut stream = offer.accept(1024); // An earlier attempt stored 1,024 bytes.
+    ///         while let Some(chunk) = stream.next().await? {
+    ///             println!("{} bytes to store", chunk.len());
+    ///         }
+    ///         Ok(Bytes::from("installed"))
+    ///     }
+    /// }
+    ///
+    /// let builder = |node| Endpoint::builder(ClusterId::new(1), NodeId::new(node));
+    /// let two = builder(2).bind("127.0.0.1:0").await?;
+    /// let _registration = two.register_bulk(ProtocolId::USER, Arc::new(Snapshots))?;
+    /// let one = builder(1).peer(NodeId::new(2), two.local_addr()).bind("127.0.0.1:0").await?;
+    ///
+    /// let snapshot = Bytes::from(vec![0; 3 << 20]);
+    /// let mut sink = one.open_bulk(NodeId::new(2), BulkOpen::new(ProtocolId::USER, "snapshot 7")).await?;
+    /// assert_eq!(sink.offset(), 1024);
+    /// sink.write(snapshot.slice(1024..)).await?;
+    /// assert_eq!(sink.finish().await?, "installed");
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future gives the stream up.
+    /// Dropping the future cancels the stream.
     ///
     /// # Errors
     ///
-    /// [`BulkError`]: not sent, refused, or nothing moved for too long.
+    /// A [`BulkError`] if the offer cannot be sent, is rejected or times out.
+    #[doc(alias = "streaming", alias = "file transfer")]
     pub async fn open_bulk(&self, to: NodeId, open: BulkOpen) -> Result<BulkSink, BulkError> {
         let link = self.shared.link(to, Class::Bulk).ok_or(BulkError::NotSent(self.why_unknown()))?;
         BulkSink::open(link, open, self.shared.config.bulk_idle_max).await
     }
 
-    /// Gives the bulk streams of a protocol their handler, until the returned guard is dropped.
+    /// Registers the bulk stream handler for a protocol until the returned guard is dropped.
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`] if they have one already, [`RegisterError::Closed`] after a shutdown.
+    /// [`RegisterError::Taken`] if the protocol already has one, or [`RegisterError::Closed`] after shutdown.
     pub fn register_bulk(
         &self,
         protocol: ProtocolId,

@@ -2,10 +2,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::{Frame, Header, Kind, Violation};
 
-/// Puts messages together that came in fragments, one a lane at a time.
+/// Reassembles fragmented messages, one per lane at a time.
 ///
-/// Memory grows with what has arrived, never with what was claimed, and each lane holds one message of at most
-/// `body_max` bytes.
+/// Memory grows with received data, not declared lengths, up to `body_max` bytes per lane.
 pub(crate) struct Assembler {
     parts: [Option<Part>; 3],
     body_max: usize,
@@ -21,14 +20,14 @@ impl Assembler {
         Self { parts: [None, None, None], body_max }
     }
 
-    /// Whether [`take`](Self::take) would give this frame out as it is, as it does nearly all. Asking spares moving it.
+    /// Fast path: whether [`take`](Self::take) would return this frame unchanged.
     #[inline]
     pub(crate) fn passes(&self, header: &Header) -> bool {
-        // With the mark that more follows, the number is that of no lane.
+        // A set `MORE` bit puts the lane index out of range.
         header.kind != Kind::Fragment && matches!(self.parts.get(usize::from(header.lane)), Some(None))
     }
 
-    /// Takes a frame in, and gives out the message that is whole with it, if any.
+    /// Adds a frame and returns the message that it completes, if any.
     pub(crate) fn take(&mut self, frame: Frame) -> Result<Option<Frame>, Violation> {
         let Frame { mut header, body } = frame;
         match header.kind {
@@ -67,7 +66,7 @@ impl Assembler {
         Ok(part.take().map(|Part { header, body }| Frame { header, body: body.freeze() }))
     }
 
-    /// Forgets the beginning of a request whose sender has given it up. False if there is none.
+    /// Discards a partly received, cancelled request. Returns false if there is none.
     pub(crate) fn forget(&mut self, request: u32) -> bool {
         let is_it = |part: &mut Part| part.header.kind == Kind::Request && part.header.request == request;
         self.parts.iter_mut().any(|part| part.take_if(is_it).is_some())

@@ -1,10 +1,10 @@
 use super::Violation;
 
-/// What a frame is. The numbers are on the wire.
+/// The frame type. The discriminants are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub(crate) enum Kind {
-    /// Who speaks; the first frame in each direction, and only that.
+    /// The handshake: the first frame in each direction.
     Hello = 1,
     /// A one-way message.
     OneWay = 2,
@@ -14,15 +14,15 @@ pub(crate) enum Kind {
     Reply = 4,
     /// A status instead of an answer: its code, then its text.
     Failure = 5,
-    /// The caller has given up.
+    /// Cancels a call.
     Cancel = 6,
-    /// Are you there?
+    /// A keepalive or round-trip probe.
     Ping = 7,
-    /// Yes.
+    /// The response to a ping.
     Pong = 8,
     /// The next piece of the message that was begun last on its lane.
     Fragment = 9,
-    /// The accepting end is leaving: nothing new will be taken.
+    /// The accepting side is draining and rejects new requests.
     Goaway = 10,
     /// A bulk stream is to begin. `request` is its number, the body what the program says of it.
     Open = 11,

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-/// A queue out of which what belongs to a request can be taken wherever it is, without a search.
+/// A FIFO queue with indexed removal by request ID.
 pub(crate) struct Line<T> {
     waiting: BTreeMap<u64, (Option<u32>, T)>,
     /// Where the requests are in it.

@@ -14,14 +14,13 @@ use super::pace::{CRUMB, Pace};
 use super::writer::SHORT;
 use super::{FrameWriter, Header, Integrity, Kind, detached};
 
-/// What is to be written to a connection, by lane.
+/// A connection's priority write scheduler.
 ///
-/// The most urgent lane goes first, and what is long goes in fragments, so that no lane waits for more than
-/// `budget` bytes of a less urgent one: only so much is handed to the writer, where order is fixed.
+/// At most `budget` bytes are passed to the writer, where their order is fixed. Large messages are fragmented, so this
+/// bounds head-of-line blocking.
 ///
-/// The budget doubles while the stream takes whole budgets at once, up to [`GROWTH`] times the least, because then waiting
-/// behind one takes no time and fewer, longer writes cost less. It falls back as soon as the stream takes no more: what was
-/// handed over by then still goes first, once, and from then on no more than the least.
+/// While writes do not block, the budget doubles up to [`GROWTH`] times its minimum to save system calls. It resets
+/// when a write blocks.
 pub(crate) struct Outbox {
     writer: FrameWriter,
     lanes: [Line<Sending>; 3],
@@ -29,9 +28,9 @@ pub(crate) struct Outbox {
     waiting: [usize; 3],
     budget: usize,
     least: usize,
-    /// How many pings are to be answered. A number, and no frames: whoever asks without end need not read.
+    /// Pongs owed. A counter bounds memory against a peer that pings without reading.
     pings: u64,
-    /// Of a connection that is to leave the way free for others; and whether it goes by it.
+    /// The congestion window of a bulk connection, and whether it is enforced.
     pace: Option<Pace>,
     is_paced: bool,
 }
@@ -54,7 +53,7 @@ pub(crate) enum Room {
     All,
 }
 
-/// What became of a message that is not wanted any more.
+/// The result of cancelling a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Abandoned {
     /// Nothing of it had been handed to the writer, and nothing will be.
@@ -79,20 +78,20 @@ impl Outbox {
         }
     }
 
-    /// The same, for a connection on which nothing is urgent: it has no more on its way than fits on it.
+    /// Enables delay-based pacing, for bulk connections.
     pub(crate) fn paced(mut self) -> Self {
         self.pace = Some(Pace::new(Instant::now()));
         self.is_paced = true;
         self
     }
 
-    /// The same, for a connection whose ends have agreed on this.
+    /// Sets the negotiated integrity mode.
     pub(crate) fn with_integrity(mut self, integrity: Integrity) -> Self {
         self.writer.integrity = integrity;
         self
     }
 
-    /// Whether pongs can be heard. While they can't, everything is handed over as fast as the stream takes it.
+    /// Suspends pacing while pongs cannot be read.
     pub(crate) fn hears_pongs(&mut self, is_so: bool) {
         self.is_paced = is_so;
     }
@@ -125,7 +124,7 @@ impl Outbox {
 
     /// Which lanes may be filled further.
     pub(crate) fn room(&self) -> Room {
-        // What is urgent must be here when the writer takes more, so it has room though the writer is full.
+        // Control messages must be ready when the writer unblocks, so they are accepted even if it is full.
         if self.waiting[0] >= self.budget {
             Room::None
         } else if self.pending() >= self.budget {
@@ -234,7 +233,7 @@ impl Outbox {
             let room = self.free();
             let Some(sending) = self.lanes[lane].front_mut() else { return };
             let whole = Header::LEN + sending.left;
-            // A short rest of the room is left, rather than cutting a message into crumbs.
+            // Avoid tiny fragments.
             if room < whole.min(CRUMB) {
                 // Nothing may be held back without a pong to come.
                 if self.pace.as_ref().is_some_and(Pace::is_deaf) {
@@ -286,7 +285,7 @@ impl Outbox {
     }
 }
 
-/// A piece of a stream has its place in a lane here, and none in its header: its connection has but one.
+/// Stream frames are scheduled on a lane but carry none on the wire.
 #[inline]
 fn on_wire(mut header: Header) -> Header {
     if matches!(header.kind, Kind::Open | Kind::Data | Kind::Finish | Kind::Reset) {

@@ -3,15 +3,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How much of a bulk connection may be on its way, so that it fills the narrowest link but not the queue before it.
+/// Delay-based congestion control for bulk connections, as a sans-IO state machine.
 ///
-/// TCP alone slows down once that queue overflows, tens of milliseconds of it, and all that shares the link waits there:
-/// heartbeats on a connection of their own as well. So pings are put among the bytes, whose round trips show how long the
-/// queue is, and the window grows while it is short and shrinks as soon as it isn't. That is LEDBAT (RFC 6817) with the
-/// cut of LEDBAT++, which empties the queue: several such connections then see how long the way is without each other,
-/// and come to equal shares. The target is a part of the round trip instead of a fixed time.
-///
-/// A value without a clock: it is told the time.
+/// TCP alone fills the bottleneck queue, which delays heartbeats even on other connections. Pings interleaved with the
+/// data measure queueing delay, and the window shrinks when it rises. This follows LEDBAT (RFC 6817) with the
+/// multiplicative decrease of LEDBAT++. The decrease empties the queue, so competing flows can measure the base delay
+/// and converge to equal shares. The delay target is a fraction of the round trip.
 pub(crate) struct Pace {
     window: usize,
     /// How many bytes were handed to the stream, how many of those before the last ping, and before the last pong.
@@ -33,7 +30,7 @@ struct Ping {
     at: Instant,
 }
 
-/// What goes out until something comes back of what went out after the round's beginning.
+/// One round trip's measurements.
 struct Round {
     until: u64,
     least: Duration,
@@ -92,8 +89,7 @@ impl Pace {
         (self.window / 4).clamp(CRUMB, PIECE_MAX)
     }
 
-    /// Whether bytes are on their way, and no ping that would tell of them. The window may have become shorter since the
-    /// last one.
+    /// Whether data is in flight without an outstanding ping, which can happen after the window shrinks.
     pub(crate) fn is_deaf(&self) -> bool {
         self.pings.is_empty() && self.sent > self.heard
     }
@@ -134,7 +130,7 @@ impl Pace {
         Some(took)
     }
 
-    /// The round trip of an empty way.
+    /// The base round-trip time, without queueing.
     fn way(&self) -> Duration {
         self.least[0].min(self.least[1])
     }
@@ -151,7 +147,7 @@ impl Pace {
         if self.phase == Phase::Cut {
             self.phase = Phase::Steady;
         } else if least > self.longest() {
-            // What fits on the way without a queue, and a little less, so that the queue becomes empty.
+            // Slightly below the bandwidth-delay product, so that the queue empties.
             let part = 0.9 * self.way().as_secs_f64() / least.as_secs_f64();
             self.window = ((self.window as f64 * part.max(0.5)) as usize).max(WINDOW_LEAST);
             self.phase = Phase::Cut;
@@ -161,18 +157,17 @@ impl Pace {
     }
 }
 
-/// The first window and the least, in bytes. The least is what waits before a heartbeat on a link that is slower than
-/// anything the window could follow.
+/// Initial and minimum window in bytes. On very slow links, a heartbeat waits behind the minimum.
 const WINDOW_FIRST: usize = 32 << 10;
 const WINDOW_LEAST: usize = 16 << 10;
-/// Less room than this isn't used: messages aren't cut into crumbs.
+/// Minimum fragment size.
 pub(super) const CRUMB: usize = 4 << 10;
 /// The most bytes between two pings.
 const PIECE_MAX: usize = 64 << 10;
-/// How long the queue may be at least, above what a processor needs for a wake-up, and at most.
+/// Bounds of the queueing delay target. The minimum exceeds scheduler wake-up latency.
 const QUEUE_LEAST: Duration = Duration::from_micros(250);
 const QUEUE_MOST: Duration = Duration::from_millis(25);
-/// A round trip counts as that of the empty way for one to two periods: ways change.
+/// The base round-trip time expires after one to two periods, because routes change.
 const PERIOD: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -8,8 +8,7 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// The same bytes, in memory of their own if there are no more than `most` of them: they may be a slice of a whole read,
-/// which would stay in memory with them.
+/// Copies a chunk of at most `most` bytes, so that it does not pin a whole read buffer.
 pub(crate) fn detached(chunk: &Bytes, most: usize) -> Bytes {
     if chunk.len() <= most { Bytes::copy_from_slice(chunk) } else { chunk.clone() }
 }
@@ -40,10 +39,7 @@ impl FrameReader {
         self.integrity = integrity;
     }
 
-    /// Where to read to: room for at least a few kilobytes.
-    ///
-    /// Room grows with what has arrived, not with what a header claims, so that claims alone cost a peer's
-    /// victim no memory.
+    /// Returns the read buffer with at least a few kilobytes free. It grows with received data, not declared lengths.
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let missing = self.header.map_or(0, |header| header.len as usize).saturating_sub(self.buffer.len());
         let free = self.buffer.capacity() - self.buffer.len();

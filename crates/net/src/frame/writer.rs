@@ -85,8 +85,8 @@ impl FrameWriter {
         polled
     }
 
-    /// Whether a stream that had been full has taken more since this was last asked, and so whether the other
-    /// end reads. A write to a stream with room says nothing of that: the kernel takes it for a dead peer too.
+    /// Whether a blocked write has progressed since the last check, which shows that the peer is reading. Unblocked
+    /// writes prove nothing: the kernel also accepts them for a dead peer.
     pub(crate) fn take_unstuck(&mut self) -> bool {
         std::mem::take(&mut self.unstuck)
     }
@@ -96,8 +96,7 @@ impl FrameWriter {
         W: AsyncWrite + Unpin + ?Sized,
     {
         loop {
-            // A stream that holds something back gets no more before it has let go of that, or what is urgent would
-            // wait behind all that it is willing to hold.
+            // Flush before writing more, so that control messages do not wait behind the stream's own buffer.
             if self.unflushed > 0 {
                 ready!(Pin::new(&mut *writer).poll_flush(cx))?;
                 self.unflushed = 0;

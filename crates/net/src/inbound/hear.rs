@@ -14,10 +14,9 @@ use crate::bulk::BulkOpen;
 use crate::frame::{Frame, Header, Kind, Violation, detached};
 use crate::handshake::Class;
 
-/// What the peer says.
+/// Incoming frame processing.
 impl Inbound {
-    /// Takes in what was read, after what was postponed. Requests wait for room for their answers, and nothing else does: what
-    /// is on the control lane, one-way messages and cancellations come through.
+    /// Processes deferred requests, then new frames. Only non-control requests wait for response buffer space.
     pub(super) fn hear(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), Violation> {
         if !self.postponed.is_empty() {
             self.resume(cx, now);
@@ -75,7 +74,7 @@ impl Inbound {
         }
     }
 
-    /// Takes note of a request's number, which no other of its lane had.
+    /// Rejects duplicate and out-of-order request IDs.
     fn count(&mut self, request: u32, lane: Lane) -> Result<(), Violation> {
         let last = &mut self.last[lane.index()];
         if last.is_some_and(|last| !is_after(request, last)) || self.calls.contains_key(&request) {
@@ -90,9 +89,12 @@ impl Inbound {
     fn postpone(&mut self, header: Header, mut call: Incoming, now: Instant) {
         let bytes = self.postponed_bytes + weight_of(&call);
         if bytes > self.config.queue_bytes && !self.postponed.is_empty() {
-            let text = format!("{} bytes of requests wait until answers are taken", self.postponed_bytes);
+            let text = format!(
+                "{} request bytes are waiting for the caller to read responses",
+                self.postponed_bytes
+            );
             let status = Status::new(StatusCode::Overloaded, text);
-            // Said where it passes those.
+            // The control lane overtakes the pending responses.
             return self.answer(header.request, Lane::Control.index() as u8, Err(status));
         }
         self.postponed_bytes = bytes;
@@ -154,14 +156,14 @@ impl Inbound {
     #[inline]
     fn admit(&self, call: &Incoming) -> Result<Place, Status> {
         if self.is_leaving {
-            return Err(Status::new(StatusCode::Rejected, "the node is leaving"));
+            return Err(Status::new(StatusCode::Rejected, "the node is shutting down"));
         }
         self.check_orphans()?;
         self.share.check(call.lane, call.body.len())?;
         self.services.limits.place(call.protocol)
     }
 
-    /// Handlers that were told to stop and haven't yet: the peer may not pile up more of them.
+    /// Limits handlers that keep running after cancellation.
     #[inline]
     fn check_orphans(&self) -> Result<(), Status> {
         let wanted = self.calls.len() + self.streams.len();
@@ -169,7 +171,8 @@ impl Inbound {
         if orphans < self.config.orphans_max {
             return Ok(());
         }
-        let text = format!("{orphans} calls and streams that were given up are still running");
+        let text =
+            format!("{orphans} cancelled handlers are still running (orphans_max); check for blocking code");
         Err(Status::new(StatusCode::Overloaded, text))
     }
 
@@ -192,12 +195,13 @@ impl Inbound {
 
     fn open(&mut self, header: Header, head: Bytes) {
         let begun = if self.is_leaving {
-            Err(Status::new(StatusCode::Rejected, "the node is leaving"))
+            Err(Status::new(StatusCode::Rejected, "the node is shutting down"))
         } else if self.streams.len() >= self.config.bulk_streams_max {
-            let text = format!("{} streams are in progress", self.streams.len());
+            let text =
+                format!("{} streams are in progress (bulk_streams_max); retry later", self.streams.len());
             Err(Status::new(StatusCode::Overloaded, text))
         } else if head.len() > BulkOpen::HEAD_MAX {
-            Err(Status::new(StatusCode::Rejected, format!("a head of {} bytes is too long", head.len())))
+            Err(Status::new(StatusCode::Rejected, format!("head of {} bytes exceeds 16 KiB", head.len())))
         } else {
             let limits = (self.config.bulk_window, self.config.bulk_idle_max);
             self.check_orphans().and_then(|()| {
@@ -248,7 +252,7 @@ fn weight_of(call: &Incoming) -> usize {
     size_of::<Postponed>() + call.body.len()
 }
 
-/// Whether a request was begun after another of its lane; their numbers come round in 2³⁰.
+/// Compares request IDs modulo 2³⁰.
 fn is_after(request: u32, last: u32) -> bool {
     let ahead = request.wrapping_sub(last) & (u32::MAX >> 2);
     ahead > 0 && ahead < 1 << 29

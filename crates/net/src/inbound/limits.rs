@@ -24,11 +24,10 @@ struct Limit {
     max: usize,
 }
 
-/// A call's place below its protocol's limit, until it is dropped.
+/// A permit for one call under its protocol's limit.
 pub(super) struct Place(Option<Arc<Limit>>);
 
-/// What the handlers that work for one peer take, over all its connections. Calls on the control lane are counted apart: the
-/// others must not keep them out.
+/// One peer's usage across its connections. Control calls are counted separately so that others cannot starve them.
 pub(super) struct Share {
     control: Counts,
     others: Counts,
@@ -85,7 +84,10 @@ impl CallLimits {
         if limit.calls.fetch_add(1, Ordering::Relaxed) < limit.max {
             Ok(place)
         } else {
-            let text = format!("{} calls of protocol {protocol} are in progress", limit.max);
+            let text = format!(
+                "{} calls of protocol {protocol} are in progress (calls_in_of); retry later",
+                limit.max
+            );
             Err(Status::new(StatusCode::Overloaded, text))
         }
     }
@@ -114,7 +116,8 @@ impl Share {
         if calls < self.calls_max && has_room {
             return Ok(());
         }
-        let text = format!("{calls} calls of this peer are in progress, with {bytes} bytes");
+        let text =
+            format!("per-peer limit reached with {calls} calls and {bytes} bytes in progress; retry later");
         Err(Status::new(StatusCode::Overloaded, text))
     }
 

@@ -13,12 +13,11 @@ use crate::deadlines::Deadlines;
 
 type Answer = Result<Bytes, CallError>;
 
-/// The calls that wait for their answers.
+/// The table of outstanding calls.
 ///
-/// The numbers of a lane's calls grow in the order in which they were begun, which is that of sending, so that
-/// the other end can tell a repeated request from a new one. A call lies at its number modulo the size of the
-/// table; numbers whose place is taken are left out. The table is at least twice as large as there are calls, so
-/// a free place is soon found, and when it grows no two calls can fall on one place that did not before.
+/// IDs increase per lane in send order, so the receiver can detect duplicates. A call's slot is its ID modulo the table
+/// size, and IDs with an occupied slot are skipped. The table is at most half full. Doubling it cannot create
+/// collisions.
 pub(super) struct Calls {
     slots: Vec<Option<Call>>,
     live: usize,

@@ -1,5 +1,5 @@
-//! The lock of a link, and what is only done once it is released: callers are woken and bodies dropped, which runs code
-//! of the program's own, and that may need the link again.
+//! The link's lock guard. Waking tasks and dropping bodies can run user code that re-enters the link, so both are
+//! deferred until the lock is released.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::MutexGuard;
@@ -43,7 +43,7 @@ impl Drop for Locked<'_> {
     }
 }
 
-/// What is over, to be dropped without the lock. It is declared before the lock is taken.
+/// Values to drop after unlocking. Declare this before taking the lock.
 #[derive(Default)]
 pub(super) struct Left {
     pub(super) ended: Vec<calls::Ended>,

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{Left, Link, Phase, Reawakening};
 
-/// What happens to a link in the course of connections.
+/// Connection state transitions.
 impl Link {
     /// For the time without a connection: waits until `until`, or for the link to be closing, or for the
     /// reason that is given. Meanwhile it ends calls whose deadlines pass.
@@ -40,7 +40,7 @@ impl Link {
         }
     }
 
-    /// The peer takes bodies up to this length. True if that is news.
+    /// Records the peer's body size limit. Returns true if it changed.
     pub(crate) fn takes(&self, body_max: usize) -> bool {
         std::mem::replace(&mut self.lock().peer_max, body_max) != body_max
     }
@@ -95,7 +95,7 @@ impl Link {
         drop(left);
     }
 
-    /// The peer was met elsewhere: it lives, in this boot.
+    /// Records that another connection reached this incarnation of the peer.
     pub(crate) fn heard(&self, boot: BootId) {
         let left = {
             let mut state = self.lock();
@@ -149,7 +149,7 @@ impl Link {
         state.wake();
     }
 
-    /// Ends everything. Calls under way end as they deserve.
+    /// Closes the link. Queued calls fail as not sent, and sent calls as indeterminate.
     pub(crate) fn end(&self) {
         let left = {
             let mut state = self.lock();

@@ -15,7 +15,7 @@ pub(crate) struct Queued {
 }
 
 impl Queued {
-    /// Copies what is short of the body, and gives out a message with the body as it was.
+    /// Copies small chunks so that they pin no read buffer, and returns the original body for dropping.
     #[cold]
     fn detach(&mut self) -> Self {
         let own = self.message.body.chunks().map(|chunk| detached(chunk, DETACHED_MAX));
@@ -109,7 +109,7 @@ impl Queues {
         self.lanes[lane.index()].next
     }
 
-    /// Adds a message. What a peer is slow to take is held in memory of its own, and what it came in is moved to `left`.
+    /// Adds a message. In a long queue, small chunks are copied and the originals moved to `left`.
     #[inline(always)]
     pub(super) fn push(&mut self, mut queued: Queued, left: &mut Vec<Queued>) {
         let queue = &mut self.lanes[queued.message.lane.index()];

@@ -174,7 +174,7 @@ impl Streams {
     /// Takes out up to about `budget` bytes, a piece of each stream in its turn.
     pub(super) fn take(&mut self, budget: usize, pieces: &mut Vec<(Header, Body)>, left: &mut Left) {
         for id in self.resets.drain(..) {
-            let text = Status::new(StatusCode::Failed, "the sender gave the stream up");
+            let text = Status::new(StatusCode::Failed, "the sender cancelled the stream");
             pieces.push((on_bulk(Header::of_request(Kind::Reset, id)), crate::inbound::status_body(&text)));
         }
         let (mut idle, mut taken) = (0, 0);

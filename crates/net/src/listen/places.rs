@@ -6,8 +6,8 @@ use quorate_core::NodeId;
 use crate::handshake::Class;
 use crate::seldom::Seldom;
 
-/// Who may be connected: so many peers and classes at once. All connections of one class from one peer share a place,
-/// so that whoever replaces a connection of its own, even from another boot, always finds one.
+/// Connection slots, one per peer and class. A replacement shares its predecessor's slot, so a restarted peer is
+/// admitted.
 pub(super) struct Places {
     state: Mutex<State>,
     max: usize,
@@ -37,7 +37,10 @@ impl Places {
         let key = (node, class);
         if !state.taken.contains_key(&key) && state.taken.len() >= self.max {
             if state.warnings.is_due() {
-                tracing::warn!(peer = %node, connections_max = self.max, "peers are refused: there are as many as may be");
+                tracing::warn!(
+                    peer = %node, connections_max = self.max,
+                    "rejected peer at the connection limit; raise connections_max"
+                );
             }
             return None;
         }

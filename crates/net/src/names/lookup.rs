@@ -1,4 +1,4 @@
-//! The operating system's resolver, which blocks a thread for as long as it likes.
+//! Bounded use of the blocking system resolver.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -6,15 +6,14 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-/// The addresses of `host:port`; numeric ones cost no thread.
+/// Resolves `host:port`. Numeric addresses need no thread.
 ///
-/// At most [`LOOKUPS_MAX`] threads of the process ask at once, and others wait for them: a question can't be taken
-/// back, so that without a bound each attempt to dial would leave one more thread in a resolver that doesn't answer,
-/// until none is left for anything else.
+/// Lookups cannot be cancelled, so at most [`LOOKUPS_MAX`] run at once. Otherwise a hung resolver would exhaust the
+/// blocking pool.
 ///
 /// # Cancel safety
 ///
-/// Dropping the future gives up the place in the queue, or leaves the thread to end by itself.
+/// Dropping the future leaves the wait queue, or lets the running lookup finish in the background.
 pub(crate) async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(numeric) = address.parse() {
         return Ok(vec![numeric]);

@@ -8,44 +8,57 @@ use quorate_core::Rng;
 
 use super::lookup;
 
-/// Turns a name into addresses. Implement it to bring another name service, or none, as tests do.
+/// A name resolver for [`Names`](crate::Names). Implement it for another name service or for tests.
+///
+/// ```
+/// use std::{collections::BTreeMap, io, net::SocketAddr};
+/// use quorate_net::{Answer, Resolve};
+///
+/// struct Hosts(BTreeMap<String, SocketAddr>);
+///
+/// #[async_trait::async_trait]
+/// impl Resolve for Hosts {
+///     async fn resolve(&self, address: &str) -> io::Result<Answer> {
+///         Ok(Answer::of([*self.0.get(address).ok_or(io::ErrorKind::NotFound)?]))
+///     }
+/// }
+/// ```
 #[async_trait]
 pub trait Resolve: Send + Sync + 'static {
-    /// The present answer for `address`, which is what the program said of a peer: `host:port`, or whatever else
-    /// the resolver understands. It is asked at each attempt to dial, so caching is the resolver's own affair.
+    /// Resolves a peer's configured address. It runs on each connection attempt; caching is up to the resolver.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future must abandon the question.
+    /// Dropping the future must cancel the query.
     ///
     /// # Errors
     ///
-    /// Any I/O error; the last good answer is used then, if there is one.
+    /// Any I/O error. The last good answer is then used, if there is one.
     async fn resolve(&self, address: &str) -> io::Result<Answer>;
 }
 
-/// Where a name leads.
+/// The result of resolving a name.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Answer {
-    /// The targets, in any order; at most 32 of them count.
+    /// The targets, in any order. Only the first 32 are used.
     pub targets: Vec<Target>,
-    /// For how long the answer holds; `None` if the resolver doesn't know.
+    /// The time to live, or `None` if unknown.
     pub ttl: Option<Duration>,
 }
 
-/// One place where a name leads, as a record of the type SRV tells it (RFC 2782).
+/// A resolved host with its SRV priority and weight (RFC 2782).
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Target {
-    /// Targets of a lower number are all tried before those of a higher one.
+    /// Targets with lower values are tried first.
     pub priority: u16,
-    /// Within a priority, the share of the attempts that begin with this target.
+    /// The relative chance of being tried first among targets of equal priority.
     pub weight: u16,
-    /// The target's addresses, the preferred first; at most 16 of them count.
+    /// The addresses in order of preference. Only the first 16 are used.
     pub addresses: Vec<SocketAddr>,
 }
 
 impl Answer {
-    /// An answer of addresses alone, the preferred first, whose lifetime isn't known.
+    /// Creates an answer without a TTL from addresses in order of preference.
     pub fn of(addresses: impl IntoIterator<Item = SocketAddr>) -> Self {
         let addresses = addresses.into_iter().take(ADDRESSES_MAX).collect();
         Self { targets: vec![Target { priority: 0, weight: 0, addresses }], ttl: None }
@@ -56,7 +69,7 @@ impl Answer {
         self.targets.iter().flat_map(|target| target.addresses.iter().copied()).collect()
     }
 
-    /// Cuts what is too much. A name service is another party, and may say anything.
+    /// Truncates the answer, which is untrusted input.
     pub(super) fn bound(&mut self) {
         self.targets.truncate(TARGETS_MAX);
         for target in &mut self.targets {
@@ -92,9 +105,11 @@ impl Answer {
     }
 }
 
-/// The operating system's resolver: `host:port`, through the hosts file, the name service and whatever else the
-/// machine is set up for. It tells no lifetimes and knows no SRV records. It asks in threads of their own, of which the
-/// process has 32 for that at most: its questions can't be taken back.
+/// The operating system's resolver, for `host:port` addresses.
+///
+/// It supports neither TTLs nor SRV records. Lookups block a thread and cannot be cancelled, so at most 32 run at once
+/// per process.
+#[doc(alias = "getaddrinfo")]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct SystemResolver;
 

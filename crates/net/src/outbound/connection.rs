@@ -15,10 +15,9 @@ use crate::link::{Batch, Link, Queued, Signal};
 use crate::telemetry::{self, Direction, Traffic};
 use crate::{EndpointConfig, Stream};
 
-/// A connection that this node dialled: messages, requests and cancellations go out, answers come in.
+/// A dialled connection: sends messages, requests and cancellations, and receives responses.
 ///
-/// One task does it all. When messages turn up it first yields once, so that everyone who is about to send
-/// does, and then writes what has gathered in one system call.
+/// Its task yields once before writing, to batch concurrent senders into one system call.
 pub(super) struct Connection<'a> {
     stream: Stream,
     reader: FrameReader,
@@ -52,9 +51,8 @@ pub(super) enum Ended {
     Succeeded { old: Stream, by: Box<Dialled> },
 }
 
-/// A connection that will be replaced by another: at the first moment without a call under way, and if none comes,
-/// after some time without new ones. At the end the calls that are still under way are given up, and what was begun to
-/// be sent is sent to its end, but for no longer than until the last moment.
+/// A pending renewal. The switch happens as soon as no call is in flight. New sends pause at `hold_from`, remaining
+/// calls fail at `end`, and partial writes must finish by `last`.
 struct Retiring {
     by: Box<Dialled>,
     hold_from: Instant,
@@ -116,8 +114,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// The same connection, whose peer has to come to the end of another one before it hears anything of this: it may be
-    /// silent for so much longer.
+    /// Extends the first keepalive timeout while the peer drains the previous connection.
     pub(super) fn behind_another(mut self, patience: Duration) -> Self {
         self.heard += patience;
         self
@@ -174,7 +171,7 @@ impl<'a> Connection<'a> {
                 None => {}
             }
             if let Some(Retiring { by, .. }) = self.retired() {
-                // What isn't written by now is lost, and that a connection was lost is what says so.
+                // Unwritten data is lost, which must be reported as a disconnect.
                 if !self.outbox.is_done() {
                     return Ended::For(Reason::Disconnected);
                 }
@@ -365,7 +362,7 @@ impl<'a> Connection<'a> {
 }
 
 fn cut(violation: Violation) -> Ended {
-    tracing::warn!(%violation, "a connection was cut");
+    tracing::warn!(%violation, "closed outgoing connection: protocol violation; reconnecting");
     Ended::For(Reason::ProtocolViolation)
 }
 

@@ -5,11 +5,9 @@ use std::task::{Context, Poll};
 use quinn::{Connection, SendStream};
 use tokio::io::AsyncWrite;
 
-/// The sending half of a connection's only stream, which takes in little more than what is on its way.
+/// A QUIC send stream whose buffer follows the congestion window, like `TCP_NOTSENT_LOWAT`.
 ///
-/// What has been taken in goes out in that order, and by itself the stream takes a whole window. That would be a queue in
-/// which heartbeats wait behind megabytes. TCP has `TCP_NOTSENT_LOWAT` against that; here the window follows what the
-/// congestion control allows to be under way.
+/// By default the stream buffers a whole flow-control window, and heartbeats would wait behind it.
 pub(super) struct Writer {
     stream: SendStream,
     connection: Connection,

@@ -1,5 +1,5 @@
-//! Signs of life beneath a layer: encryption gives nothing out before a whole record has come, and takes more than it has
-//! written, so that on a slow link it shows neither that the other end speaks nor that it reads.
+//! Tracks peer activity below a buffering layer. TLS yields only whole records and buffers writes, so a slow link would
+//! look dead from above.
 
 use std::io;
 use std::pin::Pin;

@@ -4,10 +4,9 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Reads ahead of a reader that takes little at a time: the TLS library takes a few kilobytes, for each of which the
-/// kernel would be asked. What is written passes through.
+/// A read buffer below rustls, which would otherwise make a system call every few kilobytes.
 ///
-/// The buffer begins small and doubles while reads fill it, so that an idle connection costs little.
+/// It starts small and doubles while reads fill it, so idle connections stay cheap.
 #[derive(Debug)]
 pub(super) struct ReadAhead<S> {
     inner: S,

@@ -8,38 +8,38 @@ use rustls::server::VerifierBuilderError;
 use rustls::{AlertDescription, CertificateError};
 use thiserror::Error;
 
-/// What is wrong with the material or the names of a [`Tls`](crate::Tls). What was in use before stays in use.
+/// An error in the certificates, key or node names of a [`Tls`](crate::Tls). Previously loaded material stays in use.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file can't be read, or is over 1 MiB.
-    #[error("can't read {}: {source}", path.display())]
+    /// A file is unreadable or larger than 1 MiB.
+    #[error("cannot read TLS file {}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A part isn't PEM.
-    #[error("the {part} can't be decoded: {reason}")]
+    /// An input is not valid PEM.
+    #[error("invalid PEM in the {part}: {reason}")]
     Pem {
-        /// Which part.
+        /// The affected input.
         part: TlsPart,
-        /// What is wrong; nothing of a key is in it.
+        /// The parse error. It contains no key material.
         reason: String,
     },
-    /// There is nothing of the kind in the PEM of a part.
-    #[error("there is nothing in the {part}")]
+    /// An input has no PEM section of the expected type. Encrypted private keys are not supported.
+    #[error("no {part} found; expected unencrypted PEM")]
     Missing {
-        /// Which part.
+        /// The affected input.
         part: TlsPart,
     },
-    /// The key doesn't belong to the certificate, or a part is malformed or of a kind that isn't supported.
-    #[error("the certificates can't be used: {0}")]
+    /// The key does not match the certificate, or an input is malformed or unsupported.
+    #[error("cannot use the TLS certificates or key: {0}")]
     Unusable(#[from] rustls::Error),
-    /// [`NodeNames`](crate::NodeNames) gave a node a name that is neither a DNS name nor an IP address. The node can't
-    /// be dialled, which is told as [untrusted](Refusal::Untrusted) with [`Mistrust::WrongName`].
-    #[error("node {node} has the name {name:?}, which no certificate can carry")]
+    /// [`NodeNames`](crate::NodeNames) returned neither a DNS name nor an IP address. Connecting to that node fails
+    /// with [`Mistrust::WrongName`].
+    #[error("invalid TLS name {name:?} for node {node}; `NodeNames` must return a DNS name or IP address")]
     Name {
         /// The node.
         node: NodeId,
@@ -63,7 +63,7 @@ impl TlsError {
     }
 }
 
-/// The refusal in an error of the material or the names: until people change the names, nobody can be who they must be.
+/// Maps an invalid node name to a refusal, because retrying cannot fix it.
 pub(crate) fn refusal_of_config(error: &TlsError) -> Option<Refusal> {
     match error {
         TlsError::Name { .. } => Some(Refusal::Untrusted(Mistrust::WrongName)),
@@ -77,15 +77,15 @@ impl From<TlsError> for io::Error {
     }
 }
 
-/// A part of the material.
+/// The input that a [`TlsError`] refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum TlsPart {
-    /// The node's certificate, and those of its issuers.
+    /// The node's certificate and any intermediates.
     Chain,
     /// The node's private key.
     Key,
-    /// The certificates of the roots.
+    /// The trusted root certificates.
     Roots,
     /// The revocation lists.
     Revocations,
@@ -102,7 +102,7 @@ impl fmt::Display for TlsPart {
     }
 }
 
-/// The refusal in an error of TLS, if it is one that only people can mend.
+/// Maps TLS errors that need operator action to a refusal.
 pub(crate) fn refusal_of(error: &rustls::Error) -> Option<Refusal> {
     use rustls::Error;
     Some(match error {
@@ -121,7 +121,7 @@ fn mistrust_of(error: &CertificateError) -> Mistrust {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => Mistrust::Expired,
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => Mistrust::NotYetValid,
-        // A bad signature is what an issuer of a trusted name with another key comes to: after a root was renewed.
+        // A root that was reissued with the same name and a new key shows up as a bad signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => Mistrust::UnknownIssuer,
         CertificateError::Revoked => Mistrust::Revoked,
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
@@ -131,7 +131,7 @@ fn mistrust_of(error: &CertificateError) -> Mistrust {
     }
 }
 
-/// The refusal that the other end has told.
+/// Maps the peer's TLS alert to a refusal.
 pub(crate) fn refusal_of_alert(alert: AlertDescription) -> Option<Refusal> {
     Some(match alert {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {

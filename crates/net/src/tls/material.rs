@@ -10,9 +10,10 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 
 use super::{TlsError, TlsPart};
 
-/// A node's certificate and key, and whom it trusts. Clones share the key.
+/// A node's certificate chain, private key and trusted roots.
 ///
-/// The key is never shown, not even by `Debug`.
+/// Clones share the key. `Debug` does not print it.
+#[doc(alias = "certificate", alias = "credentials")]
 #[derive(Clone)]
 pub struct TlsMaterial {
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -22,14 +23,15 @@ pub struct TlsMaterial {
 }
 
 impl TlsMaterial {
-    /// Reads PEM files: the node's certificate, followed by those of its issuers up to a root; its private key
-    /// (PKCS #8, PKCS #1 or SEC1); and the certificates of the roots that it trusts.
+    /// Reads PEM files of at most 1 MiB each, using blocking I/O.
     ///
-    /// Blocks while it reads, a few kilobytes mostly; files over 1 MiB are refused.
+    /// - `chain`: the node's certificate, followed by any intermediates.
+    /// - `key`: its unencrypted private key (PKCS #8, PKCS #1 or SEC1).
+    /// - `roots`: the trusted CA certificates.
     ///
     /// # Errors
     ///
-    /// [`TlsError::File`], and those of [`from_pem`](Self::from_pem).
+    /// [`TlsError::File`], or an error of [`from_pem`](Self::from_pem).
     pub fn from_files(
         chain: impl AsRef<Path>,
         key: impl AsRef<Path>,
@@ -38,12 +40,12 @@ impl TlsMaterial {
         Self::from_pem(read(chain.as_ref())?, read(key.as_ref())?, read(roots.as_ref())?)
     }
 
-    /// The same from text in PEM.
+    /// Like [`from_files`](Self::from_files), from PEM data in memory.
     ///
     /// # Errors
     ///
-    /// [`TlsError::Pem`] and [`TlsError::Missing`] name the part that is wrong. That the parts belong together is
-    /// checked where they are used.
+    /// [`TlsError::Pem`] or [`TlsError::Missing`]. A key that does not match the certificate is detected later, by
+    /// [`Tls`](crate::Tls).
     pub fn from_pem(
         chain: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
@@ -55,7 +57,7 @@ impl TlsMaterial {
         Ok(Self { chain, key: Arc::new(key), roots, crls: Vec::new() })
     }
 
-    /// The same from DER: the node's certificate and those of its issuers, its key, the roots.
+    /// Like [`from_files`](Self::from_files), from DER values.
     pub fn from_der(
         chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
@@ -64,13 +66,18 @@ impl TlsMaterial {
         Self { chain, key: Arc::new(key), roots, crls: Vec::new() }
     }
 
-    /// Refuses certificates that are on one of these revocation lists, in PEM. Then every certificate of a peer
-    /// must be covered by a list of its issuer, or it is refused as well. A list's date of next update isn't
-    /// enforced: reload the material when there is a new one.
+    /// Sets the certificate revocation lists (CRLs) from PEM data, replacing any set before.
+    ///
+    /// **Pass only the newest list of each issuer.** Only the first list of an issuer is checked, so a certificate
+    /// revoked only in a later one is accepted.
+    ///
+    /// Peer certificates whose issuer has no list are rejected. The `nextUpdate` date is not enforced: reload when a
+    /// new list is published.
     ///
     /// # Errors
     ///
-    /// [`TlsError::Pem`] and [`TlsError::Missing`].
+    /// [`TlsError::Pem`] or [`TlsError::Missing`].
+    #[doc(alias = "CRL")]
     pub fn with_revocations(mut self, lists: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         let part = TlsPart::Revocations;
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(lists.as_ref()).collect();
@@ -106,7 +113,7 @@ fn certificates(pem: &[u8], part: TlsPart) -> Result<Vec<CertificateDer<'static>
 fn of_pem(part: TlsPart, error: pem::Error) -> TlsError {
     match error {
         pem::Error::NoItemsFound => TlsError::Missing { part },
-        // The error can hold what it couldn't decode, and that may be a key.
+        // The parser's error can contain key material.
         _ if part == TlsPart::Key => TlsError::Pem { part, reason: "malformed".to_owned() },
         other => TlsError::Pem { part, reason: other.to_string() },
     }
@@ -116,10 +123,10 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |source| TlsError::File { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
     let mut bytes = Vec::new();
-    // What is no plain file doesn't tell its length, and may have no end.
+    // Pipes and devices have no known length and may never end.
     file.take(FILE_MAX + 1).read_to_end(&mut bytes).map_err(failed)?;
     if bytes.len() as u64 > FILE_MAX {
-        return Err(failed(io::ErrorKind::InvalidInput.into()));
+        return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, "file is larger than 1 MiB")));
     }
     Ok(bytes)
 }

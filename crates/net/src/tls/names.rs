@@ -1,22 +1,21 @@
 use quorate_core::{ClusterId, NodeId};
 
-/// Which name a node's certificate carries: the bond between a node and its key.
+/// Maps a node ID to the subject alternative name (SAN) that its certificate must carry.
 ///
-/// It must be a DNS name or an IP address in text, among the certificate's subject alternative names, because these
-/// are what certificate libraries agree on. The name needn't exist in any name service. Two nodes must not share one.
-/// A wildcard in a certificate holds for every name that it matches, and so makes one node of many.
+/// The name must be a DNS name or an IP address, and unique per node. It does not have to resolve. A wildcard
+/// certificate can act as any node that it matches.
 ///
-/// [`ClusterNames`] is the usual scheme; any function from nodes to names is another:
+/// Use [`ClusterNames`] or a closure:
 ///
 /// ```
-/// use quorate_core::NodeId;
-/// use quorate_net::NodeNames;
+/// use quorate_net::{NodeId, NodeNames};
 ///
 /// let names = |node: NodeId| format!("db-{node}.eu.example.org");
 /// assert_eq!(names.name(NodeId::new(7)), "db-7.eu.example.org");
 /// ```
+#[doc(alias = "SAN")]
 pub trait NodeNames: Send + Sync + 'static {
-    /// The name of a node.
+    /// Returns the certificate name of `node`.
     fn name(&self, node: NodeId) -> String;
 }
 
@@ -26,12 +25,13 @@ impl<F: Fn(NodeId) -> String + Send + Sync + 'static> NodeNames for F {
     }
 }
 
-/// `node-7.00000000000000c1.quorate`: the node in decimal, the cluster in 16 hexadecimal digits. So a certificate of
-/// one cluster is worth nothing in another, though both trust the same issuer.
+/// The standard certificate naming scheme, `node-<node ID>.<cluster ID>.quorate`.
+///
+/// The node ID is decimal and the cluster ID has 16 hexadecimal digits. A certificate is therefore valid in only one
+/// cluster, even if clusters share a CA.
 ///
 /// ```
-/// use quorate_core::{ClusterId, NodeId};
-/// use quorate_net::{ClusterNames, NodeNames};
+/// use quorate_net::{ClusterId, ClusterNames, NodeId, NodeNames};
 ///
 /// let names = ClusterNames(ClusterId::new(0xc1));
 /// assert_eq!(names.name(NodeId::new(7)), "node-7.00000000000000c1.quorate");

@@ -12,10 +12,9 @@ use super::{ALPN, Tls};
 use crate::waiter::Used;
 use crate::{Accepted, Acceptor, Connector, Stream};
 
-/// TLS around the streams of another [`Connector`]; made by [`Tls::connector`].
+/// A [`Connector`] that adds TLS, from [`Tls::connector`].
 ///
-/// With a name that has several addresses, put [`Names`](crate::Names) around it, so that an address where the
-/// handshake fails counts as failed.
+/// Wrap it in [`Names`](crate::Names) to try a host's other addresses when a handshake fails.
 #[derive(Debug)]
 pub struct TlsConnector<C> {
     tls: Tls,
@@ -56,7 +55,7 @@ impl<C: Connector> Connector for TlsConnector<C> {
     }
 }
 
-/// TLS around the streams of another [`Acceptor`]; made by [`Tls::acceptor`].
+/// An [`Acceptor`] that adds TLS, from [`Tls::acceptor`].
 #[derive(Debug)]
 pub struct TlsAcceptor<A> {
     tls: Tls,
@@ -100,7 +99,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
                 Ok(secured)
             }
             Err((error, plain)) => {
-                // The reason has been written; a socket closed with input unread could take it back.
+                // Close gracefully, so that a TCP reset does not discard the alert.
                 plain.into_inner().finish(FAREWELL_MAX).await;
                 Err(error)
             }
@@ -113,8 +112,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
     })
 }
 
-/// Whether the other end has agreed on what is spoken. The library fails the handshake where both ends offer something
-/// and have nothing in common, but lets in one that offers nothing.
+/// Requires ALPN. rustls rejects a mismatch but accepts a peer that offers no protocol.
 fn speaks_quorate(secured: &CommonState) -> io::Result<()> {
     match secured.alpn_protocol() {
         Some(ALPN) => Ok(()),
