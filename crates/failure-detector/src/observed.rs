@@ -16,7 +16,8 @@ use quorate_transport::{
 
 use crate::driver::Shared;
 
-/// Any transport, whose messages are signs of life: made by [`FailureDetector::observe`](crate::FailureDetector::observe).
+/// A transport wrapper that reports traffic to a failure detector. See
+/// [`FailureDetector::observe`](crate::FailureDetector::observe).
 ///
 /// ```
 /// use std::sync::Arc;
@@ -30,13 +31,13 @@ use crate::driver::Shared;
 /// let transport: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(1)));
 /// let detector =
 ///     FailureDetector::start(transport.clone(), Config::for_detection_within(Duration::from_secs(2)))?;
-/// // From here on, the program uses this one.
+/// // Give the wrapped transport to the application's protocols.
 /// let transport: Arc<dyn Transport> = Arc::new(detector.observe(transport));
 /// # drop(transport);
 /// # Ok::<_, Box<dyn std::error::Error>>(()) })?; Ok::<_, Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// It may outlive its detector, and is then the transport beneath and nothing else.
+/// After the detector stops, it only forwards to the inner transport.
 pub struct Observed {
     inner: Arc<dyn Transport>,
     shared: Arc<Shared>,
@@ -68,8 +69,7 @@ impl Transport for Observed {
         let (answer, came) = self.dated(self.inner.call(to, message)).await;
         if matches!(answer, Ok(_) | Err(CallError::Remote(_))) {
             self.shared.overhear(to, None, came);
-            // Whoever answers has had the request, some time after it began; but one that was refused may have been turned
-            // away before anybody there counted it.
+            // A success proves that the request arrived after `began`. A rejected request may not have been counted.
             if answer.is_ok() {
                 self.shared.sent(to, began);
             }
@@ -90,13 +90,17 @@ impl Transport for Observed {
         self.inner.events()
     }
 
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.inner.set_peer_address(node, address);
+    }
+
     fn body_max(&self) -> usize {
         self.inner.body_max()
     }
 }
 
 impl Observed {
-    /// What the future gives, and when it came: no later than it was there, however late the task gets to look.
+    /// Returns the future's output and its wake-up time, which excludes the task's scheduling delay.
     async fn dated<T>(&self, mut future: Pin<Box<dyn Future<Output = T> + Send + '_>>) -> (T, Time) {
         let rung = Mutex::new((Waker::noop().clone(), None));
         let bell = Arc::new(Bell { shared: self.shared.clone(), rung });
@@ -131,7 +135,7 @@ impl Handler for Overhearing {
         self.handler.on_message(from, message);
     }
 
-    // What async-trait would make of it, but that the call counts from when it is handed over, not from the first poll.
+    // Expanded by hand instead of by async-trait, so that the call counts on arrival, not on the first poll.
     fn on_call<'a, 'b>(
         &'a self,
         from: NodeIdentity,
@@ -146,7 +150,7 @@ impl Handler for Overhearing {
     }
 }
 
-/// Passes a task's waking on, and notes when it was first asked for.
+/// A waker that records when it was first woken.
 struct Bell {
     shared: Arc<Shared>,
     rung: Mutex<(Waker, Option<Time>)>,
@@ -174,8 +178,7 @@ impl Wake for Bell {
     }
 }
 
-/// Lets one message of each peer and step of time through to the watcher, in each direction, so that the others cost next to
-/// nothing.
+/// Limits watcher updates to one per peer, direction and time step.
 pub(crate) struct Gates {
     /// Nanoseconds.
     step: u64,

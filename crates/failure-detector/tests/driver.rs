@@ -177,7 +177,7 @@ async fn heartbeats_travel_with_other_traffic() {
 }
 
 /// Counts what is sent through it, by protocol.
-struct Counting(Arc<MemoryTransport>, Arc<Mutex<BTreeMap<ProtocolId, u64>>>);
+struct Counting(Arc<MemoryTransport>, Arc<Mutex<BTreeMap<ProtocolId, u64>>>, Mutex<Vec<(NodeId, String)>>);
 
 #[async_trait]
 impl Transport for Counting {
@@ -197,6 +197,19 @@ impl Transport for Counting {
     fn register(&self, id: ProtocolId, handler: Arc<dyn Handler>) -> Result<Registration, RegisterError> {
         self.0.register(id, handler)
     }
+
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.2.lock().expect("nobody panicked").push((node, address.into()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_observed_transport_forwards_peer_addresses() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let inner = Arc::new(Counting(Arc::new(network.join(ONE)), Arc::default(), Mutex::default()));
+    let detector = FailureDetector::start(inner.clone(), config()).unwrap();
+    detector.observe(inner.clone()).set_peer_address(TWO, "two:7000");
+    assert_eq!(*inner.2.lock().unwrap(), [(TWO, "two:7000".to_string())]);
 }
 
 /// Takes everything and answers everything.
@@ -220,7 +233,7 @@ struct Peer {
 impl Peer {
     fn start(network: &MemoryNetwork, node: NodeId, other: NodeId) -> Self {
         let sent = Arc::default();
-        let plain = Arc::new(Counting(Arc::new(network.join(node)), Arc::clone(&sent)));
+        let plain = Arc::new(Counting(Arc::new(network.join(node)), Arc::clone(&sent), Mutex::default()));
         let detector = FailureDetector::start(plain.clone(), config()).expect("nobody else takes heartbeats");
         detector.watch(other).expect("there is room");
         let transport: Arc<dyn Transport> = Arc::new(detector.observe(plain));
