@@ -12,7 +12,7 @@ use std::fmt::Write;
 use quorate_clocks::{Causality, LamportClock, LamportStamp, VectorClock, VersionVector};
 use quorate_core::{NodeId, StoreId};
 
-/// What happens, from left to right: on which process, and which earlier event's message it receives.
+/// The events from left to right: the process and, for a receive event, the index of the send event.
 const SCRIPT: [(usize, Option<usize>); 9] = [
     (0, None),    // a: P1 writes, and tells P2
     (1, Some(0)), // b: P2 hears of it
@@ -67,7 +67,7 @@ fn y(process: usize) -> usize {
     70 + 90 * process
 }
 
-/// The diagram. It has no empty line, so that it can stand in Markdown as it is.
+/// Renders the diagram. It has no blank lines, so that it can be embedded in Markdown.
 pub(crate) fn draw() -> Result<String, Box<dyn std::error::Error>> {
     let events = run()?;
     let (first, second) = (&events[PAIR.0], &events[PAIR.1]);
@@ -75,7 +75,6 @@ pub(crate) fn draw() -> Result<String, Box<dyn std::error::Error>> {
     assert_eq!(first.vector.compare(&second.vector), Causality::Concurrent, "and concurrent in truth");
     let mut svg = String::new();
     let (width, height) = (x(SCRIPT.len() - 1) + 70, y(PROCESSES as usize - 1) + 110);
-    writeln!(svg, "<div style=\"max-width:{width}px\">")?;
     writeln!(
         svg,
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" role=\"img\" \
@@ -110,7 +109,7 @@ pub(crate) fn draw() -> Result<String, Box<dyn std::error::Error>> {
         first.lamport.time,
         second.lamport.time
     )?;
-    writeln!(svg, "</svg>\n</div>")?;
+    writeln!(svg, "</svg>")?;
     Ok(svg)
 }
 
