@@ -1,4 +1,4 @@
-//! Three nodes, a message each, and what every clock says of it.
+//! Timestamps a message between two nodes with Lamport, vector and hybrid logical clocks.
 //!
 //! ```sh
 //! cargo run -p quorate-clocks --example hello_clocks
@@ -13,7 +13,7 @@ fn main() -> Result<(), quorate_clocks::Error> {
     let sent = a.tick()?;
     println!("lamport: sent {sent}, received {}", b.receive(sent)?);
 
-    // Vectors: exactly who could have known what.
+    // Vector clocks also detect concurrent events.
     let (mut a, mut b) = (VectorClock::new(StoreId::new(0xa)), VectorClock::new(StoreId::new(0xb)));
     a.tick()?;
     let sent = a.stamp().clone();
@@ -22,7 +22,7 @@ fn main() -> Result<(), quorate_clocks::Error> {
     b.receive(&sent)?;
     assert_eq!(b.compare(&sent), Causality::After);
 
-    // Hybrid: both in one number that reads as a time.
+    // Hybrid: respects causality and stays close to wall-clock time.
     let clock = || HybridClock::new(WallSource::new(), HybridConfig::default());
     let (a, b) = (clock(), clock());
     let sent = a.now()?;

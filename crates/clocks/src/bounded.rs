@@ -1,4 +1,4 @@
-//! Clocks that tell how wrong they may be (Corbett et al. 2012, "Spanner", section 3).
+//! Clocks with bounded uncertainty, like TrueTime (Corbett et al. 2012, "Spanner", section 3).
 
 use core::fmt;
 use core::future::Future;
@@ -10,7 +10,7 @@ use crate::sync::{Alone, AtomicU64, Ordering, fence};
 use crate::wire::Reader;
 use crate::{Error, TimeSource};
 
-/// The true time lies between the two, both included. Sixteen bytes.
+/// An uncertainty interval: inclusive lower and upper bounds on the true time, in 16 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Interval {
     earliest: Time,
@@ -18,47 +18,46 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// From `earliest` to `latest`; `None` if they are the wrong way round.
+    /// Creates an interval, or returns `None` if `earliest > latest`.
     pub fn new(earliest: Time, latest: Time) -> Option<Self> {
         (earliest <= latest).then_some(Self { earliest, latest })
     }
 
-    /// It is surely not earlier than this.
+    /// The inclusive lower bound.
     pub const fn earliest(self) -> Time {
         self.earliest
     }
 
-    /// It is surely not later than this.
+    /// The inclusive upper bound.
     pub const fn latest(self) -> Time {
         self.latest
     }
 
-    /// How far the two lie apart.
+    /// The distance between the bounds.
     pub const fn width(self) -> Duration {
         self.latest.since(self.earliest)
     }
 
-    /// Whether `time` can be the true time.
+    /// Whether `time` is within the bounds.
     pub fn contains(self, time: Time) -> bool {
         self.earliest <= time && time <= self.latest
     }
 
-    /// Whether everything in this one lies before everything in `other`. If neither is before the other, their
-    /// order is unknown.
+    /// Whether this interval ends before `other` starts. The order of overlapping intervals is unknown.
     pub fn is_before(self, other: Self) -> bool {
         self.latest < other.earliest
     }
 
-    /// Both ends in nanoseconds, big-endian, the earliest first.
+    /// Encodes the lower bound, then the upper bound, as big-endian nanoseconds.
     pub fn to_bytes(self) -> [u8; 16] {
         ((u128::from(self.earliest.as_nanos()) << 64) | u128::from(self.latest.as_nanos())).to_be_bytes()
     }
 
-    /// Reads [`to_bytes`](Interval::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] unless there are sixteen bytes and the first time is not the later one.
+    /// [`Error::Malformed`] if the input is not 16 bytes or the bounds are reversed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("an interval", bytes);
         let (earliest, latest) = (Time::from_nanos(reader.u64()?), Time::from_nanos(reader.u64()?));
@@ -74,7 +73,7 @@ impl fmt::Debug for Interval {
     }
 }
 
-/// What is known of the error of a time source.
+/// The error bounds of the time source behind a [`BoundedClock`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     feature = "serde",
@@ -82,16 +81,17 @@ impl fmt::Debug for Interval {
     serde(default, deny_unknown_fields)
 )]
 pub struct BoundedConfig {
-    /// How far the source may be from the true time when it has just been synchronised, to either side; at
-    /// most a day. What the time daemon states (`chronyc tracking`: root dispersion plus half of the root
-    /// delay), or 10 ms on a network with plain NTP. Over a [`CachedSource`](crate::CachedSource) add the longest
-    /// time between two refreshes, since its reading is late by up to that. Too small, and the interval lies.
+    /// The source's maximum offset from the true time right after synchronisation, in either direction. At most one
+    /// day. If it is too small, intervals can miss the true time.
+    ///
+    /// Use the time daemon's figure (`chronyc tracking`: root dispersion plus half the root delay), or 10 ms with plain
+    /// NTP. For a [`CachedSource`](crate::CachedSource), add the longest time between refreshes.
     pub error: Duration,
-    /// By how many millionths of a second the source may run off in each true second without synchronisation; from
-    /// 0 to 100,000. Quartz needs 50 to 200; Spanner takes 200.
+    /// The source's maximum drift rate in parts per million, from 0 to 100,000. Quartz oscillators need 50 to 200.
+    /// Spanner assumes 200.
     pub drift_ppm: u32,
-    /// The longest that [`commit_wait`](BoundedClock::commit_wait) sleeps in all; longer than zero, and at most a day.
-    /// Take some multiple of the error and of the timer's resolution: a longer wait means that a time is wrong.
+    /// The limit on the total sleep of one [`BoundedClock::commit_wait`]. Above zero and at most one day. Use a
+    /// multiple of the error and of the timer resolution: a longer wait indicates a wrong timestamp.
     pub wait_max: Duration,
 }
 
@@ -102,21 +102,14 @@ impl Default for BoundedConfig {
     }
 }
 
-/// A clock whose reading is an interval that holds the true time, if the stated error and drift hold. Shared by
-/// threads without a lock.
+/// A TrueTime-style clock that returns an uncertainty interval and supports commit wait.
 ///
-/// The interval widens with the drift until the source is [synchronised](BoundedClock::synchronized) again. Its
-/// start never goes back, so what is past stays past. Only one that lies beyond the end of a later interval is dropped:
-/// then the source was further off than stated, as after a step that was taken back. If it was so by little, a start that is
-/// too late, by up to one error beyond the source's reading, stays until the source has passed it.
-///
-/// It is drawn around the source's [reading](TimeSource::reading), which follows a clock that is set back: around the
-/// clamped time, it would leave the true time out until the clock has caught up.
+/// The interval contains the true time as long as the configured error and drift hold. It widens at the drift rate
+/// until the next call to [`synchronized`](Self::synchronized). Threads share the clock without a lock.
 ///
 /// ```
 /// use core::time::Duration;
-/// use quorate_clocks::{BoundedClock, BoundedConfig, ManualSource, TimeSource};
-/// use quorate_core::Time;
+/// use quorate_clocks::{BoundedClock, BoundedConfig, ManualSource, Time, TimeSource};
 /// let source = ManualSource::new(Time::from_millis(1_000));
 /// let clock = BoundedClock::new(&source, BoundedConfig::default())?;
 /// let written = clock.now().latest();
@@ -125,15 +118,23 @@ impl Default for BoundedConfig {
 /// assert!(clock.after(written));
 /// # Ok::<(), quorate_clocks::Error>(())
 /// ```
+///
+/// # Clock steps
+///
+/// The interval is centred on the raw [`TimeSource::reading`], so it follows a source that is corrected backwards. Its
+/// lower bound normally does not decrease. If the source exceeded its stated error, an earlier lower bound can be too
+/// late. The clock discards that bound if it is past the end of the current interval. Otherwise the bound stays, at
+/// most one error ahead of the reading, until the source catches up.
+#[doc(alias("TrueTime", "clock uncertainty"))]
 #[derive(Debug)]
 pub struct BoundedClock<S> {
-    // The error is a line over the source's time, which grows with the drift: this is its value at time zero, in
-    // nanoseconds, as an `i64`. One number, so that it is replaced as a whole.
+    // The error grows linearly with the source's time. This is its value at time zero, in nanoseconds, as an `i64`. A
+    // single number can be replaced atomically.
     origin: Alone,
-    // The latest start of an interval that was told.
+    // The highest lower bound returned so far.
     earliest: Alone,
-    // The error that was stated last, in nanoseconds: the least there is, wherever the source was set. In the bits above,
-    // how often one was stated, so that two that are alike can be told apart.
+    // Low bits: the last stated error in nanoseconds, which is the minimum error. High bits: a generation counter that
+    // distinguishes equal errors.
     stated: AtomicU64,
     drift_ppm: u64,
     wait_max: Duration,
@@ -141,11 +142,11 @@ pub struct BoundedClock<S> {
 }
 
 impl<S: TimeSource> BoundedClock<S> {
-    /// A clock over `source`, which has just been synchronised.
+    /// Creates a clock, assuming that `source` has just been synchronised.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a field is out of range.
     pub fn new(source: S, config: BoundedConfig) -> Result<Self, Error> {
         let refused = |field, reason| Err(Error::Config { field, reason });
         if config.drift_ppm > DRIFT_PPM_MAX {
@@ -169,34 +170,33 @@ impl<S: TimeSource> BoundedClock<S> {
         Ok(clock)
     }
 
-    /// The source has just been synchronised, and is off by at most `error` (cut to a day). Call it after each
-    /// step of the source, forwards or back; until then the interval is as good as the error that was stated last.
+    /// Records that the source has just been synchronised to within `error` (capped at one day). Call it after each
+    /// forward or backward step of the source. Until then, intervals use the previous error.
     ///
-    /// Refresh a [`CachedSource`](crate::CachedSource) first: until it has followed the step, its old reading is told
-    /// with the new error, and the interval can lie beside the true time.
+    /// Refresh a [`CachedSource`](crate::CachedSource) first. Its stale reading, combined with the new error, can give
+    /// an interval that misses the true time.
     pub fn synchronized(&self, error: Duration) {
         let error = error.min(ERROR_MAX).as_nanos() as i64;
-        // Whoever sees this sees the step of the source too, and whoever sees the new line sees this.
+        // A thread that sees this store also sees the source's step. One that sees the new origin sees this store.
         let next = |stated: u64| Some((stated | ERROR_BITS).wrapping_add(1) | error as u64);
         _ = self.stated.fetch_update(Ordering::Release, Ordering::Relaxed, next);
         let origin = error.saturating_sub_unsigned(self.drift_at(self.source.reading()));
         self.origin.0.store(origin as u64, Ordering::Release);
     }
 
-    /// The interval that holds the true time.
+    /// Returns the current uncertainty interval.
     pub fn now(&self) -> Interval {
         self.tell().0
     }
 
-    /// The interval, and the reading and the error in nanoseconds around which it is drawn: its start may be a later one
-    /// that was told before.
+    /// Returns the interval, the reading and the error in nanoseconds. The lower bound may come from an earlier call.
     fn tell(&self) -> (Interval, Time, u64) {
-        // Before the reading, so that a right start can't lie behind the end of what is read.
+        // Load before reading the source, so that a valid lower bound cannot exceed the new upper bound.
         let told = self.earliest.0.load(Ordering::Acquire);
         let (time, error) = self.read();
         let (start, latest) = (time.as_nanos().saturating_sub(error), time + Duration::from_nanos(error));
         if told > latest.as_nanos() {
-            // The source was further off than stated, then or now. Whichever thread is first drops that start.
+            // The source exceeded its stated error. The first thread to notice discards the lower bound.
             _ = self.earliest.0.compare_exchange(told, start, Ordering::AcqRel, Ordering::Relaxed);
             return (Interval { earliest: Time::from_nanos(start), latest }, time, error);
         }
@@ -204,22 +204,22 @@ impl<S: TimeSource> BoundedClock<S> {
         (Interval { earliest: Time::from_nanos(start.max(told)), latest }, time, error)
     }
 
-    /// Whether `time` is surely past. Once true, it stays true, if the stated error holds.
+    /// Whether `time` has definitely passed. Once true, it stays true as long as the stated error holds.
     pub fn after(&self, time: Time) -> bool {
         self.now().earliest > time
     }
 
-    /// Whether `time` has surely not come yet.
+    /// Whether `time` is definitely in the future.
     pub fn before(&self, time: Time) -> bool {
         self.now().latest < time
     }
 
-    /// How long until `time` is surely past, if the source runs true and isn't synchronised meanwhile; `None` if it is
-    /// past.
+    /// Returns how long until `time` has definitely passed, or `None` if it already has. Assumes that the source runs
+    /// at the true rate and is not synchronised during the wait.
     pub fn until_after(&self, time: Time) -> Option<Duration> {
         let (interval, reading, error) = self.tell();
-        // The reading must be ahead of `time` by more than the error: a start that was told before doesn't move. And the
-        // error grows during the wait: of each second of the source, that takes `drift / (1 - drift)`.
+        // The reading must exceed `time` by more than the error, because a retained lower bound does not advance. The
+        // error also grows during the wait, by `drift / (1 - drift)` per source second.
         (interval.earliest <= time).then(|| {
             let wait =
                 (time + Duration::from_nanos(error)).since(reading).saturating_add(Duration::from_nanos(1));
@@ -229,22 +229,23 @@ impl<S: TimeSource> BoundedClock<S> {
         })
     }
 
-    /// Waits until `time` is surely past, everywhere: Spanner's commit-wait. A transaction that takes
-    /// `now().latest()` as its stamp, and is answered only after this wait, has a greater stamp than every
-    /// transaction that was answered before it began, on whichever node.
+    /// Waits until `time` has definitely passed (Spanner's commit wait).
     ///
-    /// `sleep` is the runtime's, `tokio::time::sleep` for example.
+    /// Use `now().latest()` as a transaction's timestamp and reply only after this wait. Its timestamp then exceeds
+    /// that of each transaction acknowledged before it began, on any node (external consistency).
+    ///
+    /// `sleep` is the runtime's sleep function, such as `tokio::time::sleep`.
     ///
     /// # Errors
     ///
-    /// [`Error::WaitTooLong`] if it would take longer than [`wait_max`](BoundedConfig::wait_max), at once or because the
-    /// source was set back or its error has grown meanwhile; [`Error::Stalled`] if it has slept that long in all and the
-    /// source has not followed. Each sleep is at least an eighth of all before it, so that a source that stands still is
-    /// found out after at most three hundred sleeps, however short the first.
+    /// - [`Error::WaitTooLong`] if the remaining wait exceeds [`BoundedConfig::wait_max`]. This can also happen
+    ///   mid-wait, if the source steps back or its error grows.
+    /// - [`Error::Stalled`] if the call has slept for `wait_max` and `time` has still not passed. Each sleep lasts at
+    ///   least an eighth of the total so far, so a stopped source is detected within 300 sleeps.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it loses nothing; wait again for the same time.
+    /// Cancel safe. Call it again with the same `time`.
     pub async fn commit_wait<F: Future<Output = ()>>(
         &self,
         time: Time,
@@ -266,15 +267,14 @@ impl<S: TimeSource> BoundedClock<S> {
         Ok(())
     }
 
-    /// The source's reading, and its error in nanoseconds: a reading from before a step of the source with the error
-    /// from after it would make an interval without the true time. So the stated error is taken before the reading, and
-    /// all is read again if the source was synchronised meanwhile, which happens some times an hour.
+    /// Returns a consistent reading and error in nanoseconds. A reading from before a step, paired with the error from
+    /// after it, could miss the true time, so this retries after a concurrent synchronisation.
     fn read(&self) -> (Time, u64) {
         let mut stated = self.stated.load(Ordering::Acquire);
         loop {
             let origin = self.origin.0.load(Ordering::Acquire);
             let time = self.source.reading();
-            // The reading is not taken after the stated error is looked at again.
+            // Order the reading before the second load of `stated`.
             fence(Ordering::Acquire);
             let again = self.stated.load(Ordering::Acquire);
             if again == stated {
@@ -286,8 +286,8 @@ impl<S: TimeSource> BoundedClock<S> {
         }
     }
 
-    /// By how much the source may have run off from its zero until `time`, in nanoseconds, rounded down. In a true
-    /// second a slow source counts only `1 - drift` of its own, by which the drift is divided.
+    /// The maximum drift between time zero and `time`, in nanoseconds, rounded down. Divides by `1 - drift`, which is
+    /// what a slow source counts per true second.
     fn drift_at(&self, time: Time) -> u64 {
         let (nanos, slowest) = (time.as_nanos(), MILLION - self.drift_ppm);
         nanos / slowest * self.drift_ppm + nanos % slowest * self.drift_ppm / slowest

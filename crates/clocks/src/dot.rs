@@ -6,9 +6,10 @@ use crate::Error;
 use crate::vector::COUNT_MAX;
 use crate::wire::Reader;
 
-/// The name of one event: its actor, and which of the actor's events it is, counted from 1.
+/// An event ID (dot): an actor and its event counter, starting at 1.
 ///
-/// Dots are ordered by actor and then by counter, which says nothing of causality.
+/// Dots sort by actor, then by counter. This is not causal order.
+#[doc(alias("event id"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
     actor: StoreId,
@@ -16,29 +17,29 @@ pub struct Dot {
 }
 
 impl Dot {
-    /// The dot of the actor's `counter`-th event; `None` for zero and above 2⁶² - 1.
+    /// Creates a dot, or returns `None` if `counter` is zero or above 2⁶² - 1.
     pub const fn new(actor: StoreId, counter: u64) -> Option<Self> {
         if counter == 0 || counter > COUNT_MAX { None } else { Some(Self { actor, counter }) }
     }
 
-    /// The same, where the counter is known to be in range.
+    /// Creates a dot whose counter is known to be in range.
     #[inline]
     pub(crate) const fn of(actor: StoreId, counter: u64) -> Self {
         debug_assert!(counter > 0 && counter <= COUNT_MAX, "a counter out of range");
         Self { actor, counter }
     }
 
-    /// Whose event it is.
+    /// The actor that recorded the event.
     pub const fn actor(self) -> StoreId {
         self.actor
     }
 
-    /// Which one; the first is 1.
+    /// The event's sequence number, starting at 1.
     pub const fn counter(self) -> u64 {
         self.counter
     }
 
-    /// The actor and the counter, big-endian, 24 bytes: they sort as the dots do.
+    /// Encodes the actor and counter in 24 big-endian bytes that sort like the dots.
     pub fn to_bytes(self) -> [u8; 24] {
         let mut bytes = [0; 24];
         bytes[..16].copy_from_slice(&self.actor.get().to_be_bytes());
@@ -46,11 +47,11 @@ impl Dot {
         bytes
     }
 
-    /// Reads [`to_bytes`](Dot::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] for another length, a counter of zero or one above 2⁶² - 1.
+    /// [`Error::Malformed`] if the input is not 24 bytes, or the counter is zero or above 2⁶² - 1.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a dot", bytes);
         let (actor, counter) = (reader.store()?, reader.u64()?);
@@ -60,7 +61,7 @@ impl Dot {
     }
 }
 
-/// The actor, a colon and the counter.
+/// Formats as `actor:counter`.
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.actor, self.counter)

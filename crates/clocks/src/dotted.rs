@@ -9,17 +9,15 @@ use quorate_core::StoreId;
 use crate::wire::{Reader, put_varint};
 use crate::{Causality, Dot, Error, Retired, VersionVector};
 
-/// The concurrent values of one key in a replicated store, and what they supersede.
+/// A dotted version vector set: the concurrent values (siblings) of one key, with their causal context.
 ///
-/// A reader takes the [values](DottedSet::values) and their [context](DottedSet::context); a writer hands the
-/// context back with the new [value](DottedSet::put), which replaces exactly what the reader saw. Writes that
-/// did not see each other stay side by side, and nothing else does: a client that writes twice with the same
-/// context has two siblings, one that reads in between has one, and no interleaving of clients multiplies them.
-/// Replicas [sync](DottedSet::sync) in any order and as often as they like, and reach the same set.
+/// A client reads the [`values`](Self::values) and the [`context`](Self::context), then passes that context to
+/// [`put`](Self::put). The write replaces exactly the values that the client saw. Only concurrent writes become
+/// siblings: two writes with the same context leave two values, while a read in between leaves one. Replicas converge
+/// when they [`sync`](Self::sync), in any order and any number of times.
 ///
 /// ```
-/// use quorate_clocks::{DottedSet, VersionVector};
-/// use quorate_core::StoreId;
+/// use quorate_clocks::{DottedSet, StoreId, VersionVector};
 /// let replica = StoreId::new(0xa);
 /// let mut cart = DottedSet::new();
 /// cart.put(&VersionVector::new(), replica, "milk")?;
@@ -32,8 +30,9 @@ use crate::{Causality, Dot, Error, Retired, VersionVector};
 ///
 /// # Cost
 ///
-/// 240 bytes, and for each value itself and 32 bytes on the heap. `put` is linear in values and actors, `sync` in
-/// those of both, times the logarithm of the actors.
+/// 240 bytes, plus each value and 32 bytes for its dot on the heap. `put` is linear in values and actors. `sync` is
+/// linear in those of both sets, times the logarithm of the actor count.
+#[doc(alias("DVV", "DVVSet", "dotted version vector", "siblings", "multi-value register"))]
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct DottedSet<T> {
     // Everything that was ever put here, superseded or not.
@@ -43,72 +42,70 @@ pub struct DottedSet<T> {
 }
 
 impl<T> DottedSet<T> {
-    /// The most concurrent values.
+    /// The maximum number of siblings.
     pub const SIBLINGS_MAX: usize = 65_535;
 
-    /// No value, and none superseded.
+    /// Creates an empty set with an empty context.
     pub const fn new() -> Self {
         Self { clock: VersionVector::new(), values: Vec::new() }
     }
 
-    /// The concurrent values, by dot.
+    /// Iterates over the siblings in dot order.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &T> + '_ {
         self.values.iter().map(|(_, value)| value)
     }
 
-    /// The concurrent values with their dots, by dot.
+    /// Iterates over the siblings and their dots in dot order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (Dot, &T)> + '_ {
         self.values.iter().map(|(dot, value)| (*dot, value))
     }
 
-    /// The same, to be changed in place: for notes beside a value, such as who has it.
+    /// Iterates mutably over the siblings, to update metadata stored with a value. Use [`put`](Self::put) for a new
+    /// value.
     ///
-    /// A [sync](DottedSet::sync) doesn't compare values of the same dot, so whoever changes one merges it after each
-    /// sync with what the other replica has, in a way that is idempotent, commutative and associative. A new value is
-    /// [put](DottedSet::put).
+    /// [`sync`](Self::sync) does not compare values that have the same dot. After each sync, the caller must merge such
+    /// metadata with an idempotent, commutative and associative operation.
     pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = (Dot, &mut T)> + '_ {
         self.values.iter_mut().map(|(dot, value)| (*dot, value))
     }
 
-    /// How many concurrent values there are.
+    /// The number of siblings.
     pub fn len(&self) -> usize {
         self.values.len()
     }
 
-    /// Whether there is no value: none was put, or all were removed. Keep the set even so, see
-    /// [`remove`](DottedSet::remove).
+    /// Whether the set has no values. An emptied set is a tombstone and must be kept; see [`remove`](Self::remove).
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
-    /// What a writer hands back to supersede all values here.
+    /// The causal context. Pass it to [`put`](Self::put) to replace all current values.
     pub const fn context(&self) -> &VersionVector {
         &self.clock
     }
 
-    /// Puts a value that supersedes what `context` has seen, on the replica `actor`, and names it. Empty for a
-    /// blind write, which stays beside all others. The count of `actor` must be durable before another replica
-    /// or a client learns of the dot.
+    /// Writes `value` on the replica `actor`, replacing the values that `context` covers, and returns its dot.
     ///
-    /// The context may be ahead of this replica: its reader may have asked another one. So one that was made up, and
-    /// claims writes of another replica that are still to come, can't be told from a good one, and hides those
-    /// writes once they are made. Where clients aren't trusted, sign the contexts they are given, or take only
-    /// what this replica knows itself:
+    /// An empty context makes a blind write, which becomes a sibling of all existing values. Persist the set before a
+    /// client or another replica learns of the dot.
+    ///
+    /// The context may be ahead of this replica, because the client may have read another one. A forged context is
+    /// therefore undetectable, and can hide another replica's future writes. With untrusted clients, sign the contexts
+    /// or accept only those that this replica already covers:
     ///
     /// ```
-    /// # use quorate_clocks::{DottedSet, VersionVector};
-    /// # use quorate_core::StoreId;
+    /// # use quorate_clocks::{DottedSet, StoreId, VersionVector};
     /// # let (set, other) = (DottedSet::<u8>::new(), StoreId::new(0xb));
-    /// let made_up = VersionVector::from_counts([(other, 10)])?;
-    /// assert!(!set.context().descends(&made_up)); // refuse it, or sync with other replicas first
+    /// let forged = VersionVector::from_counts([(other, 10)])?;
+    /// assert!(!set.context().descends(&forged)); // refuse it, or sync with other replicas first
     /// # Ok::<(), quorate_clocks::Error>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Error::ActorReused`] if `context` has seen more of `actor` than is known here: to go on would give an
-    /// old dot to a new value, which other replicas would then throw away. Or the context was made up. [`Error::Retired`],
-    /// [`Error::Exhausted`], [`Error::TooManyActors`], [`Error::TooManySiblings`].
+    /// - [`Error::ActorReused`] if `context` counts more writes by `actor` than this set does. Either the context is
+    ///   forged, or the write would reuse a dot and other replicas would discard it.
+    /// - [`Error::Retired`], [`Error::Exhausted`], [`Error::TooManyActors`] or [`Error::TooManySiblings`].
     pub fn put(&mut self, context: &VersionVector, actor: StoreId, value: T) -> Result<Dot, Error> {
         self.clock.vouch(actor, context)?;
         let staying = self.values.iter().filter(|(dot, _)| !context.contains(*dot)).count();
@@ -125,32 +122,29 @@ impl<T> DottedSet<T> {
         Ok(dot)
     }
 
-    /// Removes what `context` has seen. Values that it hasn't seen stay; the clock stays too, so that a replica
-    /// that is late can't bring back what was removed.
+    /// Removes the values that `context` covers. The clock remains, so a stale replica cannot resurrect them.
     ///
-    /// So keep an emptied set as long as any replica may have it, and don't delete it with its key. A new set in its place
-    /// would give old dots to new values, which the next sync throws away on all replicas, in silence unless somebody
-    /// [vouches](VersionVector::vouch) before it.
+    /// Keep an emptied set as a tombstone while any replica may have the key. A new set in its place would reuse dots,
+    /// and the next sync would silently discard the new values. [`VersionVector::vouch`] can detect this before the
+    /// sync.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`].
+    /// [`Error::TooManyActors`] if the merged context is too large.
     pub fn remove(&mut self, context: &VersionVector) -> Result<(), Error> {
         self.clock.merge(context)?;
         self.values.retain(|(dot, _)| !context.contains(*dot));
         Ok(())
     }
 
-    /// Takes over what another replica has: its values that are not superseded here, and what it superseded.
-    /// Idempotent, commutative and associative.
+    /// Merges another replica's set: adds its new values and removes those it has superseded. Idempotent, commutative
+    /// and associative.
     ///
-    /// It asks nothing of the actors, since anybody may bring two sets together. A replica whose disk was rolled back
-    /// would go on with old dots, and lose what it puts under them; it finds out if it asks first, here and before it
-    /// [removes](DottedSet::remove), whether it has made what the other has seen of it:
+    /// A set does not know its own actor, so it cannot detect that the local disk was rolled back. Such a replica would
+    /// reuse dots and lose writes. Check with [`VersionVector::vouch`] before `sync` and [`remove`](Self::remove):
     ///
     /// ```
-    /// # use quorate_clocks::{DottedSet, Error, VersionVector};
-    /// # use quorate_core::StoreId;
+    /// # use quorate_clocks::{DottedSet, Error, StoreId, VersionVector};
     /// # let (mut mine, mut theirs, me) = (DottedSet::new(), DottedSet::new(), StoreId::new(0xa));
     /// # mine.put(&VersionVector::new(), me, 1)?;
     /// # theirs.sync(&mine)?;
@@ -163,7 +157,8 @@ impl<T> DottedSet<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`], [`Error::TooManySiblings`].
+    /// [`Error::TooManyActors`] or [`Error::TooManySiblings`] if the result is too large.
+    #[doc(alias("merge"))]
     pub fn sync(&mut self, other: &Self) -> Result<(), Error>
     where
         T: Clone,
@@ -184,17 +179,17 @@ impl<T> DottedSet<T> {
         Ok(())
     }
 
-    /// Marks `actor` as retired: it puts no more, here or wherever the mark comes by [sync](DottedSet::sync), and no
-    /// old copy can bring it back. Returns how many values it has put, as far as is known.
+    /// Marks `actor` as retired and returns its known number of writes.
     ///
-    /// Its entry stays until it can be [dropped](DottedSet::compact).
+    /// The actor can no longer write to this set or to any set that syncs with it. Its entry stays until
+    /// [`compact`](Self::compact). One of its values on another replica still arrives with the next sync and can be
+    /// replaced as usual.
     ///
     /// # Errors
     ///
-    /// [`Error::ActorInUse`] while the set holds values of it: put one with [all of the
-    /// context](DottedSet::context) by another actor, or [remove](DottedSet::remove) them. A value that another
-    /// replica holds still comes with the next sync, and is superseded like any other.
-    /// [`Error::TooManyActors`] if the actor was unknown.
+    /// - [`Error::ActorInUse`] if the set holds a value from `actor`. Overwrite it from another actor with the full
+    ///   [`context`](Self::context), or [`remove`](Self::remove) it.
+    /// - [`Error::TooManyActors`] if the actor is unknown and the context is full.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
         if self.holds(actor) {
             return Err(Error::ActorInUse { actor });
@@ -202,18 +197,17 @@ impl<T> DottedSet<T> {
         self.clock.retire(actor)
     }
 
-    /// Drops the entries of actors that are [settled](Retired::settle_sets) in all copies of this set, once every node
-    /// [has the list](Retired#the-list-goes-first). Returns how many.
+    /// Prunes the entries of [settled](Retired::settle_sets) actors and returns the number pruned. [Distribute the
+    /// list](Retired#distribute-the-list-first) to all nodes first.
     ///
-    /// From then on it is the list that keeps them out, so keep it as long as the data. A copy that comes from outside is
-    /// compacted before it is synced, and so is the context of a client, by [`Retired::compact`]: one from before the
-    /// retirement is refused, where it would otherwise bring back what was removed. And nobody may
-    /// [put](DottedSet::put) by an actor that the list [contains](Retired::contains).
+    /// Keep the list as long as the data. Compact incoming sets before syncing them, and pass client contexts through
+    /// [`Retired::compact`]. This rejects stale copies that could resurrect removed values. Do not [`put`](Self::put)
+    /// as a listed actor.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if this copy is [from before](Retired::admit) one of them was settled;
-    /// [`Error::ActorInUse`] if it holds a value of one.
+    /// [`Error::Retired`] if this set [predates](Retired::admit) the settlement, or [`Error::ActorInUse`] if it holds a
+    /// value from a listed actor.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         retired.admit(&self.clock)?;
         if let Some((dot, _)) = self.values.iter().find(|(dot, _)| retired.contains(dot.actor())) {
@@ -222,8 +216,8 @@ impl<T> DottedSet<T> {
         retired.compact(&mut self.clock)
     }
 
-    /// How the two relate: [`Causality::Before`] if a [sync](DottedSet::sync) would change this one alone,
-    /// [`Causality::After`] if it would change `other` alone. A removal counts like a write.
+    /// Compares two sets: [`Causality::Before`] if a [`sync`](Self::sync) would change only `self`, and
+    /// [`Causality::After`] if it would change only `other`. A removal counts as a write.
     pub fn compare(&self, other: &Self) -> Causality {
         let news = |of: &Self, to: &Self| to.values.iter().any(|(dot, _)| of.supersedes(*dot));
         match self.clock.compare(&other.clock) {
@@ -235,7 +229,7 @@ impl<T> DottedSet<T> {
         }
     }
 
-    /// Whether a value was known here and is no more.
+    /// Whether the value with this dot was replaced or removed here.
     fn supersedes(&self, dot: Dot) -> bool {
         self.clock.contains(dot) && self.values.binary_search_by_key(&dot, |(dot, _)| *dot).is_err()
     }
@@ -246,11 +240,11 @@ impl<T> DottedSet<T> {
         self.values.get(first).is_some_and(|(dot, _)| dot.actor() == actor)
     }
 
-    /// The clock, as [`VersionVector::to_bytes`]; for each of its actors the number of its values, which are its
-    /// latest and need no dots; then the values, each behind its length. Numbers have a variable length, so a
-    /// value takes one byte beside itself if it is short.
+    /// Encodes the clock (as [`VersionVector::to_bytes`]), the number of values per actor, then the length-prefixed
+    /// values.
     ///
-    /// `encode` writes a value; for bytes, `|value, out| out.extend_from_slice(value)`.
+    /// Dots are implied, because an actor's values are its latest writes. Numbers are varints, so a short value has one
+    /// byte of overhead. `encode` writes a value. For raw bytes, use `|value, out| out.extend_from_slice(value)`.
     pub fn to_bytes(&self, mut encode: impl FnMut(&T, &mut Vec<u8>)) -> Vec<u8> {
         let mut out = Vec::new();
         self.clock.write_to(&mut out);
@@ -265,11 +259,11 @@ impl<T> DottedSet<T> {
         out
     }
 
-    /// Reads [`to_bytes`](DottedSet::to_bytes) back; `decode` reads a value, `None` if it is none.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). `decode` parses one value.
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`].
+    /// [`Error::Malformed`] if the encoding is invalid or `decode` returns `None`.
     pub fn from_bytes(bytes: &[u8], mut decode: impl FnMut(&[u8]) -> Option<T>) -> Result<Self, Error> {
         let mut reader = Reader::new("a dotted version vector set", bytes);
         let clock = VersionVector::read_from(&mut reader)?;
@@ -313,7 +307,7 @@ impl<T> DottedSet<T> {
         Ok(total)
     }
 
-    /// The dots of the values, one by one: what was claimed costs nothing before its values are there.
+    /// Yields the dots lazily, so that a claimed count allocates nothing before its values are read.
     fn dots(clock: &VersionVector, held: &[u64]) -> impl Iterator<Item = Dot> {
         let latest = |((actor, count), held): ((StoreId, u64), &u64)| {
             (count - held + 1..=count).filter_map(move |counter| Dot::new(actor, counter))
@@ -328,10 +322,10 @@ impl<T> DottedSet<T> {
         values: Vec<T>,
     ) -> Result<Self, &'static str> {
         if held.len() != clock.len() {
-            return Err("a count of values for each actor, and no more");
+            return Err("`held` must have one count per actor in `clock`");
         }
         if Self::total(&clock, held)? != values.len() {
-            return Err("another number of values than the actors have");
+            return Err("the length of `values` must equal the sum of `held`");
         }
         let values = Self::dots(&clock, held).zip(values).collect();
         Ok(Self { clock, values })

@@ -4,203 +4,237 @@ use quorate_core::{Outcome, StoreId, Time};
 
 use crate::HybridStamp;
 
-/// What can go wrong with a clock. Every call that returns one of these has changed nothing;
-/// [`commit_wait`](crate::BoundedClock::commit_wait) alone may have slept before.
+/// An error from a clock, vector, set or causal buffer.
+///
+/// The failed call changed nothing, although [`BoundedClock::commit_wait`](crate::BoundedClock::commit_wait) may have
+/// slept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A counter stands at its largest value. Reached by counting only after centuries; a counter that gets
-    /// here was restored from a damaged or forged state. Start a new actor, with a new `StoreId`.
-    #[error("the counter is exhausted")]
+    /// A counter is at its maximum. Normal counting takes centuries to get there, so the state is probably corrupt or
+    /// forged. Start a new actor with a new `StoreId`.
+    #[error("clock counter overflow: nothing changed; check for corrupt state and start a new actor")]
     Exhausted,
 
-    /// A Lamport stamp or a tree lies further ahead of the clock than one step may go, see
-    /// [`LamportClock::step_max`](crate::LamportClock::step_max) and
-    /// [`IntervalTreeClock::STEP_MAX`](crate::IntervalTreeClock::STEP_MAX). Its sender is broken or hostile, or
-    /// this clock has missed that many events: then start it again from a trusted stamp.
-    #[error("the received time {received} is beyond {limit}, the furthest that one step may go")]
+    /// A received timestamp is further ahead than [`LamportClock::step_max`](crate::LamportClock::step_max) or
+    /// [`IntervalTreeClock::STEP_MAX`](crate::IntervalTreeClock::STEP_MAX) allows. The sender is faulty, or this clock
+    /// missed that many events and must resume from a trusted timestamp.
+    #[error(
+        "logical time {received} rejected: the limit is {limit}; check the sender or resume from a trusted time"
+    )]
     StepTooFar {
-        /// The time of the refused stamp; of a tree, its most events anywhere.
+        /// The rejected time. For an interval tree clock, its highest event count.
         received: u64,
-        /// The largest that would have been taken.
+        /// The largest acceptable time.
         limit: u64,
     },
 
-    /// A hybrid stamp would move this clock further ahead of its wall clock than
-    /// [`HybridConfig::drift_max`](crate::HybridConfig::drift_max) allows. The sender's wall clock is ahead
-    /// or ours is behind. Drop the message, and look at the clocks of both machines.
-    #[error("the received stamp {received} is not below {limit}, the wall clock and the drift it may have")]
+    /// A received hybrid timestamp is further ahead of the local wall clock than
+    /// [`HybridConfig::drift_max`](crate::HybridConfig::drift_max) allows. Drop the message and check time
+    /// synchronisation on both machines.
+    #[doc(alias("clock skew"))]
+    #[error(
+        "timestamp {received} rejected: it must be below {limit} (local wall clock plus `drift_max`); \
+         check time synchronisation on both nodes"
+    )]
     Drift {
-        /// The refused stamp.
+        /// The rejected timestamp.
         received: HybridStamp,
-        /// The first stamp that is refused at this moment.
+        /// The local wall clock plus `drift_max`: the exclusive upper limit.
         limit: HybridStamp,
     },
 
-    /// The next stamp would pass the upper bound that is known to be durable. Propose a bound, persist it,
-    /// confirm it, and call again: [`HybridClock::propose_bound`](crate::HybridClock::propose_bound).
-    #[error("the stamp {wanted} is above {bound}, the bound that is durable")]
+    /// The next timestamp would exceed the persisted upper bound. Call
+    /// [`HybridClock::propose_bound`](crate::HybridClock::propose_bound), persist and confirm the proposal, then retry.
+    #[error(
+        "timestamp {wanted} not issued: it exceeds the persisted bound {bound}; \
+         call `propose_bound`, persist the proposal, then `confirm` it"
+    )]
     BoundReached {
-        /// The stamp that would have been given.
+        /// The timestamp that would have been issued.
         wanted: HybridStamp,
-        /// The largest that may be given.
+        /// The persisted upper bound.
         bound: HybridStamp,
     },
 
-    /// The wall clock is further beyond the durable bound than
-    /// [`HybridConfig::leap_max`](crate::HybridConfig::leap_max). Bounds never fall, so to follow a clock that is
-    /// wrong would spoil this node's stamps for as long as it was ahead. Set the clock right; or, if the node was
-    /// down or asleep that long, follow it by [`HybridClock::propose_leap`](crate::HybridClock::propose_leap).
-    #[error("the wall clock is at {wall}, too far beyond {bound}, the bound that is durable")]
+    /// The wall clock is more than [`HybridConfig::leap_max`](crate::HybridConfig::leap_max) past the persisted bound.
+    /// Bounds cannot decrease, so following a wrong clock would keep this node's timestamps in the future. Correct the
+    /// clock. If the node really was down that long, call
+    /// [`HybridClock::propose_leap`](crate::HybridClock::propose_leap).
+    #[error(
+        "no bound proposed: wall clock {wall} is more than `leap_max` past the persisted bound {bound}; \
+         correct the clock, or call `propose_leap` if it is right"
+    )]
     Leap {
-        /// Where the wall clock is.
+        /// The wall clock reading.
         wall: HybridStamp,
-        /// The largest stamp that may be given.
+        /// The persisted upper bound.
         bound: HybridStamp,
     },
 
-    /// The actor is retired, and can neither make events nor come back. Take a new `StoreId`. Of a vector or a set: it is
-    /// from before the actor was [settled](crate::Retired). Fetch the state anew.
-    #[error("the actor {actor} is retired")]
+    /// The actor is retired and cannot record events: use a new `StoreId`. Also returned for a vector or set that
+    /// predates the actor's [pruning](crate::Retired): fetch the current state from a peer.
+    #[error(
+        "operation rejected: actor {actor} is retired; use a new `StoreId`, or fetch current state from a peer"
+    )]
     Retired {
-        /// The actor.
+        /// The retired actor.
         actor: StoreId,
     },
 
-    /// The result would have more actors than the limit. Retire some, or find out who invents them.
-    #[error("more than {limit} actors")]
+    /// The result would exceed the actor limit. Retire and compact unused actors, or look for a peer that generates
+    /// spurious IDs.
+    #[error("operation rejected: more than {limit} actors; retire and compact unused actors")]
     TooManyActors {
-        /// The limit, an invariant of the type.
+        /// The maximum number of actors.
         limit: usize,
     },
 
-    /// The result would hold more concurrent values than the limit. Let a reader resolve them: read all, and
-    /// put one with their context.
-    #[error("more than {limit} concurrent values")]
+    /// The result would exceed the sibling limit. Read the siblings and write one resolved value with their context.
+    #[error(
+        "update rejected: more than {limit} concurrent values; read them and write one value with their context"
+    )]
     TooManySiblings {
-        /// The limit, an invariant of the type.
+        /// The maximum number of siblings.
         limit: usize,
     },
 
-    /// Somebody knows of more events of an actor than the actor itself has made: its state was lost or rolled
-    /// back, or two nodes use one `StoreId`. To go on would give old names to new events, which loses data in
-    /// silence. Wipe this node's state and let it rejoin with a new `StoreId`.
+    /// A received vector counts more events from an actor than that actor has recorded.
     ///
-    /// First be sure that the claim is true: whoever may send a vector, as a client with the context of a
-    /// [put](crate::DottedSet::put), can make one up. Then refuse the request, and nothing else.
-    #[error("the actor {actor} has made {known} events, but others have seen {claimed}")]
+    /// The actor's state was lost or rolled back, or two nodes share a `StoreId`. Continuing would reuse event IDs and
+    /// silently lose data. Wipe this node's state and rejoin with a new `StoreId`.
+    ///
+    /// Verify the claim before wiping anything. A sender can forge a vector, for example the context of a
+    /// [`DottedSet::put`](crate::DottedSet::put). In that case, only reject the request.
+    #[error(
+        "vector rejected: it counts {claimed} events from actor {actor}, which has recorded only {known}; \
+         check for rolled-back state, a duplicate `StoreId` or a forged vector"
+    )]
     ActorReused {
         /// The actor.
         actor: StoreId,
-        /// How many events it knows to have made.
+        /// The local event count.
         known: u64,
-        /// How many somebody else has seen.
+        /// The event count in the received vector.
         claimed: u64,
     },
 
-    /// Two interval tree clocks own the same part of the interval: one of them was copied instead of forked.
-    #[error("the two identities overlap")]
+    /// Two interval tree clocks have overlapping identities, because one was copied instead of forked.
+    #[error("join rejected: the clock identities overlap; create clocks with `fork` instead of copying them")]
     Overlap,
 
-    /// An interval tree clock without an identity (a `peek`, or an emptied one) can't make events.
-    #[error("the clock owns no part of the interval")]
+    /// An interval tree clock without an identity cannot record events. It came from `peek` or was consumed by `join`.
+    #[error("event not recorded: the interval tree clock has no identity; `fork` a clock that has one")]
     Anonymous,
 
-    /// An identity would have more levels than the limit. Fork a clock that owns more, or join some that are no
-    /// longer used.
-    #[error("a tree of more than {limit} levels")]
+    /// An identity tree would exceed the depth limit. Fork a clock with a larger share, or join unused clocks.
+    #[error(
+        "fork rejected: the identity tree would exceed {limit} levels; fork another clock or join unused ones"
+    )]
     TreeTooDeep {
-        /// The limit, an invariant of the type.
+        /// The maximum depth.
         limit: usize,
     },
 
-    /// An identity or a history would have more nodes than the limit, or leave its owner no room for an event. Join
-    /// clocks that are no longer used. If the received history is much larger than the group's, drop it: it was made up.
-    #[error("a tree of more than {limit} nodes")]
+    /// An identity or event tree would exceed the node limit, or have no room for a local event. Join unused clocks.
+    /// Discard a received history that is far larger than is normal for the group.
+    #[error("operation rejected: the interval tree would exceed {limit} nodes; join unused clocks")]
     TreeTooLarge {
-        /// The limit, an invariant of the type.
+        /// The maximum number of tree nodes.
         limit: usize,
     },
 
-    /// A field of a configuration is out of its range. Nothing was built.
-    #[error("config field `{field}`: {reason}")]
+    /// A configuration field is out of range.
+    #[error("invalid config field `{field}`: must be {reason}")]
     Config {
-        /// The field.
+        /// The field's name.
         field: &'static str,
-        /// The range it must lie in.
+        /// The valid range.
         reason: &'static str,
     },
 
-    /// As many messages wait for others in a causal buffer as may. Ask for what is
-    /// [missing](crate::CausalBuffer::missing) first, then for this message again.
-    #[error("{limit} messages wait for others already")]
+    /// The causal buffer's queue of waiting messages is full. Fetch the [missing](crate::CausalBuffer::missing)
+    /// messages, then retry this one.
+    #[error(
+        "causal buffer full: {limit} messages await dependencies; fetch those listed by `missing`, then retry"
+    )]
     TooManyWaiting {
         /// The limit, [`CausalConfig::waiting_max`](crate::CausalConfig::waiting_max).
         limit: usize,
     },
 
-    /// As many messages of a causal buffer are ready as may be. [Poll](crate::CausalBuffer::poll) them, and call
-    /// again.
-    #[error("{limit} messages are ready to be polled already")]
+    /// The causal buffer's ready queue is full. [Poll](crate::CausalBuffer::poll) it, then retry.
+    #[error("causal buffer full: the limit of {limit} ready messages is reached; call `poll`, then retry")]
     TooManyReady {
         /// The limit, [`CausalConfig::waiting_max`](crate::CausalConfig::waiting_max).
         limit: usize,
     },
 
-    /// An actor still has values in the set, or ready messages in the buffer, and so can't be retired or dropped.
-    /// Supersede or remove the values; poll the messages.
-    #[error("the actor {actor} still has something here")]
+    /// The actor cannot be retired or pruned while it has values in the set or ready messages in the buffer. Overwrite
+    /// or remove the values, or poll the messages.
+    #[error(
+        "operation rejected: actor {actor} still has values or ready messages; replace or poll them first"
+    )]
     ActorInUse {
         /// The actor.
         actor: StoreId,
     },
 
-    /// A causal message lies further ahead of what was delivered than
-    /// [`CausalConfig::ahead_max`](crate::CausalConfig::ahead_max). Transfer the state, then
-    /// [`advance`](crate::CausalBuffer::advance).
-    #[error("message {claimed} of {actor} is beyond {limit}, the furthest that is kept")]
+    /// A causal message is further ahead of local delivery than
+    /// [`CausalConfig::ahead_max`](crate::CausalConfig::ahead_max) allows. Transfer a peer's state, then call
+    /// [`CausalBuffer::advance`](crate::CausalBuffer::advance).
+    #[error(
+        "sequence number {claimed} of actor {actor} rejected: `ahead_max` allows up to {limit}; \
+         transfer a peer's state, then call `advance`"
+    )]
     TooFarAhead {
-        /// Whose message, or whose predecessor of it.
+        /// The sender of the message or of its dependency.
         actor: StoreId,
-        /// Which one.
+        /// The actor's sequence number in the message's clock.
         claimed: u64,
-        /// The furthest that is accepted now.
+        /// The highest sequence number currently accepted.
         limit: u64,
     },
 
-    /// Waiting until a moment is surely past would take longer than
-    /// [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max). The moment is not past.
-    #[error("{until} is surely past only after {wait:?}, and at most {limit:?} are waited")]
+    /// Commit wait would take longer than [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max). The timestamp is
+    /// not known to have passed.
+    #[error(
+        "commit wait for {until} incomplete: it needs {wait:?} but `wait_max` is {limit:?}; \
+         check the clock, then repeat the wait, not the write"
+    )]
     WaitTooLong {
-        /// The moment.
+        /// The awaited timestamp.
         until: Time,
-        /// How long it would take.
+        /// The remaining wait.
         wait: Duration,
-        /// How long is allowed.
+        /// The configured `wait_max`.
         limit: Duration,
     },
 
-    /// The time source stood still, or was set back, while commit-wait slept for as long as
-    /// [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max) allows. The moment is not past.
-    #[error("the clock stands still")]
+    /// Commit wait slept for [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max), but the time source stopped
+    /// or stepped back. The timestamp is not known to have passed.
+    #[error(
+        "commit wait incomplete: the clock stopped or stepped back; check it, then repeat the wait, not the write"
+    )]
     Stalled,
 
-    /// Bytes or text that are no valid form.
-    #[error("{what} is malformed at byte {offset}: {reason}")]
+    /// The bytes or text are not a valid encoding.
+    #[error("cannot decode {what} at byte {offset}: {reason}")]
     Malformed {
-        /// What was being read.
+        /// The kind of value being decoded.
         what: &'static str,
-        /// Where it went wrong.
+        /// The byte offset at which decoding failed.
         offset: usize,
-        /// How.
+        /// The defect found.
         reason: &'static str,
     },
 }
 
 impl Error {
-    /// [`Outcome::NotDone`], since a refused call has changed nothing; but [`Outcome::Unknown`] where
-    /// [commit-wait](crate::BoundedClock::commit_wait) has given up, since what it was to hold back is usually written by
-    /// then: don't write again, wait again.
+    /// Whether the failed operation took effect.
+    ///
+    /// Returns [`Outcome::Unknown`] for a failed [commit wait](crate::BoundedClock::commit_wait), because the caller
+    /// has usually written by then: repeat the wait, not the write. Otherwise returns [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::WaitTooLong { .. } | Self::Stalled => Outcome::Unknown,

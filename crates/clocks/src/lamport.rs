@@ -8,29 +8,29 @@ use crate::Error;
 use crate::sync::{Alone, Ordering};
 use crate::wire::Reader;
 
-/// A moment of logical time, and whose. Sixteen bytes.
+/// A Lamport timestamp: a logical time and a node ID, in 16 bytes.
 ///
-/// Stamps are ordered by time and then by node, so any two of one cluster are ordered, and an event comes
-/// after everything that could have caused it. The converse does not hold: see [`guide`](crate::guide).
+/// Timestamps are totally ordered by time, then by node. If one event happened before another, it has the smaller
+/// timestamp. The converse does not hold; see the [`guide`](crate::guide).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LamportStamp {
     /// The logical time; a node's first event has 1.
     pub time: u64,
-    /// The node, which orders stamps of the same time.
+    /// The issuing node, which breaks ties.
     pub node: NodeId,
 }
 
 impl LamportStamp {
-    /// Time and node, both big-endian: the bytes sort as the stamps do.
+    /// Encodes the time and node in big-endian bytes that sort like the timestamps.
     pub fn to_bytes(self) -> [u8; 16] {
         ((u128::from(self.time) << 64) | u128::from(self.node.get())).to_be_bytes()
     }
 
-    /// Reads [`to_bytes`](LamportStamp::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] unless there are sixteen bytes; any sixteen are a stamp.
+    /// [`Error::Malformed`] if the input is not 16 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a Lamport stamp", bytes);
         let stamp = Self { time: reader.u64()?, node: NodeId::new(reader.u64()?) };
@@ -39,7 +39,7 @@ impl LamportStamp {
     }
 }
 
-/// The time, an at sign and the node: `17@3`.
+/// Formats as `time@node`, such as `17@3`.
 impl fmt::Display for LamportStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.time, self.node)
@@ -52,10 +52,21 @@ impl fmt::Debug for LamportStamp {
     }
 }
 
-/// A node's logical clock, for one thread.
+/// A Lamport logical clock. Use [`SharedLamportClock`] to share one between threads.
 ///
-/// It forgets everything with the process: a node that numbers events across restarts keeps its last stamp
-/// and [resumes](LamportClock::resume) from it, or keeps the [clock](LamportClock::to_bytes).
+/// To continue after a restart, persist the last time for [`resume`](Self::resume), or the whole clock with
+/// [`to_bytes`](Self::to_bytes).
+///
+/// ```
+/// use quorate_clocks::{LamportClock, NodeId};
+///
+/// let mut sender = LamportClock::new(NodeId::new(1));
+/// let mut receiver = LamportClock::new(NodeId::new(2));
+/// let sent = sender.tick()?;
+/// assert!(receiver.receive(sent)? > sent);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("logical clock"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LamportClock {
     node: NodeId,
@@ -64,22 +75,21 @@ pub struct LamportClock {
 }
 
 impl LamportClock {
-    /// How far ahead a received stamp may lie unless said otherwise: 2⁴⁸ events. A peer must send 65,536 such
-    /// stamps, one after the other, to exhaust a clock.
+    /// The default for [`step_max`](Self::step_max): 2⁴⁸ events. Exhausting a clock takes 65,536 such steps.
     pub const STEP_MAX: u64 = 1 << 48;
 
-    /// A clock at zero.
+    /// Creates a clock at time zero.
     pub const fn new(node: NodeId) -> Self {
         Self::resume(node, 0)
     }
 
-    /// A clock that continues after `time`.
+    /// Creates a clock that continues after `time`.
     pub const fn resume(node: NodeId, time: u64) -> Self {
         Self { node, time, step_max: Self::STEP_MAX }
     }
 
-    /// Refuses stamps that lie more than `steps` ahead of the clock. A small bound keeps a broken peer from
-    /// using up the numbers, a large one lets a new node join an old cluster.
+    /// Sets how far ahead of the clock a received timestamp may be. A small limit stops a faulty peer from exhausting
+    /// the counter. A large one lets a new node join a long-running cluster.
     #[must_use]
     pub const fn step_max(mut self, steps: u64) -> Self {
         self.step_max = steps;
@@ -91,7 +101,7 @@ impl LamportClock {
         self.time
     }
 
-    /// Stamps an event: something local, or the sending of a message.
+    /// Issues a timestamp for a local or send event.
     ///
     /// # Errors
     ///
@@ -101,18 +111,17 @@ impl LamportClock {
         Ok(LamportStamp { time: self.time, node: self.node })
     }
 
-    /// Stamps the receipt of a message that was sent at `received`: later than that, and later than all
-    /// before it here.
+    /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones.
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] and [`Error::Exhausted`].
+    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or [`Error::Exhausted`].
     pub fn receive(&mut self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.time = step(self.time, received.time, self.step_max)?;
         Ok(LamportStamp { time: self.time, node: self.node })
     }
 
-    /// The latest stamp, sixteen bytes, and [`step_max`](LamportClock::step_max), eight, big-endian.
+    /// Encodes the last timestamp (16 bytes) and [`step_max`](Self::step_max) (8 bytes), big-endian.
     pub fn to_bytes(&self) -> [u8; 24] {
         let mut bytes = [0; 24];
         bytes[..16].copy_from_slice(&LamportStamp { time: self.time, node: self.node }.to_bytes());
@@ -120,11 +129,11 @@ impl LamportClock {
         bytes
     }
 
-    /// Reads [`to_bytes`](LamportClock::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] unless there are 24 bytes; any 24 are a clock.
+    /// [`Error::Malformed`] if the input is not 24 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a Lamport clock", bytes);
         let (time, node, step_max) = (reader.u64()?, NodeId::new(reader.u64()?), reader.u64()?);
@@ -133,11 +142,21 @@ impl LamportClock {
     }
 }
 
-/// A node's logical clock, shared by its threads without a lock.
+/// A lock-free Lamport clock that threads can share.
 ///
-/// No two calls, on whichever threads, return the same stamp; a thread that learned of a stamp from another
-/// one gets later ones. Otherwise as [`LamportClock`], which it can be made of and turned into: to keep it, or to
-/// send it somewhere.
+/// Each call returns a distinct timestamp. A thread that has seen another thread's timestamp gets greater ones. Convert
+/// to and from [`LamportClock`] to store or send the clock.
+///
+/// ```
+/// use quorate_clocks::{NodeId, SharedLamportClock};
+///
+/// let clock = SharedLamportClock::new(NodeId::new(1));
+/// std::thread::scope(|scope| {
+///     scope.spawn(|| clock.tick());
+///     scope.spawn(|| clock.tick());
+/// });
+/// assert_eq!(clock.time(), 2);
+/// ```
 #[derive(Debug)]
 pub struct SharedLamportClock {
     time: Alone,
@@ -146,17 +165,17 @@ pub struct SharedLamportClock {
 }
 
 impl SharedLamportClock {
-    /// A clock at zero.
+    /// Creates a clock at time zero.
     pub fn new(node: NodeId) -> Self {
         Self::resume(node, 0)
     }
 
-    /// A clock that continues after `time`.
+    /// Creates a clock that continues after `time`.
     pub fn resume(node: NodeId, time: u64) -> Self {
         Self { time: Alone::new(time), node, step_max: LamportClock::STEP_MAX }
     }
 
-    /// As [`LamportClock::step_max`].
+    /// Sets how far ahead a received timestamp may be; see [`LamportClock::step_max`].
     #[must_use]
     pub fn step_max(mut self, steps: u64) -> Self {
         self.step_max = steps;
@@ -168,20 +187,20 @@ impl SharedLamportClock {
         self.time.0.load(Ordering::Relaxed)
     }
 
-    /// As [`LamportClock::tick`].
+    /// Issues a timestamp for a local or send event.
     ///
     /// # Errors
     ///
-    /// [`Error::Exhausted`].
+    /// [`Error::Exhausted`] after 2⁶⁴ - 1 events.
     pub fn tick(&self) -> Result<LamportStamp, Error> {
         self.advance(|time| time.checked_add(1).ok_or(Error::Exhausted))
     }
 
-    /// As [`LamportClock::receive`].
+    /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones.
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] and [`Error::Exhausted`].
+    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or [`Error::Exhausted`].
     pub fn receive(&self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.advance(|time| step(time, received.time, self.step_max))
     }
@@ -206,7 +225,7 @@ impl From<LamportClock> for SharedLamportClock {
     }
 }
 
-/// The clock as it is at this moment.
+/// Takes a snapshot of the shared clock.
 impl From<&SharedLamportClock> for LamportClock {
     fn from(clock: &SharedLamportClock) -> Self {
         Self { node: clock.node, time: clock.time(), step_max: clock.step_max }

@@ -1,4 +1,45 @@
-#![doc = include_str!("../README.md")]
+//! Logical clocks for ordering events and detecting concurrent writes.
+//!
+//! ```
+//! use quorate_clocks::{Causality, HybridClock, HybridConfig, StoreId, VectorClock, WallSource};
+//!
+//! fn main() -> Result<(), quorate_clocks::Error> {
+//!     // Hybrid timestamps respect causality and stay close to wall-clock time.
+//!     let sender = HybridClock::new(WallSource::new(), HybridConfig::default());
+//!     let receiver = HybridClock::new(WallSource::new(), HybridConfig::default());
+//!     let sent = sender.now()?;
+//!     assert!(receiver.receive(sent)? > sent);
+//!
+//!     // Vector clocks also detect concurrency. Use a new StoreId for each new or wiped store.
+//!     let (mut a, mut b) = (VectorClock::new(StoreId::new(1)), VectorClock::new(StoreId::new(2)));
+//!     a.tick()?;
+//!     b.tick()?;
+//!     assert_eq!(b.compare(a.stamp()), Causality::Concurrent);
+//!     b.receive(a.stamp())?;
+//!     assert_eq!(b.compare(a.stamp()), Causality::After);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! | Task | Type |
+//! |---|---|
+//! | Totally order events | [`LamportClock`], [`SharedLamportClock`] |
+//! | Order events close to wall-clock time | [`HybridClock`] |
+//! | Detect concurrent events or versions | [`VectorClock`], [`VersionVector`], [`IntervalTreeClock`] |
+//! | Keep a key's concurrent values (siblings) | [`DottedSet`] |
+//! | Deliver broadcasts in causal order | [`CausalBuffer`] |
+//! | Wait until a timestamp has definitely passed | [`BoundedClock`] |
+//! | Test clock skew and backward steps | [`ManualSource`] |
+//!
+//! The [`guide`] compares Lamport and vector clocks. The caller stores and sends timestamps, and peers must be trusted.
+//!
+//! # Features
+//!
+//! - `std` (default): system time sources and `SystemTime` conversions. Without it the crate is `no_std` with `alloc`.
+//! - `serde`: serialization of timestamps, vectors, sets, messages and configs.
+//!
+//! The crate's `README.md` lists limits and guarantees, and `docs/design.md` explains the design.
+
 #![no_std]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -36,3 +77,7 @@ pub use source::{CachedSource, ManualSource, TimeSource};
 pub use source::{MonotonicSource, WallSource};
 pub use tree::IntervalTreeClock;
 pub use vector::{Causality, Retired, VectorClock, VersionVector};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -1,7 +1,7 @@
-//! serde, by way of the binary forms: whatever they refuse is refused here.
+//! serde support, built on the binary encodings and their validation.
 //!
-//! Formats for people (JSON) get hexadecimal text, other formats the bytes as they are. Sets and messages with a
-//! payload are structs, so that the payload is serialised by its own rules.
+//! Human-readable formats use hexadecimal text, and others use bytes. Sets and messages are structs, so that their
+//! payloads use their own serde implementations.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -45,11 +45,11 @@ macro_rules! by_bytes {
 }
 
 by_bytes!(deserialize_bytes: LamportStamp, LamportClock, Dot, Interval, Missing);
-// Of what can grow: `bytes` may come through a buffer of fixed size (4,096 bytes in ciborium), `byte_buf` costs an
-// allocation.
+// Variable-size types use `byte_buf`, which allocates. `bytes` may pass through a fixed buffer (4,096 bytes in
+// ciborium).
 by_bytes!(deserialize_byte_buf: VersionVector, VectorClock, Retired, IntervalTreeClock);
 
-/// The sorted text for people, the bytes otherwise.
+/// Uses the `Display` text in human-readable formats, and bytes otherwise.
 #[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
 impl Serialize for HybridStamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -91,8 +91,8 @@ fn unhex(text: &str) -> Result<Vec<u8>, Error> {
     text.as_bytes().chunks(2).enumerate().map(byte).collect()
 }
 
-/// Reads a value from its bytes or its text, whichever comes: what lies in a tagged, untagged or flattened type is read
-/// from a buffer of serde's, which holds the bytes of a binary format and calls itself one for people.
+/// Accepts both bytes and text. serde buffers tagged, untagged and flattened types, and its buffer claims to be
+/// human-readable even when it holds a binary format's bytes.
 struct Form<T> {
     bytes: fn(&[u8]) -> Result<T, Error>,
     text: fn(&str) -> Result<T, Error>,
@@ -118,7 +118,7 @@ impl<'de, T> Visitor<'de> for Form<T> {
         let mut bytes = Vec::new();
         while let Some(byte) = sequence.next_element()? {
             if bytes.len() == BYTES_MAX {
-                return Err(A::Error::custom("too many bytes"));
+                return Err(A::Error::custom(format_args!("encoded clock exceeds {BYTES_MAX} bytes")));
             }
             bytes.push(byte);
         }
@@ -188,12 +188,11 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for CausalMessage<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let MessageIn { dot, clock, payload } = MessageIn::deserialize(deserializer)?;
         let message = Self::new(dot.actor(), clock, payload).filter(|message| message.dot() == dot);
-        message.ok_or(D::Error::custom("the clock does not agree with the dot"))
+        message.ok_or(D::Error::custom("causal message's dot does not match its sender's clock entry"))
     }
 }
 
-/// A sequence that ends with an error when it is too long: for a type without size, a claimed length would
-/// otherwise cost time without bound.
+/// A length-limited sequence. With zero-sized elements, a claimed length would otherwise take unbounded time.
 struct Bounded<T>(Vec<T>);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Bounded<T> {
@@ -215,7 +214,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Elements<T> {
         let mut elements = Vec::new();
         while let Some(element) = sequence.next_element()? {
             if elements.len() == ELEMENTS_MAX {
-                return Err(A::Error::custom("too many elements"));
+                return Err(A::Error::custom(format_args!("dotted set exceeds {ELEMENTS_MAX} elements")));
             }
             elements.push(element);
         }
@@ -224,5 +223,5 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Elements<T> {
 }
 
 const ELEMENTS_MAX: usize = 65_535;
-// The largest of the forms: the clock of a vector of as many actors as there can be.
+// The largest encoding: a vector clock with the maximum number of actors.
 const BYTES_MAX: usize = 16 + 3 + 26 * ELEMENTS_MAX;

@@ -1,4 +1,4 @@
-//! Where the time comes from.
+//! Physical time sources.
 
 use alloc::boxed::Box;
 #[cfg(target_has_atomic = "ptr")]
@@ -10,26 +10,26 @@ use quorate_core::Time;
 
 use crate::sync::{Alone, Ordering};
 
-/// Tells the time, in nanoseconds since a start that is the source's own.
+/// A source of physical time, in nanoseconds since an epoch that the source defines.
 ///
-/// [`now`](TimeSource::now) never goes back for one source, whichever threads ask: a clock that is set back
-/// stands still until it has caught up. [`reading`](TimeSource::reading) is what the clock says, for users
-/// that clamp on their own, as [`HybridClock`](crate::HybridClock) does. Implement it for your own clock by
-/// `now` alone if that clock can't go back.
+/// [`now`](Self::now) must be monotonic across threads: after a backward step it holds its value until the clock
+/// catches up. [`reading`](Self::reading) is the raw value, for callers such as [`HybridClock`](crate::HybridClock)
+/// that handle steps themselves. A monotonic clock only needs to implement `now`.
 pub trait TimeSource {
-    /// The time, never earlier than any that this source has told before.
+    /// Returns the current time, no earlier than any previous result.
     fn now(&self) -> Time;
 
-    /// The time as the clock has it: it may be earlier than the last.
+    /// Returns the raw clock value, which may go backwards.
     fn reading(&self) -> Time {
         self.now()
     }
 }
 
-/// What the operating system says the date is: nanoseconds since the start of 1970 (UTC, leap seconds as the
-/// system treats them). A clock before 1970 reads zero.
+/// The system's wall clock, in nanoseconds since the Unix epoch.
 ///
-/// About 20 ns a reading, and 5 ns more for `now`, which clamps.
+/// Leap seconds follow the operating system. Dates before 1970 read as zero. `now` costs one atomic operation more than
+/// `reading`.
+#[doc(alias("wall clock", "system clock"))]
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct WallSource {
 
 #[cfg(feature = "std")]
 impl WallSource {
-    /// The system's wall clock.
+    /// Creates a source that reads the system's wall clock.
     pub fn new() -> Self {
         Self { latest: Alone::new(0) }
     }
@@ -84,9 +84,9 @@ fn wall() -> (u64, u64) {
     (since.as_secs(), u64::from(since.subsec_nanos()))
 }
 
-/// The operating system's steady clock: nanoseconds since the source was made. It can't be set.
+/// The system's monotonic clock, in nanoseconds since this source was created.
 ///
-/// Not a date: two sources, and two processes, have different starts.
+/// Each source has its own epoch, so readings from different sources are not comparable.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Clone, Debug)]
@@ -96,7 +96,7 @@ pub struct MonotonicSource {
 
 #[cfg(feature = "std")]
 impl MonotonicSource {
-    /// A source that reads zero now.
+    /// Creates a source that starts at zero.
     #[expect(clippy::disallowed_methods, reason = "this is where the steady clock enters")]
     pub fn new() -> Self {
         Self { start: std::time::Instant::now() }
@@ -117,16 +117,16 @@ impl TimeSource for MonotonicSource {
     }
 }
 
-/// A coarse copy of another clock: it stands still until somebody refreshes it. One load for `now` and for
-/// `reading` alike.
+/// A coarse clock that caches another source, so that a read costs one atomic load.
 ///
-/// Refresh it from a loop that runs anyway, or from a task with [`keep_fresh`](CachedSource::keep_fresh).
-/// What it tells is late by up to the time between two refreshes. So a hybrid clock over it lets that much less
-/// drift pass, and refuses every message of its peers if it isn't refreshed for as long as the drift bound; and the
-/// [error](crate::BoundedConfig::error) of a bounded clock over it must include that much more.
+/// Call [`refresh`](Self::refresh) from an existing loop, or spawn [`keep_fresh`](Self::keep_fresh). The value lags by
+/// up to the refresh interval. That lag reduces the skew that a hybrid clock tolerates, and once it reaches `drift_max`
+/// the clock rejects healthy peers. For a bounded clock, add the lag to
+/// [`BoundedConfig::error`](crate::BoundedConfig::error).
 ///
-/// The [reading](TimeSource::reading) follows the other clock backwards too, at the next refresh: a glitch by a day
-/// that is set right leaves nothing behind. [`now`](TimeSource::now) stands still meanwhile, as with every source.
+/// [`TimeSource::reading`] follows backward steps at the next refresh, so it recovers from a corrected jump.
+/// [`TimeSource::now`] stays monotonic.
+#[doc(alias("coarse clock"))]
 #[derive(Debug)]
 pub struct CachedSource {
     reading: Alone,
@@ -134,21 +134,20 @@ pub struct CachedSource {
 }
 
 impl CachedSource {
-    /// A copy of what `source` says now.
+    /// Caches the current reading of `source`.
     pub fn new(source: &impl TimeSource) -> Self {
         let reading = source.reading().as_nanos();
         Self { reading: Alone::new(reading), latest: Alone::new(reading) }
     }
 
-    /// Takes over what `source` reads now, and returns what [`now`](TimeSource::now) tells from here on: no
-    /// earlier than before, even if the reading is.
+    /// Caches a new reading of `source` and returns the new, monotonic value of [`TimeSource::now`].
     pub fn refresh(&self, source: &impl TimeSource) -> Time {
         let reading = source.reading();
         self.reading.0.store(reading.as_nanos(), Ordering::Relaxed);
         clamp(&self.latest, reading)
     }
 
-    /// Refreshes after every `tick`, until the future is dropped: spawn it on any runtime, with its timer.
+    /// Refreshes the cache after each `tick`. Spawn it on any runtime, with that runtime's timer.
     ///
     /// ```
     /// # use std::{sync::Arc, time::Duration};
@@ -164,7 +163,7 @@ impl CachedSource {
     ///
     /// # Cancel safety
     ///
-    /// Dropping it ends the refreshing and loses nothing. It never ends by itself.
+    /// Cancel safe. It runs until it is dropped.
     pub async fn keep_fresh<F: Future<Output = ()>>(
         &self,
         source: &impl TimeSource,
@@ -189,7 +188,19 @@ impl TimeSource for CachedSource {
     }
 }
 
-/// A clock that a test moves by hand, also backwards.
+/// A mock clock that tests can move forwards and backwards.
+///
+/// ```
+/// use quorate_clocks::{HybridClock, HybridConfig, ManualSource, Time};
+///
+/// let source = ManualSource::new(Time::from_millis(5_000));
+/// let clock = HybridClock::new(&source, HybridConfig::default());
+/// let before = clock.now()?;
+/// source.set(Time::from_millis(1_000)); // the wall clock steps back
+/// assert!(clock.now()? > before);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("mock clock"))]
 #[derive(Debug)]
 pub struct ManualSource {
     reading: Alone,
@@ -197,19 +208,18 @@ pub struct ManualSource {
 }
 
 impl ManualSource {
-    /// A clock that stands at `start`.
+    /// Creates a clock set to `start`.
     pub fn new(start: Time) -> Self {
         Self { reading: Alone::new(start.as_nanos()), latest: Alone::new(start.as_nanos()) }
     }
 
-    /// Sets the clock, forwards or backwards. [`now`](TimeSource::now) stands still while the reading lies
-    /// behind what was told before.
+    /// Sets the reading. After a backward step, [`TimeSource::now`] holds its value until the reading catches up.
     pub fn set(&self, reading: Time) {
         self.reading.0.store(reading.as_nanos(), Ordering::Relaxed);
         clamp(&self.latest, reading);
     }
 
-    /// Moves the clock forwards (saturating). Several threads add up.
+    /// Moves the clock forwards, saturating. Concurrent calls accumulate.
     pub fn advance(&self, by: Duration) {
         let moved = |reading| Time::from_nanos(reading) + by;
         let update = |reading| Some(moved(reading).as_nanos());

@@ -1,4 +1,4 @@
-//! The one atomic type of the crate, and the fence beside it: loom's under its model checker.
+//! Atomics, replaced by loom's during model checking.
 
 #[cfg(all(not(quorate_loom), target_has_atomic = "64"))]
 pub(crate) use core::sync::atomic::AtomicU64;
@@ -6,11 +6,11 @@ pub(crate) use core::sync::atomic::AtomicU64;
 pub(crate) use core::sync::atomic::{Ordering, fence};
 #[cfg(quorate_loom)]
 pub(crate) use loom::sync::atomic::{AtomicU64, Ordering, fence};
-// Most microcontrollers have none of 64 bits.
+// Most microcontrollers have no 64-bit atomics.
 #[cfg(all(not(quorate_loom), not(target_has_atomic = "64")))]
 pub(crate) use portable_atomic::AtomicU64;
 
-/// An atomic on cache lines of its own: what one thread writes all the time must not evict what others read.
+/// A cache-padded atomic, to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(128))]
 pub(crate) struct Alone(pub(crate) AtomicU64);

@@ -1,5 +1,5 @@
-//! Interval tree clocks (Almeida, Baquero and Fonte 2008, "Interval Tree Clocks: A Logical Clock for Dynamic
-//! Systems"). Trees lie flat, in preorder: a subtree is a slice, and no node is allocated on its own.
+//! Interval tree clocks (Almeida, Baquero and Fonte 2008, "Interval Tree Clocks: A Logical Clock for Dynamic Systems").
+//! Trees are flat arrays in preorder, so a subtree is a slice and nodes need no allocation.
 
 mod bits;
 mod clock;
@@ -8,7 +8,7 @@ mod identity;
 
 pub use clock::IntervalTreeClock;
 
-/// The most levels of a tree below its root, so that going through one needs a bounded stack.
+/// The maximum tree depth, which bounds stack use.
 const DEPTH_MAX: usize = 256;
-/// The most nodes of a tree, so that no peer can fill the memory.
+/// The maximum number of tree nodes, which bounds the memory that a peer can consume.
 const NODES_MAX: usize = 65_536;

@@ -6,7 +6,7 @@ use quorate_core::StoreId;
 
 use crate::Error;
 
-/// Reads a binary form and says where it goes wrong.
+/// A decoder that tracks its offset for error messages.
 pub(crate) struct Reader<'a> {
     what: &'static str,
     bytes: &'a [u8],
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
         Err(self.malformed("a number above 64 bits"))
     }
 
-    /// A count of things of which each takes at least `least` bytes, so that no claim can outgrow the input.
+    /// Reads an element count and checks that the input can hold that many elements of `least` bytes.
     pub(crate) fn count(&mut self, least: usize, limit: usize) -> Result<usize, Error> {
         let claimed = self.varint()?;
         match usize::try_from(claimed) {

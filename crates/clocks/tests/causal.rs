@@ -150,12 +150,18 @@ fn a_full_buffer_hands_messages_back_and_still_takes_what_it_waits_for() {
     let Refused { message, error } = receiver.receive(messages[3].clone()).expect_err("full");
     assert_eq!(message.payload, 4);
     assert_eq!(error, Error::TooManyWaiting { limit: 2 });
-    assert_eq!(error.to_string(), "2 messages wait for others already");
+    assert_eq!(
+        error.to_string(),
+        "causal buffer full: 2 messages await dependencies; fetch those listed by `missing`, then retry"
+    );
     assert_eq!(receiver.receive(messages[0].clone()).expect("ready"), Received::Ready);
     // Not polled: the next that is ready is refused, since as many are ready as may be.
     let Refused { error, .. } = receiver.receive(messages[3].clone()).expect_err("full");
     assert_eq!(error, Error::TooManyReady { limit: 2 });
-    assert_eq!(error.to_string(), "2 messages are ready to be polled already");
+    assert_eq!(
+        error.to_string(),
+        "causal buffer full: the limit of 2 ready messages is reached; call `poll`, then retry"
+    );
     assert_eq!(polled(&mut receiver), [1, 2, 3]);
     assert_eq!(receiver.receive(message).expect("room again"), Received::Ready);
 }

@@ -1,4 +1,4 @@
-//! States that are taken over.
+//! State transfer into a causal buffer.
 
 use alloc::vec::Vec;
 
@@ -8,21 +8,27 @@ use super::buffer::CausalBuffer;
 use crate::{Dot, Error, Retired, VersionVector};
 
 impl<T> CausalBuffer<T> {
-    /// Takes over the state of a peer, which holds the effects of all that the peer has
-    /// [`delivered`](CausalBuffer::delivered), together with its list of [`retired`](CausalBuffer::retired) actors; also on
-    /// a node that is new, or was away when actors were dropped. Actors that the peer has retired and not yet dropped are
-    /// retired here too, this node's own included, since the decision is part of the state.
+    /// Skips ahead after a state transfer from a peer.
     ///
-    /// Or, with an empty list, gives up on what can't be had any more, up to `delivered`. What waited only for that becomes
-    /// ready. What is covered itself is dropped, ready or waiting, since its effects are there already.
+    /// Pass the peer's [`delivered`](Self::delivered) vector and [`retired`](Self::retired) list that match the
+    /// application state you installed. This also works on a new node, or one that missed a compaction. Retirement
+    /// marks in `delivered` are adopted, including one for this node's own actor.
+    ///
+    /// To give up on unrecoverable messages instead, pass a vector that covers them and an empty list.
+    ///
+    /// In both cases, buffered messages that `delivered` covers are discarded. Messages that depended only on covered
+    /// ones become ready.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyReady`] if the ready messages that are not covered were not polled; [`Error::ActorReused`],
-    /// [`Error::TooManyActors`]. [`Error::Retired`] if the state is from before an actor was
-    /// [dropped](CausalBuffer::compact) here; if it has more of a retired actor while this buffer is
-    /// [frozen](CausalBuffer::freeze): compact first; or if this node has taken in more of an actor than there was when the
-    /// others dropped it: then start from the peer's state alone, as a new actor.
+    /// - [`Error::TooManyReady`] if too many uncovered messages are ready. Poll them first.
+    /// - [`Error::Retired`] if the state predates a local [`compact`](Self::compact).
+    /// - [`Error::Retired`] if this buffer is [frozen](Self::freeze) and the state has more messages from a retired
+    ///   actor. Compact first.
+    /// - [`Error::Retired`] if this node accepted more messages from an actor than its final count in `retired`.
+    ///   Restart from the peer's state alone, as a new actor.
+    /// - [`Error::ActorReused`] or [`Error::TooManyActors`].
+    #[doc(alias("state transfer"))]
     pub fn advance(&mut self, delivered: &VersionVector, retired: &Retired) -> Result<(), Error> {
         self.check_own(delivered)?;
         let more = |(_, last, _): (usize, Dot, u64)| last.actor();
@@ -43,7 +49,7 @@ impl<T> CausalBuffer<T> {
         self.go_on(reached, mine, list, delivered)
     }
 
-    /// Goes on from these vectors and this list, without the messages that are covered, or of actors in the list.
+    /// Installs the vectors and the list. Discards messages that are covered or come from listed actors.
     pub(super) fn go_on(
         &mut self,
         reached: VersionVector,
@@ -65,7 +71,7 @@ impl<T> CausalBuffer<T> {
         Ok(())
     }
 
-    /// Drops the waiting messages that don't stay, and what they lacked.
+    /// Discards the waiting messages that `stays` rejects, and their dependency records.
     pub(super) fn keep_waiting(&mut self, stays: impl Fn(Dot) -> bool) {
         self.waiting.retain(|dot, _| stays(*dot));
         self.lacking.retain(|_, queue| {

@@ -7,7 +7,7 @@ use super::message::CausalMessage;
 use super::received::{Received, Refused};
 use crate::{Dot, Error, Retired, VersionVector};
 
-/// How a causal buffer is built.
+/// The limits of a [`CausalBuffer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     feature = "serde",
@@ -15,16 +15,16 @@ use crate::{Dot, Error, Retired, VersionVector};
     serde(default, deny_unknown_fields)
 )]
 pub struct CausalConfig {
-    /// The most messages that wait for others; twice as many can be ready and not yet polled, however they
-    /// became so. From 1 on. Each costs its payload and its clock. Take the broadcasts of the group in the time it
-    /// takes to fetch a missing one; when it is full, a message is handed back.
+    /// The maximum number of messages waiting for dependencies, at least 1. Up to twice as many can be ready but not
+    /// yet polled. Each holds its payload and clock. A full buffer returns new messages to the caller, so allow for all
+    /// broadcasts made in the time it takes to fetch a missing one.
     pub waiting_max: usize,
-    /// How many broadcasts of one actor a message may be ahead of what was delivered; from 1 on. It bounds what
-    /// a peer can make this node ask for.
+    /// How far a message may be ahead of local delivery, in broadcasts per actor, at least 1. This limits how many
+    /// retransmissions a peer can make this node request.
     pub ahead_max: u64,
-    /// The most actors of the group, retired ones that are not yet [dropped](CausalBuffer::compact) included, and
-    /// of the clock of a message; from 1 to [`VersionVector::ACTORS_MAX`]. A waiting message costs up to 24 bytes
-    /// for each. Take twice the members that the group may ever have at once.
+    /// The maximum number of actors in the group and in a message's clock, from 1 to [`VersionVector::ACTORS_MAX`].
+    /// Retired actors count until they are [compacted](CausalBuffer::compact). A waiting message uses up to 24 bytes
+    /// per actor. Use twice the largest expected group size.
     pub actors_max: usize,
 }
 
@@ -35,53 +35,15 @@ impl Default for CausalConfig {
     }
 }
 
-/// Delivers broadcast messages in causal order: none before a message that its sender had delivered or sent
-/// before it.
+/// A causal broadcast buffer: holds each message until everything its sender had sent or delivered is delivered.
 ///
-/// Messages go in as the network brings them, late, twice or in any order, and come out of
-/// [`poll`](CausalBuffer::poll). It sends and asks for nothing: [`missing`](CausalBuffer::missing) says what to
-/// fetch. Concurrent messages may come in different orders on different nodes.
-///
-/// The group's actors need not be known beforehand. A broadcast of this node counts as delivered here at once.
-///
-/// # Restarts
-///
-/// Make [`delivered`](CausalBuffer::delivered) durable together with what the application has made of the polled
-/// messages, in one write, and [`resume`](CausalBuffer::resume) from it: then each message takes effect once. What
-/// waited or was ready and not polled is gone with the process and not counted, so it is taken in again when a
-/// peer sends it again: let the members tell each other what they have delivered from time to time.
-/// The vector must be durable before a broadcast that it counts is sent.
-///
-/// # Members that leave
-///
-/// Each node [retires](CausalBuffer::retire) them. That is all it takes, but they cost an entry in every clock until the
-/// members agree to drop them. Meanwhile the broadcasts of all others go on:
-///
-/// 1. Every member [freezes](CausalBuffer::freeze), and hands in its vector and its list of retired actors.
-/// 2. One merges the lists, [settles](Retired::settle) the vectors into the result, and gives it to all.
-/// 3. Each [compacts](CausalBuffer::compact) with it. An actor of which some had delivered more than others isn't in it:
-///    let them bring each other what they lack, as ever, and try again.
+/// Pass messages to [`receive`](Self::receive) in any order, duplicates included, and take them from
+/// [`poll`](Self::poll). The buffer does no I/O; [`missing`](Self::missing) lists the messages to fetch. Nodes may
+/// deliver concurrent messages in different orders. Members need not be known in advance. A node's own broadcast counts
+/// as delivered immediately.
 ///
 /// ```
-/// # use quorate_clocks::{CausalBuffer, CausalConfig, Retired};
-/// # use quorate_core::StoreId;
-/// # let new = |actor| CausalBuffer::<()>::new(StoreId::new(actor), CausalConfig::default());
-/// # let (mut a, mut b, gone) = (new(1)?, new(2)?, StoreId::new(3));
-/// a.retire(gone)?;
-/// b.retire(gone)?;
-/// let mut list = Retired::new();
-/// list.merge(a.retired())?;
-/// list.merge(b.retired())?;
-/// list.settle([a.freeze()?, b.freeze()?])?;
-/// assert_eq!((a.compact(&list)?, b.compact(&list)?), (1, 1));
-/// # Ok::<(), quorate_clocks::Error>(())
-/// ```
-///
-/// # Example
-///
-/// ```
-/// use quorate_clocks::{CausalBuffer, CausalConfig};
-/// use quorate_core::StoreId;
+/// use quorate_clocks::{CausalBuffer, CausalConfig, StoreId};
 /// let new = |actor| CausalBuffer::new(StoreId::new(actor), CausalConfig::default());
 /// let (mut a, mut b, mut c) = (new(1)?, new(2)?, new(3)?);
 /// let question = a.broadcast("who is there?")?;
@@ -99,45 +61,79 @@ impl Default for CausalConfig {
 /// # Ok::<(), quorate_clocks::Error>(())
 /// ```
 ///
+/// # Restarts
+///
+/// Persist [`delivered`](Self::delivered) atomically with the effects of the polled messages, and
+/// [`resume`](Self::resume) from it. Each message then takes effect once. Also persist the vector before sending a
+/// broadcast that it counts.
+///
+/// A crash loses buffered messages. They are accepted again when a peer resends them, so members should exchange their
+/// delivered vectors periodically.
+///
+/// # Members that leave
+///
+/// Each node calls [`retire`](Self::retire). The actor keeps an entry in each clock until the group prunes it as
+/// follows. Other actors can keep broadcasting meanwhile.
+///
+/// 1. Each member calls [`freeze`](Self::freeze) and sends its vector and [`retired`](Self::retired) list to a
+///    coordinator.
+/// 2. The coordinator merges the lists, calls [`Retired::settle`] with the vectors, and distributes the result.
+/// 3. Each member calls [`compact`](Self::compact) with it. An actor is left out if the members had delivered different
+///    numbers of its messages. In that case, exchange the missing messages and repeat.
+///
+/// ```
+/// # use quorate_clocks::{CausalBuffer, CausalConfig, Retired, StoreId};
+/// # let new = |actor| CausalBuffer::<()>::new(StoreId::new(actor), CausalConfig::default());
+/// # let (mut a, mut b, gone) = (new(1)?, new(2)?, StoreId::new(3));
+/// a.retire(gone)?;
+/// b.retire(gone)?;
+/// let mut list = Retired::new();
+/// list.merge(a.retired())?;
+/// list.merge(b.retired())?;
+/// list.settle([a.freeze()?, b.freeze()?])?;
+/// assert_eq!((a.compact(&list)?, b.compact(&list)?), (1, 1));
+/// # Ok::<(), quorate_clocks::Error>(())
+/// ```
+///
 /// # Cost
 ///
-/// A message that comes in order costs one pass over its clock and the delivered vector. One that waits is looked at
-/// again when what it lacks first is delivered, from there on: two passes in all, and for each actor that it waits for
-/// some logarithms. So a broadcast costs at most a few microseconds for each message that waits for it.
+/// An in-order message costs one pass over its clock and the delivered vector. A waiting message costs two passes, plus
+/// logarithmic work for each actor it waits for.
+#[doc(alias("causal broadcast", "causal delivery", "CBCAST"))]
 #[derive(Clone, Debug)]
 pub struct CausalBuffer<T> {
     actor: StoreId,
     pub(super) config: CausalConfig,
     // Counted when a message is polled, so that a restart in between loses none.
     pub(super) delivered: VersionVector,
-    // Counted when a message becomes ready, so that what depends on it can too. It has all actors of `delivered`,
-    // and together with the senders of what waits no more than fit.
+    // Counts ready messages too, so that their dependents can become ready. Has all actors of `delivered`. Together
+    // with the senders of waiting messages, it stays within `actors_max`.
     pub(super) reached: VersionVector,
     pub(super) ready: VecDeque<CausalMessage<T>>,
     pub(super) waiting: BTreeMap<Dot, CausalMessage<T>>,
-    // By actor, what each waiting message lacks first: one entry a message.
+    // The first unmet dependency of each waiting message, by actor.
     pub(super) lacking: BTreeMap<StoreId, BTreeSet<Lack>>,
     pub(super) retired: Retired,
-    // Whether nothing more is taken of those that `reached` has as retired.
+    // Whether messages from actors retired in `reached` are rejected.
     pub(super) frozen: bool,
 }
 
 impl<T> CausalBuffer<T> {
-    /// The buffer of a new actor: one whose [`StoreId`] was just drawn, because its state is new.
+    /// Creates the buffer of a new actor. The [`StoreId`] must not have been used before.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a field is out of range.
     pub fn new(actor: StoreId, config: CausalConfig) -> Result<Self, Error> {
         Self::resume(actor, VersionVector::new(), config)
     }
 
-    /// The buffer of an actor that has delivered before: what [`delivered`](CausalBuffer::delivered) said when it was
-    /// last made durable. It must count all its own broadcasts that anybody can have seen.
+    /// Restores a buffer from the last persisted [`delivered`](Self::delivered) vector. The vector must count all of
+    /// this actor's broadcasts that a peer may have seen.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`]; [`Error::TooManyActors`] if there are more than the configuration allows.
+    /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds `actors_max`.
     pub fn resume(actor: StoreId, delivered: VersionVector, config: CausalConfig) -> Result<Self, Error> {
         if config.waiting_max == 0 {
             return Err(Error::Config { field: "waiting_max", reason: "at least 1" });
@@ -156,12 +152,12 @@ impl<T> CausalBuffer<T> {
         Ok(Self { actor, config, delivered, reached, ready, waiting, lacking, retired, frozen: false })
     }
 
-    /// Stamps a message to be sent to all others. It comes after everything that was polled, and after this node's
-    /// broadcasts before it.
+    /// Creates a message for the caller to send to the other members. It depends on all polled messages and on this
+    /// node's earlier broadcasts.
     ///
     /// # Errors
     ///
-    /// Hands the payload back with [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
+    /// Returns the payload with [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
     pub fn broadcast(&mut self, payload: T) -> Result<CausalMessage<T>, Refused<T>> {
         match self.count_own() {
             Ok(dot) => Ok(CausalMessage { dot, clock: self.delivered.clone(), payload }),
@@ -169,15 +165,17 @@ impl<T> CausalBuffer<T> {
         }
     }
 
-    /// Takes a message in.
+    /// Buffers a message from a peer. Call [`poll`](Self::poll) afterwards.
     ///
     /// # Errors
     ///
-    /// Hands the message back with [`Error::TooManyWaiting`] if it would have to wait and there is no room;
-    /// [`Error::TooManyReady`] if it is ready and the ready ones were not polled; [`Error::TooFarAhead`];
-    /// [`Error::ActorReused`] if it knows of broadcasts of this actor that were never made; [`Error::TooManyActors`];
-    /// [`Error::Retired`] if its sender was [dropped](CausalBuffer::compact), or is retired while this buffer is
-    /// [frozen](CausalBuffer::freeze). Nothing has changed.
+    /// Leaves the buffer unchanged and returns the message with:
+    ///
+    /// - [`Error::TooManyWaiting`], [`Error::TooManyReady`], [`Error::TooFarAhead`] or [`Error::TooManyActors`] if it
+    ///   exceeds a limit of [`CausalConfig`].
+    /// - [`Error::ActorReused`] if it depends on broadcasts that this actor has not made.
+    /// - [`Error::Retired`] if its sender was [compacted](Self::compact), or is retired while the buffer is
+    ///   [frozen](Self::freeze).
     #[expect(clippy::result_large_err, reason = "the message is handed back as it came, without a box")]
     pub fn receive(&mut self, message: CausalMessage<T>) -> Result<Received, Refused<CausalMessage<T>>> {
         let dot = message.dot;
@@ -211,7 +209,7 @@ impl<T> CausalBuffer<T> {
         Ok(Received::Waiting)
     }
 
-    /// The next message in causal order, until there is none.
+    /// Delivers the next message in causal order, or returns `None` if none is ready.
     pub fn poll(&mut self) -> Option<CausalMessage<T>> {
         let message = self.ready.pop_front()?;
         let (actor, counter) = (message.dot.actor(), message.dot.counter());
@@ -219,18 +217,19 @@ impl<T> CausalBuffer<T> {
         Some(message)
     }
 
-    /// How many broadcasts of each actor were polled, or passed over by [`advance`](CausalBuffer::advance); this
-    /// node's own included. What is ready and was not polled doesn't count. Resume from this.
+    /// The number of broadcasts per actor that were polled, made by this node, or skipped by
+    /// [`advance`](Self::advance). Ready messages do not count until they are polled. Persist this vector for
+    /// [`resume`](Self::resume).
     pub const fn delivered(&self) -> &VersionVector {
         &self.delivered
     }
 
-    /// How many messages wait for others.
+    /// The number of messages waiting for dependencies.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Counts a broadcast of this node, and names it.
+    /// Counts a local broadcast and returns its dot.
     fn count_own(&mut self) -> Result<Dot, Error> {
         if self.retired.contains(self.actor) {
             return Err(Error::Retired { actor: self.actor });
@@ -243,7 +242,7 @@ impl<T> CausalBuffer<T> {
         Ok(dot)
     }
 
-    /// Whether a message may be taken in, and what it lacks first.
+    /// Validates a message and returns its first unmet dependency.
     fn check(&self, message: &CausalMessage<T>) -> Result<Option<Lack>, Error> {
         let (sender, clock) = (message.dot.actor(), &message.clock);
         if self.frozen && self.reached.is_retired(sender) {
@@ -291,7 +290,7 @@ impl<T> CausalBuffer<T> {
         self.ready.push_back(message);
     }
 
-    /// Looks again at what waited for events of these actors, and at what waits for those in turn.
+    /// Rechecks the messages that wait for these actors, then their dependents.
     pub(super) fn wake(&mut self, mut actors: Vec<StoreId>) {
         while let Some(actor) = actors.pop() {
             while let Some(Lack { message: dot, place, .. }) = self.take_met(actor) {
@@ -299,7 +298,7 @@ impl<T> CausalBuffer<T> {
                     debug_assert!(false, "an entry of `lacking` for each that waits, and no more");
                     continue;
                 };
-                // What lies before is met, and stays so.
+                // Dependencies before `place` are already met.
                 let mut rest = self.beyond(message, place);
                 let lacks = rest.find_map(|(place, last, reached)| Lack::of(dot, place, last, reached));
                 drop(rest);
@@ -313,7 +312,7 @@ impl<T> CausalBuffer<T> {
         }
     }
 
-    /// Takes out what a message lacked of `actor` and is reached now.
+    /// Removes one dependency on `actor` that is now met.
     fn take_met(&mut self, actor: StoreId) -> Option<Lack> {
         let reached = self.reached.get(actor);
         let queue = self.lacking.get_mut(&actor)?;
@@ -328,19 +327,18 @@ impl<T> CausalBuffer<T> {
     }
 }
 
-/// The first event that must be delivered before a message and is not.
+/// A message's first unmet dependency.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Lack {
     counter: u64,
     pub(super) message: Dot,
     actor: StoreId,
-    // Where the message's clock has the actor.
+    // The actor's index in the message's clock.
     place: usize,
 }
 
 impl Lack {
-    /// What the message lacks of an actor of which its clock counts `last`, and so many were reached. It doesn't wait for
-    /// itself.
+    /// The unmet dependency on the actor of `last`, if any. A message does not depend on itself.
     fn of(message: Dot, place: usize, last: Dot, reached: u64) -> Option<Self> {
         let counter = last.counter() - u64::from(last == message);
         (counter > reached).then_some(Self { counter, message, actor: last.actor(), place })

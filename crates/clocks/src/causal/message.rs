@@ -6,36 +6,35 @@ use quorate_core::StoreId;
 use crate::wire::{Reader, put_store, put_varint};
 use crate::{Dot, Error, VersionVector};
 
-/// A broadcast message with its causal past: how many broadcasts of each actor its sender had delivered, and
-/// sent, itself included.
+/// A broadcast payload with the vector timestamp that lists its causal dependencies.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct CausalMessage<T> {
     pub(super) dot: Dot,
     pub(super) clock: VersionVector,
-    /// What it says.
+    /// The application data.
     pub payload: T,
 }
 
 impl<T> CausalMessage<T> {
-    /// A message of `sender`; `None` if `clock` doesn't count it.
+    /// Creates a message, or returns `None` if `clock` has no event from `sender`.
     pub fn new(sender: StoreId, clock: VersionVector, payload: T) -> Option<Self> {
         let dot = Dot::new(sender, clock.get(sender))?;
         Some(Self { dot, clock, payload })
     }
 
-    /// Its name: the sender, and which of the sender's broadcasts it is.
+    /// The message ID: the sender and its sequence number.
     pub const fn dot(&self) -> Dot {
         self.dot
     }
 
-    /// Its causal past, itself included.
+    /// The broadcasts that the sender had delivered or sent, including this one.
     pub const fn clock(&self) -> &VersionVector {
         &self.clock
     }
 
-    /// The sender, sixteen bytes; the clock, as [`VersionVector::to_bytes`]; the payload behind its length.
+    /// Encodes the sender (16 bytes), the clock (as [`VersionVector::to_bytes`]) and the length-prefixed payload.
     ///
-    /// `encode` writes the payload; for bytes, `|payload, out| out.extend_from_slice(payload)`.
+    /// `encode` writes the payload. For raw bytes, use `|payload, out| out.extend_from_slice(payload)`.
     pub fn to_bytes(&self, encode: impl FnOnce(&T, &mut Vec<u8>)) -> Vec<u8> {
         let mut payload = Vec::new();
         encode(&self.payload, &mut payload);
@@ -47,11 +46,11 @@ impl<T> CausalMessage<T> {
         out
     }
 
-    /// Reads [`to_bytes`](CausalMessage::to_bytes) back; `decode` reads the payload, `None` if it is none.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). `decode` parses the payload.
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`].
+    /// [`Error::Malformed`] if the encoding is invalid or `decode` returns `None`.
     pub fn from_bytes(bytes: &[u8], decode: impl FnOnce(&[u8]) -> Option<T>) -> Result<Self, Error> {
         let mut reader = Reader::new("a causal message", bytes);
         let sender = reader.store()?;

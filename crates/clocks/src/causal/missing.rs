@@ -8,14 +8,14 @@ use crate::wire::Reader;
 use crate::{Dot, Error, VersionVector};
 
 impl<T> CausalBuffer<T> {
-    /// The most ranges of one answer of [`missing`](CausalBuffer::missing).
+    /// The maximum number of ranges that [`missing`](Self::missing) returns.
     pub const MISSING_MAX: usize = 65_535;
 
-    /// What the waiting messages wait for, and nobody has brought yet: ranges of broadcasts, by actor. Ask the
-    /// actors themselves, or anyone, for these; for the rest, if there are as many as
-    /// [`MISSING_MAX`](CausalBuffer::MISSING_MAX), when they have come.
+    /// Returns the ranges of broadcasts that waiting messages depend on and that have not arrived, sorted by actor.
     ///
-    /// Linear in the clocks of all waiting messages, and a logarithm for each actor that one waits for.
+    /// Request them from their senders or any other member. If the result has [`MISSING_MAX`](Self::MISSING_MAX)
+    /// ranges, call again after those arrive. The cost is linear in the clocks of the waiting messages, plus
+    /// logarithmic work per awaited actor.
     pub fn missing(&self) -> Vec<Missing> {
         // By actor, the first and the last that is needed and was not reached.
         let mut needed: BTreeMap<StoreId, (u64, u64)> = BTreeMap::new();
@@ -36,7 +36,7 @@ impl<T> CausalBuffer<T> {
         let mut missing = Vec::new();
         for (actor, (mut first, last)) in needed {
             let here = self.waiting.range(Dot::of(actor, first)..=Dot::of(actor, last));
-            // A last stop behind the range, to close the gap before it.
+            // A sentinel past the range closes the last gap.
             for stop in here.map(|(dot, _)| dot.counter()).chain([last + 1]) {
                 if missing.len() == Self::MISSING_MAX {
                     return missing;
@@ -51,19 +51,19 @@ impl<T> CausalBuffer<T> {
     }
 }
 
-/// Broadcasts of one actor that have not come, `first` and `last` included.
+/// An inclusive range of one actor's broadcasts that have not arrived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Missing {
-    /// Whose they are.
+    /// The sender.
     pub actor: StoreId,
-    /// The first one.
+    /// The first missing sequence number.
     pub first: u64,
-    /// The last one.
+    /// The last missing sequence number.
     pub last: u64,
 }
 
 impl Missing {
-    /// The actor, the first and the last, big-endian, 32 bytes.
+    /// Encodes `actor`, `first` and `last` in 32 big-endian bytes.
     pub fn to_bytes(self) -> [u8; 32] {
         let mut bytes = [0; 32];
         bytes[..16].copy_from_slice(&self.actor.get().to_be_bytes());
@@ -72,11 +72,11 @@ impl Missing {
         bytes
     }
 
-    /// Reads [`to_bytes`](Missing::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] for another length, and for a range that is empty or goes beyond 1 to 2⁶² - 1.
+    /// [`Error::Malformed`] if the input is not 32 bytes, or the range is empty or outside 1 to 2⁶² - 1.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a range of missing messages", bytes);
         let (actor, first, last) = (reader.store()?, reader.u64()?, reader.u64()?);

@@ -2,24 +2,24 @@ use core::fmt;
 
 use crate::Error;
 
-/// What became of a received message.
+/// The result of [`CausalBuffer::receive`](crate::CausalBuffer::receive).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Received {
-    /// It was delivered before, or waits already. It was dropped.
+    /// The message was already delivered or buffered, so this copy was discarded.
     Duplicate,
-    /// It waits for others.
+    /// The message is buffered until its dependencies arrive.
     Waiting,
-    /// It can be polled, and perhaps others with it.
+    /// The message can be polled, along with any that it unblocked.
     Ready,
 }
 
-/// A message that a causal buffer did not take, and why: a payload that was not broadcast, or a
-/// [`CausalMessage`](crate::CausalMessage) that was not received. With `?` the reason alone goes on.
+/// A payload or [`CausalMessage`](crate::CausalMessage) that a causal buffer rejected, with the reason. Converting it
+/// into [`Error`] drops the message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Refused<M> {
-    /// What was not taken, as it came.
+    /// The rejected value, unchanged.
     pub message: M,
-    /// Why.
+    /// The reason for the rejection.
     pub error: Error,
 }
 
@@ -31,7 +31,7 @@ impl<M> fmt::Debug for Refused<M> {
 
 impl<M> fmt::Display for Refused<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a message was refused: {}", self.error)
+        write!(f, "message rejected: {}", self.error)
     }
 }
 

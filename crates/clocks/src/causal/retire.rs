@@ -8,18 +8,19 @@ use super::buffer::CausalBuffer;
 use crate::{Error, Retired, VersionVector};
 
 impl<T> CausalBuffer<T> {
-    /// Marks `actor` as having left the group, for good. Broadcasts of it that are still under way are delivered as
-    /// ever, until this buffer is [frozen](CausalBuffer::freeze). The mark goes out with the clocks of this node's
-    /// broadcasts but isn't taken over from those of others, so that no message can retire anybody: let each node retire
-    /// the actor when it delivers the decision. Only [`advance`](CausalBuffer::advance) takes marks over, with the state
-    /// that they belong to.
+    /// Permanently marks `actor` as having left, and returns the number of its broadcasts
+    /// [`delivered`](Self::delivered) so far.
     ///
-    /// Its entry stays, and counts as an actor, until it can be [dropped](CausalBuffer::compact). Returns how many
-    /// of its broadcasts have been [delivered](CausalBuffer::delivered).
+    /// Its in-flight broadcasts are still delivered until [`freeze`](Self::freeze). Its entry counts towards the actor
+    /// limit until [`compact`](Self::compact).
+    ///
+    /// Each node must call this itself, for example when it delivers the decision to remove the member. Outgoing clocks
+    /// carry the mark, but receivers ignore it, so that a message cannot retire an actor. Only
+    /// [`advance`](Self::advance) adopts a peer's marks.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`] if the actor was unknown.
+    /// [`Error::TooManyActors`] if the actor is unknown and the buffer is at its actor limit.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
         // Dropped already, and so marked everywhere.
         if self.retired.contains(actor) {
@@ -34,16 +35,17 @@ impl<T> CausalBuffer<T> {
         Ok(count)
     }
 
-    /// Takes nothing more of retired actors until [`compact`](CausalBuffer::compact), and returns the
-    /// [delivered](CausalBuffer::delivered) vector to [settle](Retired::settle) on: what it says of them stays true until
-    /// then. What waits of them is dropped. All else goes on.
+    /// Stops accepting messages from retired actors until [`compact`](Self::compact), and returns the vector for
+    /// [`Retired::settle`].
     ///
-    /// Make the vector durable before it is handed in. A node that restarts or joins while others are frozen freezes too,
-    /// before it receives anything; and one that joins before the list is settled hands in its vector like all others.
+    /// Waiting messages from retired actors are discarded. Other actors are unaffected.
+    ///
+    /// Persist the vector before sending it to the coordinator. A node that restarts or joins while the group is frozen
+    /// must freeze before it receives anything. A node that joins before the list is settled must also send its vector.
     ///
     /// # Errors
     ///
-    /// [`Error::ActorInUse`] if a message of a retired actor is ready: poll it first.
+    /// [`Error::ActorInUse`] if a message from a retired actor is ready. Poll it first.
     pub fn freeze(&mut self) -> Result<&VersionVector, Error> {
         self.none_ready(|actor| self.reached.is_retired(actor))?;
         let reached = self.reached.clone();
@@ -52,21 +54,21 @@ impl<T> CausalBuffer<T> {
         Ok(&self.delivered)
     }
 
-    /// Drops the entries of actors that are [settled](Retired::settle): all members of the group were
-    /// [frozen](CausalBuffer::freeze), and had delivered the same broadcasts of them. Returns how many. From here on this
-    /// buffer is no more frozen, whoever is in the list: so a list that comes late, from an earlier round, must not be taken
-    /// while a new round is under way.
+    /// Prunes the entries of [settled](Retired::settle) actors, unfreezes the buffer and returns the number pruned.
     ///
-    /// What a message says of these actors is met from then on, and a message of one is refused; if one waits, it is
-    /// dropped, since nobody will ever deliver it. The list is kept in [`retired`](CausalBuffer::retired); store it with the
-    /// delivered vector, and call this again with it after [`resume`](CausalBuffer::resume).
+    /// Any list unfreezes the buffer, so do not apply a late list from an earlier round during a new round.
+    ///
+    /// Afterwards, dependencies on these actors count as met. Their waiting messages are discarded and new ones are
+    /// rejected. Persist [`retired`](Self::retired) with the delivered vector, and pass it to this method after
+    /// [`resume`](Self::resume).
     ///
     /// # Errors
     ///
-    /// [`Error::ActorInUse`] if a message of one is ready: poll it first; [`Error::TooManyReady`] if the ready messages were
-    /// not polled; [`Error::Retired`] if this node has one of them as alive, or with another count than its final one: it
-    /// was away or not frozen, and [takes over](CausalBuffer::advance) the state of a peer; [`Error::TooManyActors`] if the
-    /// list would grow beyond its limit.
+    /// - [`Error::ActorInUse`] if a message from a listed actor is ready, or [`Error::TooManyReady`] if the ready queue
+    ///   is full. Poll first.
+    /// - [`Error::Retired`] if a listed actor is active here or has a different count. This node missed the round and
+    ///   must [`advance`](Self::advance) to a peer's state.
+    /// - [`Error::TooManyActors`] if the list would exceed its limit.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         self.none_ready(|actor| retired.contains(actor))?;
         let (mut reached, mut delivered) = (self.reached.clone(), self.delivered.clone());
@@ -84,13 +86,13 @@ impl<T> CausalBuffer<T> {
         senders.find(|actor| of(*actor)).map_or(Ok(()), |actor| Err(Error::ActorInUse { actor }))
     }
 
-    /// The actors whose entries were dropped.
+    /// The actors whose entries were pruned by [`compact`](Self::compact) or [`advance`](Self::advance).
     pub const fn retired(&self) -> &Retired {
         &self.retired
     }
 
-    /// Whether a vector like `reached`, with `sender` and all whose messages wait, keeps within the limit. They are
-    /// counted when they come, so that nothing has to be dropped when they become ready.
+    /// Checks that `reached`, `sender` and the senders of waiting messages fit the actor limit. Counting them on
+    /// arrival means that no message has to be dropped when it becomes ready.
     pub(super) fn fits(&self, reached: &VersionVector, sender: Option<StoreId>) -> Result<(), Error> {
         let limit = self.config.actors_max;
         if reached.len() + self.waiting.len() < limit {

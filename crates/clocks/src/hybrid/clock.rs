@@ -4,7 +4,7 @@ use super::stamp::{HybridStamp, NANOS_A_MILLI};
 use crate::sync::{Alone, AtomicU64, Ordering};
 use crate::{Error, TimeSource};
 
-/// How a hybrid clock is built.
+/// The limits on clock skew and clock jumps for a [`HybridClock`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(
     feature = "serde",
@@ -12,21 +12,20 @@ use crate::{Error, TimeSource};
     serde(default, deny_unknown_fields)
 )]
 pub struct HybridConfig {
-    /// How far ahead of the local wall clock a received stamp may move the clock; whole milliseconds, rounded
-    /// up, and at least one, which a healthy peer needs. A received stamp that lies further ahead is refused, so
-    /// that a peer with a broken clock can't drag the cluster into the future, from where there is no way back.
+    /// The maximum clock skew: how far ahead of the local wall clock a received timestamp may move this clock. Rounded
+    /// up to whole milliseconds, and at least 1 ms. It stops a peer with a broken clock from irreversibly moving the
+    /// cluster into the future.
     ///
-    /// Take some ten times the error your time synchronisation reaches. Too small, and messages of a healthy
-    /// peer are refused when a clock is off; too large, and stamps can be that wrong. `Duration::MAX` turns the
-    /// bound off: for devices without a battery-backed clock, which may wake up in 1970.
+    /// Use about ten times your time synchronisation error. A small value rejects healthy peers; a large one lets
+    /// timestamps be wrong by that much. `Duration::MAX` disables the check, for devices without a battery-backed clock
+    /// that may boot in 1970.
+    #[doc(alias("max_offset", "max_delta"))]
     pub drift_max: Duration,
-    /// How far the wall clock may be beyond the bound of a [durable](HybridClock::durable) clock when the next one is
-    /// proposed; whole milliseconds, rounded up. Beyond that the jump is taken for an error of the wall clock,
-    /// which would otherwise be kept for good.
+    /// How far the wall clock may be past a [durable](HybridClock::durable) clock's bound when the next bound is
+    /// proposed. Rounded up to whole milliseconds. A larger jump is treated as a clock fault.
     ///
-    /// Take the longest time that the node is down or asleep without anybody looking at its clock. Too small, and
-    /// somebody has to say after a pause that the time is right; too large, and a jump up to that is followed.
-    /// `Duration::MAX` follows every jump.
+    /// Use the longest downtime after which the node should start unattended. A small value needs an operator after a
+    /// long outage; a large one accepts wrong jumps of that size. `Duration::MAX` disables the check.
     pub leap_max: Duration,
 }
 
@@ -37,18 +36,15 @@ impl Default for HybridConfig {
     }
 }
 
-/// A clock that stays close to the wall clock and never contradicts causality, shared by all threads of a node
-/// without a lock.
+/// A hybrid logical clock (HLC): timestamps that respect causality and stay close to wall-clock time.
 ///
-/// - Every stamp it gives is greater than all it gave before, on any thread, and greater than every stamp it
-///   has received: what happened after has the greater stamp.
-/// - The wall clock may step back or stand still: the counter goes on from the last stamp, and carries into
-///   the milliseconds when it is full. [`now`](HybridClock::now) never waits for it, and never fails by it. But
-///   what peers send is measured by the wall clock: one that was set back, or stands still, by more than
-///   `drift_max` makes [`receive`](HybridClock::receive) refuse healthy peers until it is right again.
-/// - A received stamp moves it ahead of the wall clock by at most
-///   [`drift_max`](HybridConfig::drift_max), counter included; what lies beyond is refused and moves nothing.
-/// - After a restart it repeats no stamp if it was made [`durable`](HybridClock::durable).
+/// - Each timestamp is greater than all that this clock issued or accepted before, on any thread.
+/// - If the wall clock stops or steps back, [`now`](Self::now) neither waits nor fails because of it. The logical
+///   counter continues and carries into the milliseconds.
+/// - [`receive`](Self::receive) rejects a timestamp that would move the clock more than [`HybridConfig::drift_max`]
+///   ahead of the wall clock, counter included. A node whose own clock is that far behind therefore rejects healthy
+///   peers.
+/// - A [`durable`](Self::durable) clock does not repeat timestamps after a restart.
 ///
 /// ```
 /// use quorate_clocks::{HybridClock, HybridConfig, WallSource};
@@ -62,12 +58,13 @@ impl Default for HybridConfig {
 /// # Ok::<(), quorate_clocks::Error>(())
 /// ```
 ///
-/// A stamp costs the reading of the source and one compare-and-swap.
+/// Threads share the clock without a lock. A timestamp costs one source reading and one compare-and-swap.
+#[doc(alias("HLC", "hybrid logical clock"))]
 #[derive(Debug)]
 pub struct HybridClock<S> {
     last: Alone,
-    // The largest stamp that may be given. One less than the largest number if nothing is persisted, so that
-    // the one comparison on the hot path also keeps the clock from running over.
+    // The largest timestamp that may be issued. `u64::MAX - 1` for a non-durable clock, so that one comparison on the
+    // hot path also prevents overflow.
     bound: AtomicU64,
     drift: u64,
     leap: u64,
@@ -75,25 +72,24 @@ pub struct HybridClock<S> {
 }
 
 impl<S: TimeSource> HybridClock<S> {
-    /// A clock over `source`, which counts from the start of 1970: [`WallSource`](crate::WallSource), or a
-    /// [`CachedSource`](crate::CachedSource) that is refreshed from it.
+    /// Creates a clock. `source` must count from the Unix epoch: use [`WallSource`](crate::WallSource) or a
+    /// [`CachedSource`](crate::CachedSource) of it.
     ///
-    /// It knows nothing of earlier runs of the process: if the wall clock was set back meanwhile, stamps can
-    /// come twice. [`durable`](HybridClock::durable) prevents that.
+    /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable) to prevent
+    /// that.
     pub fn new(source: S, config: HybridConfig) -> Self {
         Self::starting(source, config, 0, u64::MAX - 1)
     }
 
-    /// A clock that repeats no stamp of earlier runs. `persisted` is the largest bound that was ever
-    /// persisted, `None` in the first run of a node.
+    /// Creates a clock that stays monotonic across restarts by using a persisted upper bound.
     ///
-    /// It gives no stamp above a bound that is known to be durable, and so none at all before the first
-    /// [`propose_bound`](HybridClock::propose_bound) and [`confirm`](HybridClock::confirm). The next run starts above
-    /// the bound, and so ahead of the wall clock: by what was allowed for `ahead`, and the drift, less the time that
-    /// the node was down. Peers refuse stamps that far ahead. So after a restart wait for
-    /// [`lead`](HybridClock::lead), before the first bound is proposed; or keep `ahead` and this node's
-    /// [`drift_max`](HybridConfig::drift_max), taken together, below the `drift_max` of its peers. A lead beyond
-    /// `ahead` and the drift means that the wall clock was set back: set it right instead of waiting.
+    /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no timestamp
+    /// until you call [`propose_bound`](Self::propose_bound), persist the proposal and [`confirm`](Self::confirm) it.
+    ///
+    /// After a restart the clock starts above the old bound. It can lead the wall clock by the proposal's `ahead` plus
+    /// [`HybridConfig::drift_max`], minus the downtime, and peers may reject such timestamps. Either sleep for
+    /// [`lead`](Self::lead) before the first proposal, or keep `ahead + drift_max` below the peers' `drift_max`. A lead
+    /// above that sum means that the wall clock stepped back: correct it instead of waiting.
     ///
     /// ```
     /// # use core::time::Duration;
@@ -102,7 +98,7 @@ impl<S: TimeSource> HybridClock<S> {
     /// # fn store(_: HybridStamp) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
     /// # fn sleep(_: Duration) {}
     /// let clock = HybridClock::durable(WallSource::new(), HybridConfig::default(), load());
-    /// sleep(clock.lead()); // nothing in the first run, at most 1.5 s after a restart
+    /// sleep(clock.lead()); // zero on the first start, at most 1.5 s after a restart
     /// let proposal = clock.propose_bound(Duration::from_secs(1))?;
     /// store(proposal.stamp())?; // durable when this returns
     /// clock.confirm(proposal);
@@ -114,28 +110,43 @@ impl<S: TimeSource> HybridClock<S> {
         Self::starting(source, config, last, last)
     }
 
-    /// A stamp for an event: something local, or the sending of a message. Greater than all before.
+    /// Issues a timestamp for a local or send event, greater than all earlier ones.
     ///
     /// # Errors
     ///
-    /// [`Error::BoundReached`] for a durable clock; for others only [`Error::Exhausted`], in the year 10889.
+    /// [`Error::BoundReached`] if a durable clock needs a new bound, or [`Error::Exhausted`] at the end of the
+    /// timestamp range (the year 10889).
+    #[doc(alias("new_timestamp"))]
     #[inline]
     pub fn now(&self) -> Result<HybridStamp, Error> {
         self.advance(self.wall())
     }
 
-    /// A stamp for the receipt of a message that was sent at `received`: greater than that, and than all
-    /// before it here. Stamps from the past are welcome, however old.
+    /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones. Old timestamps are
+    /// accepted regardless of age.
     ///
     /// # Errors
     ///
-    /// [`Error::Drift`] if `received` would move the clock too far ahead of the wall clock: the sender's is ahead, or
-    /// this one behind; [`Error::BoundReached`] and [`Error::Exhausted`] as for [`now`](HybridClock::now). The clock has not
-    /// moved.
+    /// [`Error::Drift`] if `received` would move the clock too far ahead of the wall clock, or the errors of
+    /// [`now`](Self::now). The clock is unchanged.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use quorate_clocks::{Error, HybridClock, HybridConfig, HybridStamp, ManualSource, Time};
+    ///
+    /// let clock = HybridClock::new(ManualSource::new(Time::from_millis(1_000)), HybridConfig::default());
+    /// let slightly_ahead = HybridStamp::at(Time::from_millis(1_100));
+    /// assert!(clock.receive(slightly_ahead)? > slightly_ahead);
+    /// let far_ahead = HybridStamp::at(Time::from_millis(60_000));
+    /// assert!(matches!(clock.receive(far_ahead), Err(Error::Drift { .. })));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("update_with_timestamp"))]
     #[inline]
     pub fn receive(&self, received: HybridStamp) -> Result<HybridStamp, Error> {
         let wall = self.wall();
-        // The stamp given in return is one more, and must not be beyond the limit either.
+        // The returned timestamp is `received + 1`, which must also be within the limit.
         let limit = wall.saturating_add(self.drift);
         let received = received.as_u64();
         if received >= limit && received > self.last.0.load(Ordering::Relaxed) {
@@ -144,39 +155,36 @@ impl<S: TimeSource> HybridClock<S> {
         self.advance(wall.max(received.saturating_add(1)))
     }
 
-    /// The latest stamp that was given; the persisted bound, or zero, before the first.
+    /// The last timestamp issued. Before the first, the persisted bound or zero.
     pub fn last(&self) -> HybridStamp {
         HybridStamp::from_u64(self.last.0.load(Ordering::Relaxed))
     }
 
-    /// The largest stamp that may be given: what was confirmed as durable.
+    /// The largest timestamp that may be issued: the confirmed bound of a durable clock.
     pub fn bound(&self) -> HybridStamp {
         HybridStamp::from_u64(self.bound.load(Ordering::Acquire))
     }
 
-    /// How far the latest stamp, or the persisted bound before the first, lies ahead of the wall clock; zero if
-    /// it doesn't. More than the drift only after a restart, or when the wall clock was set back.
+    /// How far [`last`](Self::last) is ahead of the wall clock, or zero. It can exceed `drift_max` after a restart or a
+    /// backward clock step.
     pub fn lead(&self) -> Duration {
         self.last().time().since(self.source.reading())
     }
 
-    /// A bound that allows for stamps of the next `ahead` of wall time, beyond the drift that peers may bring in.
-    /// Persist it, then [confirm](HybridClock::confirm) it.
+    /// Proposes a new upper bound: the wall clock plus `drift_max` plus `ahead`. Persist it, then
+    /// [`confirm`](Self::confirm) it.
     ///
-    /// Do so before [`bound`](HybridClock::bound) is reached, say at half of `ahead`. A long `ahead` writes
-    /// seldom; the first stamps after a restart can lie that far in the future, and the drift. With a drift bound
-    /// of `Duration::MAX`, none is added: take an `ahead` that reaches what a peer has sent.
+    /// Renew before reaching [`bound`](Self::bound), for example every `ahead / 2`. A larger `ahead` means fewer writes
+    /// but a larger [`lead`](Self::lead) after a restart. If `drift_max` is `Duration::MAX`, it is not added, so
+    /// `ahead` must cover the timestamps that peers send.
     ///
-    /// It is measured from the wall clock, not from the last stamp: otherwise each restart would begin where the
-    /// last bound ended, and a node that restarts again and again would run off into the future. Where the clock
-    /// leads the wall clock by more than that, after a restart or a step back, the bound allows for four
-    /// milliseconds beyond the last stamp: 262,144 stamps.
+    /// The bound is based on the wall clock so that repeated restarts do not accumulate lead. It is at least 4 ms
+    /// (262,144 timestamps) past the last timestamp.
     ///
     /// # Errors
     ///
-    /// [`Error::Leap`] if the wall clock is further beyond the present bound than
-    /// [`leap_max`](HybridConfig::leap_max): it has jumped, or the node was down that long. In the first run there is
-    /// no bound to compare with, so look at the clock before a node's first start.
+    /// [`Error::Leap`] if the wall clock is more than [`HybridConfig::leap_max`] past the current bound. On a node's
+    /// first start there is no bound to compare with, so check its clock beforehand.
     pub fn propose_bound(&self, ahead: Duration) -> Result<BoundProposal, Error> {
         let (wall, bound) = (self.wall(), self.bound.load(Ordering::Acquire));
         if bound != 0 && wall.saturating_sub(bound) > self.leap {
@@ -188,21 +196,22 @@ impl<S: TimeSource> HybridClock<S> {
         Ok(self.propose(wall, ahead))
     }
 
-    /// As [`propose_bound`](HybridClock::propose_bound), however far the wall clock has leapt. For whoever knows that it
-    /// is right: a bound that was persisted while it was a year ahead keeps this node's stamps a year ahead.
+    /// Like [`propose_bound`](Self::propose_bound), without the check for a forward clock jump.
+    ///
+    /// Verify the wall clock first. A bound persisted a year ahead keeps this node's timestamps in the future for a
+    /// year.
     pub fn propose_leap(&self, ahead: Duration) -> BoundProposal {
         self.propose(self.wall(), ahead)
     }
 
-    /// Gives stamps up to the proposal from here on, which is durable now. Bounds never fall: confirming an
-    /// older proposal changes nothing.
+    /// Raises the bound to a proposal that the caller has persisted. Confirming a lower proposal has no effect.
     pub fn confirm(&self, durable: BoundProposal) {
         self.bound.fetch_max(durable.stamp.as_u64(), Ordering::AcqRel);
     }
 
     fn starting(source: S, config: HybridConfig, last: u64, bound: u64) -> Self {
         let (drift, leap) = (raw(config.drift_max).max(raw(Duration::from_millis(1))), raw(config.leap_max));
-        // A persisted bound at the very end, out of a damaged file, must not be given again and again.
+        // A corrupt bound of `u64::MAX` would otherwise be issued repeatedly.
         let bound = bound.min(u64::MAX - 1);
         Self { last: Alone::new(last), bound: AtomicU64::new(bound), drift, leap, source }
     }
@@ -252,9 +261,9 @@ impl<S: TimeSource> HybridClock<S> {
     }
 }
 
-/// An upper bound that is to be persisted: [`HybridClock::propose_bound`].
+/// An upper bound from [`HybridClock::propose_bound`] that must be persisted, then confirmed.
 ///
-/// It can't be copied, so that it is confirmed by whoever has persisted it.
+/// It is not `Clone`, so only the code that persists it can confirm it.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "persist its stamp, then confirm it"]
 pub struct BoundProposal {
@@ -262,7 +271,7 @@ pub struct BoundProposal {
 }
 
 impl BoundProposal {
-    /// What to persist: its eight [bytes](HybridStamp::to_bytes), in place of any smaller bound.
+    /// The bound to persist. Store its eight [bytes](HybridStamp::to_bytes), replacing any smaller bound.
     pub const fn stamp(&self) -> HybridStamp {
         self.stamp
     }

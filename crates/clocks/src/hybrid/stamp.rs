@@ -6,12 +6,10 @@ use quorate_core::Time;
 use crate::Error;
 use crate::wire::Reader;
 
-/// A moment of a hybrid clock: 48 bits of milliseconds since the start of 1970 and 16 bits of counter, in one
-/// `u64` that sorts as time. Eight bytes; good until the year 10889.
+/// A hybrid logical timestamp: 48 bits of Unix milliseconds and a 16-bit counter in one `u64`.
 ///
-/// Number, bytes and text all sort as the stamp does, so it serves as a database key as it is. It names no
-/// node: two nodes can give the same stamp, so put the node's id behind it where stamps must be unique in the
-/// cluster.
+/// The range ends in the year 10889. The integer, byte and text forms all sort like the timestamp, so each works as a
+/// database key. Two nodes can issue the same timestamp: append the node ID for cluster-wide uniqueness.
 ///
 /// ```
 /// use quorate_clocks::HybridStamp;
@@ -20,23 +18,24 @@ use crate::wire::Reader;
 /// assert_eq!("001700000000000.00007".parse(), Ok(stamp));
 /// assert!(stamp.next().expect("not the last") > stamp);
 /// ```
+#[doc(alias("timestamp"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct HybridStamp(u64);
 
 impl HybridStamp {
-    /// The start of 1970.
+    /// The Unix epoch.
     pub const ZERO: Self = Self(0);
-    /// The last one.
+    /// The largest timestamp.
     pub const MAX: Self = Self(u64::MAX);
     /// The largest number of milliseconds.
     pub const MILLIS_MAX: u64 = (1 << 48) - 1;
 
-    /// A stamp of its parts; `None` above [`MILLIS_MAX`](HybridStamp::MILLIS_MAX).
+    /// Creates a timestamp, or returns `None` if `millis` exceeds [`MILLIS_MAX`](Self::MILLIS_MAX).
     pub const fn new(millis: u64, counter: u16) -> Option<Self> {
         if millis > Self::MILLIS_MAX { None } else { Some(Self((millis << 16) | counter as u64)) }
     }
 
-    /// The stamp whose number is `bits`; every number is one.
+    /// The inverse of [`as_u64`](Self::as_u64). Any `u64` is valid.
     pub const fn from_u64(bits: u64) -> Self {
         Self(bits)
     }
@@ -46,18 +45,18 @@ impl HybridStamp {
         self.0
     }
 
-    /// Milliseconds since the start of 1970. As close to the wall clock as the drift bound says, and ahead of
-    /// it by a millisecond for every 65,536 stamps that one millisecond could not hold.
+    /// The physical part, in milliseconds since the Unix epoch. It can lead the wall clock by the allowed skew, plus 1
+    /// ms for each overflow of the 16-bit counter.
     pub const fn millis(self) -> u64 {
         self.0 >> 16
     }
 
-    /// The counter, which orders stamps of the same millisecond.
+    /// The logical counter, which orders timestamps within a millisecond.
     pub const fn counter(self) -> u16 {
         self.0 as u16
     }
 
-    /// The stamp right after this one: the counter carries into time. `None` after the last.
+    /// The next timestamp, or `None` at [`MAX`](Self::MAX). The counter carries into the milliseconds.
     pub const fn next(self) -> Option<Self> {
         match self.0.checked_add(1) {
             Some(bits) => Some(Self(bits)),
@@ -65,26 +64,26 @@ impl HybridStamp {
         }
     }
 
-    /// The first stamp of the millisecond that holds `time`, which counts from the start of 1970.
+    /// The first timestamp in the millisecond of `time`, measured from the Unix epoch.
     pub const fn at(time: Time) -> Self {
         Self((time.as_nanos() / NANOS_A_MILLI) << 16)
     }
 
-    /// Its millisecond as a moment since the start of 1970; [`Time::MAX`] from the year 2554 on.
+    /// The physical part as time since the Unix epoch. Saturates at [`Time::MAX`] in the year 2554.
     pub const fn time(self) -> Time {
         Time::from_millis(self.millis())
     }
 
-    /// Eight bytes, big-endian: they sort as the stamps do.
+    /// Encodes eight big-endian bytes that sort like the timestamps.
     pub const fn to_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
     }
 
-    /// Reads [`to_bytes`](HybridStamp::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] unless there are eight bytes; any eight are a stamp.
+    /// [`Error::Malformed`] if the input is not eight bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a hybrid stamp", bytes);
         let stamp = Self(reader.u64()?);
@@ -93,7 +92,7 @@ impl HybridStamp {
     }
 }
 
-/// The system time of the millisecond.
+/// Converts the physical part and discards the counter.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 impl From<HybridStamp> for std::time::SystemTime {
@@ -102,7 +101,7 @@ impl From<HybridStamp> for std::time::SystemTime {
     }
 }
 
-/// The first stamp of the millisecond; the first or last of all outside their range.
+/// Truncates to the millisecond. Saturates outside the timestamp range.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 impl From<std::time::SystemTime> for HybridStamp {
@@ -112,7 +111,7 @@ impl From<std::time::SystemTime> for HybridStamp {
     }
 }
 
-/// Fifteen digits of milliseconds, a point and five of counter: the texts sort as the stamps do.
+/// Formats as 15 digits of milliseconds, a dot and 5 digits of counter. The text sorts like the timestamps.
 impl fmt::Display for HybridStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:015}.{:05}", self.millis(), self.counter())
@@ -125,7 +124,7 @@ impl fmt::Debug for HybridStamp {
     }
 }
 
-/// Reads the form that `Display` writes, and no other.
+/// Parses exactly the `Display` format.
 impl FromStr for HybridStamp {
     type Err = Error;
 

@@ -1,4 +1,4 @@
-//! Bit by bit, highest first: the binary form of interval tree clocks.
+//! Bit streams, most significant bit first, for encoding interval tree clocks.
 
 use alloc::vec::Vec;
 
@@ -6,7 +6,7 @@ use crate::Error;
 
 pub(super) struct BitWriter {
     bytes: Vec<u8>,
-    // Of the last byte.
+    // Unused bits in the last byte.
     free: u32,
 }
 

@@ -7,11 +7,10 @@ use super::event::{Events, STEP_MAX};
 use super::identity::Identity;
 use crate::{Causality, Error};
 
-/// A clock for processes that come and go: identities are forked and joined without anybody who hands them
-/// out, and the clock shrinks again when they are joined.
+/// An interval tree clock (ITC): causality tracking for a changing set of processes, without assigned IDs.
 ///
-/// There is one [`seed`](IntervalTreeClock::seed). Every other clock is [forked](IntervalTreeClock::fork) from
-/// an existing one, and owns part of what that one owned.
+/// Create one [`seed`](Self::seed) per system and [`fork`](Self::fork) all other clocks from existing ones. When a
+/// process leaves, [`join`](Self::join) its clock into another, which lets the trees shrink.
 ///
 /// ```
 /// use quorate_clocks::{Causality, IntervalTreeClock};
@@ -20,30 +19,34 @@ use crate::{Causality, Error};
 /// a.event()?;
 /// b.event()?;
 /// assert_eq!(a.compare(&b), Causality::Concurrent);
-/// let message = b.peek(); // what is sent along
+/// let message = b.peek(); // attach this to a message
 /// a.merge(&message)?;
 /// a.event()?;
 /// assert_eq!(a.compare(&b), Causality::After);
-/// a.join(&mut b)?; // b is gone, and a owns all again
+/// a.join(&mut b)?; // b leaves, and a owns the whole interval again
 /// assert_eq!(a.to_string(), "1; (1, 1, 0)");
-/// a.event()?; // which also smooths the history over what it owns
+/// a.event()?; // an event also simplifies the history
 /// assert_eq!(a.to_string(), "1; 2");
 /// # Ok::<(), quorate_clocks::Error>(())
 /// ```
 ///
-/// Equality is that of identity and history; [`compare`](IntervalTreeClock::compare) looks at the history alone.
+/// `==` compares identity and history. [`compare`](Self::compare) uses only the history.
 ///
 /// # Cost
 ///
-/// 48 bytes, and on the heap 4 bytes for each node of the identity and 16 for each of the history. An event that
-/// needs no new node, and a merge that brings nothing new, allocate nothing. Every operation is linear in the
-/// nodes. Forking one clock again and again makes a chain, whose n-th fork has n levels: let all fork in turn, and join
-/// what is no longer used.
+/// 48 bytes, plus 4 heap bytes per identity node and 16 per history node. Operations are linear in the node count. An
+/// event that keeps the tree's shape and a merge that adds nothing do not allocate. Forking the same clock n times
+/// gives depth n, so spread forks across clocks and join unused ones.
 ///
-/// At most 256 levels and 65,536 nodes. Each call needs up to 200 bytes of stack a level in an optimised build, 50 KiB
-/// at the most, and eight times that without optimisation. A history that anybody has made up can fill a clock up to the
-/// limit. It goes on making events then, but takes in no others that need new nodes, until the owners of the crowded
-/// parts have made theirs: so refuse messages that are much longer than the group's own ever are.
+/// # Limits
+///
+/// A tree has at most 256 levels and 65,536 nodes. A call uses up to 200 bytes of stack per level (50 KiB in total) in
+/// an optimised build, and eight times that in a debug build.
+///
+/// A forged history can fill a clock to the node limit. The clock can still record events, but rejects merges that need
+/// new nodes until the owners of the fragmented parts record events. Reject messages that are far larger than is normal
+/// for the group.
+#[doc(alias("ITC"))]
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct IntervalTreeClock {
     id: Identity,
@@ -51,21 +54,22 @@ pub struct IntervalTreeClock {
 }
 
 impl IntervalTreeClock {
-    /// How many events anywhere a merge or a join may bring beyond what is known: 2⁴⁸. One message can't use up the
-    /// numbers: a peer must send 16,384 such, one after the other.
+    /// The most that one merge or join may raise the highest event count: 2⁴⁸. Exhausting a clock takes 16,384 such
+    /// steps.
     pub const STEP_MAX: u64 = STEP_MAX;
 
-    /// The first clock of a system; it owns everything. Make one only, ever.
+    /// Creates the first clock, which owns the whole identity interval. Call it only once per system.
     pub fn seed() -> Self {
         Self { id: Identity::all(), events: Events::none() }
     }
 
-    /// Gives half of what this clock owns to a new one with the same history. A clock without identity forks
-    /// into another without.
+    /// Splits this clock's identity and returns a new clock with the same history. Forking an anonymous clock gives
+    /// another anonymous clock.
     ///
     /// # Errors
     ///
-    /// [`Error::TreeTooDeep`] at 256 levels; [`Error::TreeTooLarge`] if one of the two would have no room for an event.
+    /// [`Error::TreeTooDeep`] at 256 levels, or [`Error::TreeTooLarge`] if either clock would have no room for an
+    /// event.
     pub fn fork(&mut self) -> Result<Self, Error> {
         let (mine, theirs) = self.id.split()?;
         self.events.check_room(&mine)?;
@@ -74,11 +78,11 @@ impl IntervalTreeClock {
         Ok(Self { id: theirs, events: self.events.clone() })
     }
 
-    /// Counts an event: something local, or the sending or receipt of a message.
+    /// Records a local, send or receive event.
     ///
     /// # Errors
     ///
-    /// [`Error::Anonymous`], [`Error::Exhausted`].
+    /// [`Error::Anonymous`] if the clock has no identity, or [`Error::Exhausted`].
     pub fn event(&mut self) -> Result<(), Error> {
         if self.id.is_none() {
             return Err(Error::Anonymous);
@@ -86,28 +90,29 @@ impl IntervalTreeClock {
         self.events.happen(&self.id)
     }
 
-    /// The history without identity: what a message carries, and what a version is stamped with.
+    /// Returns an anonymous copy of the history, to attach to a message or a version.
     #[must_use]
     pub fn peek(&self) -> Self {
         Self { id: Identity::none(), events: self.events.clone() }
     }
 
-    /// Adds the history of `other`, and leaves the identities alone. What a receiver does, before its event.
+    /// Merges the history of `other` without changing identities. On receiving a message, call this and then
+    /// [`event`](Self::event).
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] if `other` has more events than a step may bring; [`Error::TreeTooLarge`] if the two
-    /// together have too many nodes. Either also if no room would be left for an event of this clock.
+    /// [`Error::StepTooFar`] if `other` is more than [`STEP_MAX`](Self::STEP_MAX) ahead, or [`Error::TreeTooLarge`] if
+    /// the result has too many nodes. Either is also returned if the result would leave no room for a local event.
     pub fn merge(&mut self, other: &Self) -> Result<(), Error> {
         self.events.join(&other.events, &self.id)
     }
 
-    /// Takes over history and identity of `other`, which owns nothing from here on.
+    /// Absorbs the history and identity of `other`, which becomes anonymous.
     ///
     /// # Errors
     ///
-    /// [`Error::Overlap`] if both own the same part: a clock was copied, or restored twice.
-    /// [`Error::StepTooFar`], [`Error::TreeTooLarge`]. Both are as they were.
+    /// [`Error::Overlap`] if the identities overlap because a clock was copied or restored twice, or the errors of
+    /// [`merge`](Self::merge). Both clocks are unchanged.
     pub fn join(&mut self, other: &mut Self) -> Result<(), Error> {
         let id = self.id.sum(&other.id)?;
         self.events.join(&other.events, &id)?;
@@ -116,24 +121,26 @@ impl IntervalTreeClock {
         Ok(())
     }
 
-    /// Whether it owns nothing, and so can't make events.
+    /// Whether the clock has no identity and so cannot record events.
     pub fn is_anonymous(&self) -> bool {
         self.id.is_none()
     }
 
-    /// How the two histories relate.
+    /// Returns the causal order of this history relative to `other`.
     pub fn compare(&self, other: &Self) -> Causality {
         Causality::of(!other.events.within(&self.events), !self.events.within(&other.events))
     }
 
-    /// Whether everything in the history of `other` is known here: [`Causality::After`] or
-    /// [`Causality::Equal`], at half the cost.
+    /// Whether this history includes all of `other` ([`Causality::After`] or [`Causality::Equal`]). Costs half as much
+    /// as [`compare`](Self::compare).
     pub fn descends(&self, other: &Self) -> bool {
         other.events.within(&self.events)
     }
 
-    /// Identity and history bit by bit: one bit for an inner node, two for a leaf of the identity; two bits for a
-    /// node of the history that adds no events, and 2⌊log₂ n⌋ more for one that adds n. The seed takes one byte.
+    /// Encodes the identity and history as a bit stream. The seed takes one byte.
+    ///
+    /// An inner identity node takes one bit and a leaf two. A history node takes two bits if it adds no events, and
+    /// 2⌊log₂ n⌋ + 3 bits if it adds n.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bits = BitWriter::new();
         self.id.write_to(&mut bits);
@@ -141,11 +148,11 @@ impl IntervalTreeClock {
         bits.into_bytes()
     }
 
-    /// Reads [`to_bytes`](IntervalTreeClock::to_bytes) back. A clock has one form only.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). The encoding is canonical.
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`]: also for trees that are not in normal form, or too large, and for trailing bits.
+    /// [`Error::Malformed`] for invalid input, including trees that are too large or not normalised, and trailing bits.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut bits = BitReader::new(bytes);
         let clock = Self { id: Identity::read_from(&mut bits)?, events: Events::read_from(&mut bits)? };

@@ -8,14 +8,14 @@ use super::version::VersionVector;
 use crate::wire::{Reader, put_store};
 use crate::{Dot, Error};
 
-/// A process's vector clock: the vector, and who of it this is.
+/// A vector clock: one process's actor ID and its [`VersionVector`].
 ///
-/// Each event, a local one, a send or a receipt, ticks; a message carries [`stamp`](VectorClock::stamp). Two
-/// stamps then compare as the events do: before, after or concurrent.
+/// Call [`tick`](Self::tick) for a local or send event, attach [`stamp`](Self::stamp) to messages, and call
+/// [`receive`](Self::receive) when one arrives. Comparing two timestamps shows whether one event happened before the
+/// other or they are concurrent.
 ///
 /// ```
-/// use quorate_clocks::{Causality, VectorClock};
-/// use quorate_core::StoreId;
+/// use quorate_clocks::{Causality, StoreId, VectorClock};
 /// let mut a = VectorClock::new(StoreId::new(0xa));
 /// let mut b = VectorClock::new(StoreId::new(0xb));
 /// a.tick()?;
@@ -27,42 +27,42 @@ use crate::{Dot, Error};
 /// # Ok::<(), quorate_clocks::Error>(())
 /// ```
 ///
-/// 240 bytes, and the heap of a vector of more than eight actors.
+/// Uses 240 bytes, plus heap memory above eight actors.
 #[derive(Clone, Debug)]
 pub struct VectorClock {
     actor: StoreId,
-    // Where the own entry was last seen, so that a tick needs no search.
+    // The cached index of this actor's entry, so that a tick needs no search.
     place: usize,
     vector: VersionVector,
 }
 
 impl VectorClock {
-    /// The clock of a new actor: one whose [`StoreId`] was just drawn, because its state is new.
+    /// Creates the clock of a new actor. The [`StoreId`] must not have been used before.
     pub const fn new(actor: StoreId) -> Self {
         Self { actor, place: 0, vector: VersionVector::new() }
     }
 
-    /// The clock of an actor that has been running before. `vector` must hold all its events that anybody can
-    /// have seen: what was persisted before it was sent.
+    /// Restores a clock after a restart. `vector` must count all of this actor's events that a peer may have seen, so
+    /// persist it before sending.
     pub const fn resume(actor: StoreId, vector: VersionVector) -> Self {
         Self { actor, place: 0, vector }
     }
 
-    /// Whose clock it is.
+    /// The actor that owns this clock.
     pub const fn actor(&self) -> StoreId {
         self.actor
     }
 
-    /// The stamp of the latest event.
+    /// The vector timestamp of the latest event.
     pub const fn stamp(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// Counts an event and names it; [`stamp`](VectorClock::stamp) is its stamp then.
+    /// Records a local or send event and returns its ID.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`], [`Error::Exhausted`], [`Error::TooManyActors`].
+    /// [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
     #[inline]
     pub fn tick(&mut self) -> Result<Dot, Error> {
         if self.vector.0.actors().get(self.place) == Some(&self.actor.get()) {
@@ -71,13 +71,15 @@ impl VectorClock {
         self.seek_and_tick()
     }
 
-    /// Counts the receipt of a message with this stamp.
+    /// Merges a received timestamp, records the receive event and returns its ID.
     ///
     /// # Errors
     ///
-    /// [`Error::ActorReused`] if the message knows of events of this actor that it hasn't made: its state was
-    /// rolled back, or its `StoreId` is used twice. [`Error::Retired`] too if the message says that this actor
-    /// is; [`Error::Exhausted`] and [`Error::TooManyActors`]. Nothing was merged then.
+    /// The clock is unchanged on error.
+    ///
+    /// - [`Error::ActorReused`] if `stamp` counts events that this actor has not recorded.
+    /// - [`Error::Retired`] if either vector marks this actor as retired.
+    /// - [`Error::Exhausted`] or [`Error::TooManyActors`].
     pub fn receive(&mut self, stamp: &VersionVector) -> Result<Dot, Error> {
         self.vector.vouch(self.actor, stamp)?;
         if stamp.is_retired(self.actor) || self.vector.is_retired(self.actor) {
@@ -95,27 +97,29 @@ impl VectorClock {
         self.tick()
     }
 
-    /// How the latest event here relates to the one with this stamp.
+    /// Returns the causal order of the latest local event relative to `stamp`.
     pub fn compare(&self, stamp: &VersionVector) -> Causality {
         self.vector.compare(stamp)
     }
 
-    /// Marks `actor` as retired, as [`VersionVector::retire`] does; a clock that retires its own makes no more events.
+    /// Marks `actor` as retired; see [`VersionVector::retire`]. A clock that retires its own actor cannot record more
+    /// events.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`] if the actor was unknown.
+    /// [`Error::TooManyActors`] if the actor is unknown and the vector is full.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
         self.vector.retire(actor)
     }
 
-    /// Drops the entries of actors that are settled, as [`Retired::compact`] does, once every node [has the
-    /// list](Retired#the-list-goes-first). From then on a stamp that comes from outside is compacted by the same list
-    /// before it is [received](VectorClock::receive).
+    /// Prunes the entries of settled actors and returns the number pruned.
+    ///
+    /// [Distribute the list](Retired#distribute-the-list-first) to all nodes first. Afterwards, pass incoming
+    /// timestamps through [`Retired::compact`] before [`receive`](Self::receive).
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if this clock's own actor is among them, or it is [from before](Retired::admit) one was settled.
+    /// [`Error::Retired`] if this clock's own actor is listed, or the clock [predates](Retired::admit) the settlement.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         if retired.contains(self.actor) {
             return Err(Error::Retired { actor: self.actor });
@@ -123,8 +127,8 @@ impl VectorClock {
         retired.compact(&mut self.vector)
     }
 
-    /// The actor, sixteen bytes, and the vector, as [`VersionVector::to_bytes`]. Make it durable before a stamp
-    /// that it counts is sent.
+    /// Encodes the actor (16 bytes) and the vector (as [`VersionVector::to_bytes`]). Persist this before sending the
+    /// current timestamp.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_store(&mut out, self.actor);
@@ -132,11 +136,11 @@ impl VectorClock {
         out
     }
 
-    /// Reads [`to_bytes`](VectorClock::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`].
+    /// [`Error::Malformed`] if the encoding is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a vector clock", bytes);
         let (actor, vector) = (reader.store()?, VersionVector::read_from(&mut reader)?);

@@ -2,22 +2,23 @@ use core::cmp::Ordering;
 
 use super::entries::{COUNT_MAX, Count, Entries, INLINE, Inline, RETIRED};
 
-/// How two events, or two versions, relate.
+/// The happened-before relation between two events or versions.
+#[doc(alias("happened before", "happens before"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum Causality {
-    /// They are the same.
+    /// Both have the same causal history.
     Equal,
     /// The first happened before the second and may have caused it.
     Before,
     /// The first happened after the second.
     After,
-    /// Neither could know of the other.
+    /// Neither happened before the other.
     Concurrent,
 }
 
 impl Causality {
-    /// The relation as an order, `None` for concurrent.
+    /// Converts to an [`Ordering`], or `None` if concurrent.
     pub const fn ordering(self) -> Option<Ordering> {
         match self {
             Self::Before => Some(Ordering::Less),
@@ -27,7 +28,7 @@ impl Causality {
         }
     }
 
-    /// The relation seen from the other side.
+    /// Swaps `Before` and `After`.
     #[must_use]
     pub const fn reverse(self) -> Self {
         match self {
@@ -37,7 +38,7 @@ impl Causality {
         }
     }
 
-    /// The relation of wholes whose parts relate like this and like `other`.
+    /// Combines the relations of two disjoint parts of a vector.
     const fn and(self, other: Self) -> Self {
         let (bits, other) = (self as u8, other as u8);
         Self::of((bits | other) & 1 != 0, (bits | other) & 2 != 0)
@@ -47,7 +48,7 @@ impl Causality {
     /// (`greater`), both or neither. Its number has a bit for each.
     #[inline]
     pub(crate) const fn of(less: bool, greater: bool) -> Self {
-        // By its number, which costs no branch that a processor could mistake.
+        // Matching on the discriminant compiles without branches.
         match less as u8 | (greater as u8) << 1 {
             0 => Self::Equal,
             1 => Self::Before,
@@ -80,7 +81,7 @@ fn same_counts<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> bool {
     (0..N).step_by(FEW).all(|start| a.counts[start..start + FEW] == b.counts[start..start + FEW])
 }
 
-/// `None` if they have different actors. Without branches for each, which the compiler does with vector registers.
+/// Returns `None` if the actors differ. Has no per-entry branch, so the compiler vectorises it.
 #[inline]
 fn compare_few<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> Option<Causality> {
     if !same_few::<N>(a, b) {
@@ -92,7 +93,7 @@ fn compare_few<const N: usize>(a: Inline<'_>, b: Inline<'_>) -> Option<Causality
     Some(differ_few::<N>(a.counts, b.counts))
 }
 
-/// Apart from those who look for equal ones, which then need no register saved.
+/// Not inlined, so that the fast path for equal vectors saves no registers.
 #[inline(never)]
 fn differ_few<const N: usize>(a: &[Count; INLINE], b: &[Count; INLINE]) -> Causality {
     let (mut below, mut above, mut bits) = (0u64, 0u64, 0u64);
@@ -178,7 +179,7 @@ fn compare_counts(a: &[Count], b: &[Count]) -> Causality {
 fn walk(a: &Entries, b: &Entries, start: usize) -> Causality {
     let (a_actors, b_actors, a_counts, b_counts) = (a.actors(), b.actors(), a.counts(), b.counts());
     let (mut i, mut j) = (start, start);
-    // Whoever has more actors has one that the other lacks.
+    // The longer vector has an actor that the other lacks.
     let (mut less, mut greater) = (a_actors.len() < b_actors.len(), a_actors.len() > b_actors.len());
     while i < a_actors.len() && j < b_actors.len() && !(less && greater) {
         match a_actors[i].cmp(&b_actors[j]) {

@@ -14,8 +14,7 @@ pub(crate) struct Entries(Repr);
 
 #[derive(Clone)]
 enum Repr {
-    // Zeros behind the last entry, so that places beyond it can be compared too: a loop of a fixed length takes
-    // less time than one that stops where it should.
+    // Zero-padded, because a fixed-length loop is faster than one that stops at `len`.
     Inline { len: usize, actors: [u128; INLINE], counts: [Count; INLINE] },
     Heap { actors: Vec<u128>, counts: Vec<Count> },
 }

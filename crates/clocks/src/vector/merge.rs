@@ -1,4 +1,4 @@
-//! Merging vectors of the same actors, which is what nearly every merge is.
+//! The fast path for merging vectors that have the same actors.
 
 use super::compare::{FEW, join};
 use super::entries::{Count, Entries, INLINE, Inline, RETIRED};

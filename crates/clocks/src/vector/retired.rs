@@ -9,82 +9,99 @@ use super::version::VersionVector;
 use crate::wire::Reader;
 use crate::{DottedSet, Error};
 
-/// The retired actors whose entries have been dropped, with their final counts: what makes it safe to drop them.
+/// A list of retired actors and their final counts, used to prune version vectors safely.
 ///
-/// An entry can't be pruned by age or size: a version without it looks older than, or concurrent to, one that
-/// still has it, and data is lost or comes back. It can go once every copy of the vector has the retirement and
-/// the same count, for then all of them lose the same and their order stays.
-/// [`settle`](Retired::settle) looks for that, [`compact`](Retired::compact) drops the entries, and
-/// [`admit`](Retired::admit) keeps out a vector that has another count, of a node that was away or from a backup.
-/// [`DottedSet::compact`] and [`CausalBuffer::compact`](crate::CausalBuffer::compact) do both for the vectors within.
+/// Pruning by age or size makes a version look older than, or concurrent with, an unpruned one, which loses or
+/// resurrects data. Pruning preserves order only when all copies have the retirement mark and the same count.
+/// [`settle`](Self::settle) finds such actors, [`compact`](Self::compact) prunes them, and [`admit`](Self::admit)
+/// rejects stale vectors. [`DottedSet::compact`] and [`CausalBuffer::compact`](crate::CausalBuffer::compact) check and
+/// prune their own vectors.
 ///
-/// # The list goes first
+/// # Distribute the list first
 ///
-/// To a node without the list, a vector whose entries were dropped looks older than it is, or concurrent to those it
-/// follows. So take two steps, except in a causal group, whose members
-/// [freeze](crate::CausalBuffer#members-that-leave) instead:
+/// A node without the list misorders pruned vectors, so prune in two phases. (Causal buffers
+/// [freeze](crate::CausalBuffer#members-that-leave) instead.)
 ///
-/// 1. Settle, and give the list to every node. Whoever has it compares only copies that it has
-///    [compacted](Retired::compact), of its own vectors and of those that come in; but keeps and sends them with all
-///    entries.
-/// 2. When every node has stored the list, and not before, each drops the entries of what it keeps and sends.
+/// 1. Settle, and send the list to all nodes. A node that has it compares compacted copies of local and incoming
+///    vectors, but still stores and sends the full vectors.
+/// 2. After all nodes have persisted the list, each prunes the vectors that it stores and sends.
 ///
-/// # Afterwards
+/// # After pruning
 ///
-/// A vector from before the actor's first event can't be kept out: it looks like one whose entry was dropped. So a node
-/// whose copy was not there when the actor was settled fetches the state anew, and so does one from a backup.
+/// Only this list still records the retirement. Keep it as long as the data, check incoming vectors against it, and do
+/// not record events for an actor that it [`contains`](Self::contains). A causal buffer makes these checks itself.
 ///
-/// Once its entries are dropped, a vector or a set no longer knows that an actor is retired: this list does. So keep
-/// it as long as the data, let every vector from outside pass it, and let no actor count that it
-/// [contains](Retired::contains). A causal buffer does that by itself.
+/// A vector from before the actor's first event looks like a pruned one and cannot be rejected. A node that missed the
+/// settlement or was restored from backup must therefore fetch fresh state.
 ///
-/// A list belongs to one vector, or to those that count the same events, as the stamps of a group do; or to
-/// [sets](Retired::settle_sets), and then to no other vectors than their contexts. It is meant for vectors of which all
-/// copies can be gathered. Where copies are in clients' hands, leave the entries: a marked one costs 24 bytes.
+/// # Limits
 ///
-/// It takes as much as a [`VersionVector`] of these actors, of which there are at most
-/// [`ACTORS_MAX`](Retired::ACTORS_MAX).
+/// A list applies either to vectors that count the same events or to [sets](Self::settle_sets) and their contexts. You
+/// must be able to collect all copies. If clients hold copies, keep the retired entries, at 24 bytes each. The list
+/// uses as much memory as a [`VersionVector`] and holds at most [`ACTORS_MAX`](Self::ACTORS_MAX) actors.
+///
+/// # Example
+///
+/// ```
+/// use quorate_clocks::{Retired, StoreId, VersionVector};
+///
+/// let departed = StoreId::new(1);
+/// let stale = VersionVector::from_counts([(departed, 3)])?;
+/// let (mut a, mut b) = (stale.clone(), stale.clone());
+/// a.retire(departed)?;
+/// b.merge(&a)?;
+///
+/// let mut retired = Retired::new();
+/// retired.settle([&a, &b])?;
+/// // Once both nodes have persisted `retired`:
+/// assert_eq!((retired.compact(&mut a)?, retired.compact(&mut b)?), (1, 1));
+/// assert!(retired.admit(&stale).is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("pruning", "garbage collection"))]
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Retired(VersionVector);
 
 impl Retired {
-    /// The most actors.
+    /// The maximum number of actors in the list.
     pub const ACTORS_MAX: usize = VersionVector::ACTORS_MAX;
 
-    /// None yet.
+    /// Creates an empty list.
     pub const fn new() -> Self {
         Self(VersionVector::new())
     }
 
-    /// Whether the actor's entries have been dropped.
+    /// Whether `actor` is in the list.
     pub fn contains(&self, actor: StoreId) -> bool {
         self.0.is_retired(actor)
     }
 
-    /// How many there are.
+    /// The number of actors in the list.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The actors and how many events each has made, by actor; `None` in a list of [sets](Retired::settle_sets).
+    /// Iterates over the actors and their final counts, in actor order. Counts are `None` in a list built by
+    /// [`settle_sets`](Self::settle_sets).
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (StoreId, Option<u64>)> + '_ {
         let made = |count| (count != ANY).then_some(count & COUNT_MAX);
         self.0.0.iter().map(move |(actor, count)| (StoreId::new(actor), made(count)))
     }
 
-    /// Adds the actors that all `copies` have as retired with the same count. `copies` must be all there are of
-    /// one vector, this node's included; none means that nothing is known. An actor at
-    /// [`COUNT_MAX`](VersionVector::COUNT_MAX), which takes damage or a forgery, is never settled. Returns how many were
-    /// added.
+    /// Adds the actors that are safe to prune, and returns the number added.
+    ///
+    /// An actor is added (settled) if all `copies` mark it as retired with the same count. Pass all existing copies of
+    /// the vector, including the local one. Passing none adds nothing. An actor at [`VersionVector::COUNT_MAX`], which
+    /// implies corruption or forgery, is skipped.
     ///
     /// # Errors
     ///
-    /// As [`merge`](Retired::merge).
+    /// The errors of [`merge`](Self::merge).
     pub fn settle<'a>(
         &mut self,
         copies: impl IntoIterator<Item = &'a VersionVector>,
@@ -92,16 +109,15 @@ impl Retired {
         self.merge(&Self::settled(copies))
     }
 
-    /// As [`settle`](Retired::settle), for all copies of a set: an actor must have no value in any of them, for a
-    /// value whose actor was dropped elsewhere would look new there.
+    /// Like [`settle`](Self::settle), for all copies of a [`DottedSet`].
     ///
-    /// The final counts are left out, since a set judges each value by its own dot: a copy that knows less of the
-    /// actor does no harm, if it knows of the retirement. So a list of sets is not [merged](Retired::merge) with one
-    /// of vectors.
+    /// An actor is skipped if any copy holds one of its values, which would look new to a pruned copy. Final counts are
+    /// not recorded: a set checks each value by its dot, so a lower count is harmless if the retirement mark is
+    /// present. The list cannot be merged with a list for vectors.
     ///
     /// # Errors
     ///
-    /// As [`merge`](Retired::merge).
+    /// The errors of [`merge`](Self::merge).
     pub fn settle_sets<'a, T: 'a>(
         &mut self,
         copies: impl IntoIterator<Item = &'a DottedSet<T>>,
@@ -113,13 +129,13 @@ impl Retired {
         self.merge(&settled)
     }
 
-    /// Adds the actors that another node has settled. Returns how many were new.
+    /// Adds the actors from another node's list and returns the number added.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`]; [`Error::Retired`] if an actor was settled here with another count: one of the two
-    /// times some copies were left out, and their vectors can't be told from newer ones. Also if one list is of
-    /// [sets](Retired::settle_sets) and the other of vectors.
+    /// - [`Error::Retired`] if the lists disagree on a final count, which means that a settlement missed some copies.
+    ///   Also if one list is for [sets](Self::settle_sets) and the other for vectors.
+    /// - [`Error::TooManyActors`] if the result is too large.
     pub fn merge(&mut self, other: &Self) -> Result<usize, Error> {
         let mixed = !self.is_empty() && self.is_of_sets() != other.is_of_sets();
         refuse(other.0.0.iter().find(|(actor, count)| {
@@ -131,11 +147,11 @@ impl Retired {
         Ok(self.len() - before)
     }
 
-    /// Drops the entries of these actors from `vector`, which was [admitted](Retired::admit). Returns how many.
+    /// Checks `vector` with [`admit`](Self::admit), prunes the listed actors from it and returns the number pruned.
     ///
     /// # Errors
     ///
-    /// As [`admit`](Retired::admit).
+    /// The errors of [`admit`](Self::admit).
     pub fn compact(&self, vector: &mut VersionVector) -> Result<usize, Error> {
         self.admit(vector)?;
         let before = vector.len();
@@ -143,12 +159,13 @@ impl Retired {
         Ok(before - vector.len())
     }
 
-    /// Checks a vector that comes from outside, before it is compared or merged: compact it then.
+    /// Checks that an incoming vector does not predate the settlement. [`compact`](Self::compact) it before comparing
+    /// or merging it.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if it knows one of these actors as alive, or with another count than its final one: it is
-    /// older than the settlement, and no copy of that time can be left. Its owner must fetch the state anew.
+    /// [`Error::Retired`] if the vector has a listed actor as active, or with a count other than its final one. The
+    /// sender must fetch fresh state.
     pub fn admit(&self, vector: &VersionVector) -> Result<(), Error> {
         refuse(vector.0.iter().find(|(actor, count)| match self.0.0.count(*actor) {
             0 => false,
@@ -157,22 +174,23 @@ impl Retired {
         }))
     }
 
-    /// Counts all events of these actors, where `vector` has some.
+    /// Raises the existing entries of listed actors to their final counts.
     pub(crate) fn complete(&self, vector: &mut VersionVector) {
         let (actors, counts) = vector.0.both_mut();
         actors.iter().zip(counts).for_each(|(actor, count)| *count = join(*count, self.0.0.count(*actor)));
     }
 
-    /// As [`VersionVector::to_bytes`], with all actors retired; in a list of sets each with the largest count.
+    /// Encodes the list as [`VersionVector::to_bytes`] does, with all actors retired. A list for sets stores the
+    /// maximum count for each.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.0.to_bytes()
     }
 
-    /// Reads [`to_bytes`](Retired::to_bytes) back.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`].
+    /// [`Error::Malformed`] if the encoding is invalid.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a list of retired actors", bytes);
         let actors = VersionVector::read_from(&mut reader)?;

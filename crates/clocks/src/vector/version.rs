@@ -10,18 +10,16 @@ use super::entries::{COUNT_MAX, Count, Entries, INLINE, RETIRED};
 use super::merge::merge_same;
 use crate::{Dot, Error};
 
-/// How many events of each actor are known: the causal past of an event, or of a version of some data.
+/// A version vector: the number of known events per actor, which is the causal history of an event or version.
 ///
-/// An actor is a [`StoreId`], the identity of a durable state: a restarted node goes on as the same actor and
-/// adds none, and a node whose disk was wiped is another actor and never repeats the old one's events. Whoever
-/// counts must make its own count durable before it uses it; a count that was rolled back names new events as
-/// old ones.
+/// An actor is a [`StoreId`], which identifies a node's durable state. A restarted node keeps its ID, and a node with a
+/// wiped disk needs a new one. An actor must persist its count before using it, because a rolled-back count reuses
+/// event IDs.
 ///
-/// An absent actor is one with zero events, in equality, order and hash alike: zeros are never stored.
+/// An absent actor equals one with zero events in comparisons and hashing.
 ///
 /// ```
-/// use quorate_clocks::{Causality, VersionVector};
-/// use quorate_core::StoreId;
+/// use quorate_clocks::{Causality, StoreId, VersionVector};
 /// let (a, b) = (StoreId::new(0xa), StoreId::new(0xb));
 /// let mut mine = VersionVector::new();
 /// mine.increment(a)?;
@@ -37,33 +35,32 @@ use crate::{Dot, Error};
 ///
 /// # Cost
 ///
-/// 208 bytes, with up to [`INLINE`](VersionVector::INLINE) actors inside. More than those lie on the heap, all of
-/// them, in 24 bytes an actor and up to as much again for more to come: nine take 208 bytes and 384. Comparing and
-/// merging go once over both; with up to eight actors nothing allocates.
+/// 208 bytes, with no allocation for up to eight ([`INLINE`](Self::INLINE)) actors. Larger vectors keep all entries on
+/// the heap, at 24 bytes per actor plus up to as much spare capacity: nine actors use 384 heap bytes. Comparing,
+/// merging and inserting a new actor take linear time.
+#[doc(alias("causal context", "vector timestamp"))]
 #[derive(Clone)]
 pub struct VersionVector(pub(crate) Entries);
 
 impl VersionVector {
-    /// How many actors need no allocation.
+    /// The number of actors stored without allocating.
     pub const INLINE: usize = INLINE;
-    /// The most actors. A merge that would go beyond is refused, so that a peer who invents actors can't fill
-    /// the memory.
+    /// The maximum number of actors. It bounds the memory that a peer can consume by sending spurious IDs.
     pub const ACTORS_MAX: usize = 65_535;
-    /// The most events of one actor: 2⁶² - 1.
+    /// The maximum event count per actor: 2⁶² - 1.
     pub const COUNT_MAX: u64 = COUNT_MAX;
 
-    /// Knows of no event.
+    /// Creates an empty vector.
     pub const fn new() -> Self {
         Self(Entries::new())
     }
 
-    /// A vector of actors and their counts, in any order; zeros are left out, and of several counts of one actor
-    /// the largest holds. It takes the time of sorting them.
+    /// Creates a vector from `(actor, count)` pairs in any order, in O(n log n). Skips zero counts and keeps the
+    /// largest count of a repeated actor.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`], and [`Error::Exhausted`] for a count above
-    /// [`COUNT_MAX`](VersionVector::COUNT_MAX).
+    /// [`Error::TooManyActors`], or [`Error::Exhausted`] for a count above [`COUNT_MAX`](Self::COUNT_MAX).
     pub fn from_counts(counts: impl IntoIterator<Item = (StoreId, u64)>) -> Result<Self, Error> {
         let (mut vector, mut rest) = (Self::new(), Vec::new());
         for (actor, count) in counts {
@@ -76,7 +73,7 @@ impl VersionVector {
             } else if count > 0 {
                 rest.push((actor.get(), count));
             }
-            // However often the actors are repeated, there are only so many.
+            // Deduplicate periodically to bound memory.
             if rest.len() > 2 * Self::ACTORS_MAX {
                 sort(&mut rest)?;
             }
@@ -88,50 +85,52 @@ impl VersionVector {
         Ok(vector)
     }
 
-    /// How many events of `actor` are known.
+    /// The event count of `actor`, or zero if it is absent.
     pub fn get(&self, actor: StoreId) -> u64 {
         self.0.count(actor.get()) & COUNT_MAX
     }
 
-    /// Whether the event is known.
+    /// Whether the vector covers the event `dot`.
     pub fn contains(&self, dot: Dot) -> bool {
         self.get(dot.actor()) >= dot.counter()
     }
 
-    /// Checks that `actor`, whose own vector this is, has made all its events that `seen` counts. Vector clocks and causal
-    /// buffers do so with all that they take in; a set doesn't know whose it is, so ask before a
-    /// [sync](crate::DottedSet::sync).
+    /// Detects rollback or ID reuse: checks that `seen` counts no more events from `actor` than its own vector, `self`.
+    ///
+    /// Vector clocks and causal buffers do this automatically. Call it yourself before
+    /// [`DottedSet::sync`](crate::DottedSet::sync).
     ///
     /// # Errors
     ///
-    /// [`Error::ActorReused`] if somebody has seen more events than the actor has made: its state was lost or rolled
-    /// back, or its `StoreId` is used twice.
+    /// [`Error::ActorReused`] if `seen` counts more. The actor's state was lost or rolled back, or two nodes share its
+    /// `StoreId`.
+    #[doc(alias("rollback detection"))]
     #[inline]
     pub fn vouch(&self, actor: StoreId, seen: &Self) -> Result<(), Error> {
         let (known, claimed) = (self.get(actor), seen.get(actor));
         if claimed > known { Err(Error::ActorReused { actor, known, claimed }) } else { Ok(()) }
     }
 
-    /// How many actors it holds, retired ones included.
+    /// The number of actors, including retired ones.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it knows of no event and no retirement.
+    /// Whether the vector has no events and no retirement marks.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The actors and how many events of each are known, by actor.
+    /// Iterates over `(actor, count)` pairs in actor order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (StoreId, u64)> + '_ {
         self.0.iter().map(|(actor, count)| (StoreId::new(actor), count & COUNT_MAX))
     }
 
-    /// Counts one more event of `actor`, and names it.
+    /// Records one event of `actor` and returns its ID.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`], [`Error::Exhausted`], [`Error::TooManyActors`].
+    /// [`Error::Retired`], [`Error::Exhausted`] or [`Error::TooManyActors`].
     #[inline]
     pub fn increment(&mut self, actor: StoreId) -> Result<Dot, Error> {
         match self.0.find(actor.get()) {
@@ -140,11 +139,11 @@ impl VersionVector {
         }
     }
 
-    /// Knows of at least `count` events of `actor` from here on.
+    /// Raises the count of `actor` to at least `count`.
     ///
     /// # Errors
     ///
-    /// [`Error::Exhausted`] above [`COUNT_MAX`](VersionVector::COUNT_MAX), [`Error::TooManyActors`].
+    /// [`Error::Exhausted`] if `count` exceeds [`COUNT_MAX`](Self::COUNT_MAX), or [`Error::TooManyActors`].
     pub fn raise(&mut self, actor: StoreId, count: u64) -> Result<(), Error> {
         if count > COUNT_MAX {
             return Err(Error::Exhausted);
@@ -152,28 +151,29 @@ impl VersionVector {
         if count > 0 { self.join_entry(actor, count) } else { Ok(()) }
     }
 
-    /// How this one relates to `other`. Linear, once over both.
+    /// Returns the causal order of `self` relative to `other`, in linear time.
     #[inline]
     pub fn compare(&self, other: &Self) -> Causality {
         compare(&self.0, &other.0)
     }
 
-    /// Whether everything in `other` is known here: [`Causality::After`] or [`Causality::Equal`].
+    /// Whether `self` includes all of `other` ([`Causality::After`] or [`Causality::Equal`]).
+    #[doc(alias("dominates"))]
     pub fn descends(&self, other: &Self) -> bool {
         matches!(self.compare(other), Causality::After | Causality::Equal)
     }
 
-    /// Adds what `other` knows: the least upper bound. In place, linear, once over both.
+    /// Sets `self` to the pointwise maximum (least upper bound) of both vectors, in linear time.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`].
+    /// [`Error::TooManyActors`] if the result would exceed [`ACTORS_MAX`](Self::ACTORS_MAX).
     #[inline]
     pub fn merge(&mut self, other: &Self) -> Result<(), Error> {
         if merge_same(&mut self.0, &other.0) { Ok(()) } else { self.merge_walk(other) }
     }
 
-    /// What both know: the greatest lower bound.
+    /// Returns the pointwise minimum (greatest lower bound) of both vectors.
     #[must_use]
     pub fn meet(&self, other: &Self) -> Self {
         let mut both = Entries::new();
@@ -192,8 +192,8 @@ impl VersionVector {
         Self(both)
     }
 
-    /// The entries that `base` lacks: merging them into `base` gives the same as merging all. What to send to a
-    /// peer that is known to have `base`.
+    /// Returns the entries that are ahead of `base`. Merging them into `base` equals merging all of `self`, so a peer
+    /// that has `base` needs only this delta.
     #[must_use]
     pub fn delta_since(&self, base: &Self) -> Self {
         let mut delta = Entries::new();
@@ -210,16 +210,14 @@ impl VersionVector {
         Self(delta)
     }
 
-    /// Retires `actor`: it makes no more events, here and wherever this is merged to. Returns how many of its
-    /// events are known here.
+    /// Marks `actor` as retired, so that it cannot record more events, and returns its event count.
     ///
-    /// The mark is part of the vector and is merged like a count, so an old vector can't bring the actor back.
-    /// The entry stays, because without it old versions would look concurrent to new ones, or new ones older;
-    /// [`Retired`](crate::Retired) says when it can go.
+    /// Merging spreads the mark, and an old vector cannot clear it. The entry stays, because removing it would misorder
+    /// versions. Use [`Retired`](crate::Retired) to prune it safely.
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyActors`] if the actor was unknown.
+    /// [`Error::TooManyActors`] if the actor is unknown and the vector is full.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
         self.join_entry(actor, RETIRED)?;
         Ok(self.get(actor))
@@ -310,7 +308,7 @@ impl VersionVector {
     ) -> impl Iterator<Item = (usize, Dot, u64)> + 'a {
         let (actors, counts) = (self.0.actors(), self.0.counts());
         let (theirs, their_counts) = (known.0.actors(), known.0.counts());
-        // Nearly always, and then there is nothing to look for.
+        // The common case, which needs no search.
         let same = start == 0 && actors == theirs;
         let mut near =
             actors.get(start).map_or(0, |actor| known.0.find(*actor).unwrap_or_else(|place| place));
@@ -329,7 +327,7 @@ impl VersionVector {
         })
     }
 
-    /// How many of `theirs` are no actors here.
+    /// The number of actors in `theirs` that are absent here.
     pub(super) fn lacking(&self, theirs: &[u128]) -> usize {
         let mine = self.0.actors();
         let (mut i, mut shared) = (0, 0);
@@ -375,14 +373,14 @@ impl Hash for VersionVector {
     }
 }
 
-/// The causal order: `None` for concurrent. [`compare`](VersionVector::compare) says the same with a name.
+/// The causal order, or `None` if concurrent. See also [`VersionVector::compare`].
 impl PartialOrd for VersionVector {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         self.compare(other).ordering()
     }
 }
 
-/// Actors and counts in braces; a dagger marks the retired.
+/// Formats as `{actor:count, ...}`. A dagger (†) marks a retired actor.
 impl fmt::Display for VersionVector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;

@@ -8,19 +8,19 @@ use crate::Error;
 use crate::wire::{Reader, put_store, put_varint};
 
 impl VersionVector {
-    /// The number of actors, and for each, sorted: the actor, and twice its count, plus one if it is retired.
-    /// Numbers have a variable length, so an actor takes 17 to 25 bytes, and the whole 1 to 3 more.
+    /// Encodes the number of actors, then each actor in order with `2 * count`, plus 1 if it is retired. Numbers are
+    /// varints, so the header takes 1 to 3 bytes and an entry 17 to 25.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(3 + 19 * self.len());
         self.write_to(&mut out);
         out
     }
 
-    /// Reads [`to_bytes`](VersionVector::to_bytes) back. A vector has one form only.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). The encoding is canonical.
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`]: also for actors out of order, zeros, and trailing bytes.
+    /// [`Error::Malformed`] for invalid input, including unsorted actors, empty entries and trailing bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a version vector", bytes);
         let vector = Self::read_from(&mut reader)?;
