@@ -1,13 +1,11 @@
-//! Replays all detectors over traces: their quality of service as a table, calibrated to 100, 10 and 1 mistakes an hour, and the
-//! whole trade of detection time against mistakes as an SVG. The traces are generated, one of each of five kinds, and recorded
-//! ones if there are any.
+//! Compares the detectors on five synthetic traces and any recorded ones. Prints their quality of service at 100, 10
+//! and 1 false positives per hour, and plots false positives against detection time as SVG.
 //!
-//! `cargo run --example detector_curves -- [--trace FILE]... [BEATS [SEED [SVG]]]`
+//! `cargo run --release -p quorate-failure-detector --example detector_curves -- [--trace FILE]... [BEATS [SEED [SVG]]]`
 //!
-//! Without arguments: 200000 beats, seed 1, and the picture in `target/detector_curves.svg`, in less than a minute. That is
-//! `docs/detector_curves.svg` of this crate, byte for byte; the small one beside it has 5000 beats. A rate of which the
-//! calibrated half holds fewer than five mistakes is left out: for a recorded trace the whole of it is then scored with the levels
-//! that are usual for each detector.
+//! The defaults are 200000 heartbeats, seed 1 and `target/detector_curves.svg`. They reproduce
+//! `docs/detector_curves.svg`; the small version uses 5000 heartbeats. A rate is skipped if it allows fewer than five
+//! false positives in the calibration half. Recorded traces are also scored in full at each detector's usual threshold.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -39,10 +37,10 @@ fn options() -> Result<Options, Box<dyn Error>> {
     let mut plain = 0;
     while let Some(argument) = arguments.next() {
         let number =
-            |name| argument.parse().map_err(|_| format!("{name} must be a whole number, and not {argument}"));
+            |name| argument.parse().map_err(|_| format!("{name} must be a whole number, got {argument}"));
         match argument.as_str() {
             "--trace" => options.recorded.push(arguments.next().ok_or("--trace needs a file")?.into()),
-            flag if flag.starts_with('-') => return Err(format!("{flag} is unknown; {USAGE}").into()),
+            flag if flag.starts_with('-') => return Err(format!("unknown option {flag}; {USAGE}").into()),
             _ => {
                 plain += 1;
                 match plain {

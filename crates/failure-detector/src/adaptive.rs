@@ -13,28 +13,36 @@ use crate::detector::{Beat, Detector, after, elapsed, nanos};
 use crate::intervals::Waited;
 use crate::monitor::SPARED_INTERVALS;
 
-/// Our own detector: near the best of all the others on every network, because it finds out which that is.
+/// A self-tuning failure detector that targets a false positive rate. This is the default detector.
 ///
-/// No known detector wins on every network. An additive margin is the best where pauses are rare and long, the
-/// accrual tail where jitter changes, the schedule where the sender keeps one, the observed extreme after a shift. So
-/// this one runs them side by side on the few numbers that each needs, keeps for each a tally of how far beats
-/// came after its expectation, and reads from the tally the margin that it would need for the mistakes that are
-/// allowed. The one that would have detected soonest so far sets the deadline, but waits for no more than one and a half
-/// times as long as a fixed timeout: some would, for a hundred beats after a pause, allow for another.
+/// It runs nine predictors of the next arrival, modelled on the classical detectors, and keeps a histogram of each
+/// one's errors. The histogram gives the safety margin needed for the target rate. The predictor with the lowest mean
+/// detection time sets the deadline. Its wait is capped at 1.5 times the equivalent fixed timeout, because some
+/// predictors overreact for about 100 heartbeats after a pause.
 ///
-/// Its level is φ, -log₁₀ of the mistakes a beat, but read from what was observed and not from a
-/// model: at φ = 3.56 and ten beats a second, ten mistakes an hour are what one gets. What happens less often
-/// than twelve times in the history is extrapolated as a power law, the heavier the less is known. While history is short,
-/// a pause that was never seen is imagined all the same. Mistakes are counted
-/// against what was allowed, and the aim is corrected by the difference.
+/// The threshold is an empirical φ: -log₁₀ of the false positives per heartbeat. At ten heartbeats per second, φ = 3.56
+/// targets ten false positives per hour. Beyond the twelve largest errors, the tail is extrapolated as a power law,
+/// heavier when data is scarce. The target is adjusted by the difference between observed and allowed false positives.
+/// During warm-up the detector also tolerates a [pause](Self::with_pause).
 ///
-/// A heartbeat costs some 100 ns, a peer 9 kB. There is no window: the memory fades with a half-life of 64
-/// allowed mistakes, so that a network that turned good is believed only after a long while, and one that turned
-/// bad soon.
+/// It uses about 9 kB per peer. History decays over the time in which 64 false positives are allowed, so the detector
+/// adapts quickly to a worse network and slowly to a better one.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_failure_detector::{Adaptive, Beat, Detector, Time};
+///
+/// let mut detector = Adaptive::new(Duration::from_millis(100), 3.0);
+/// for seq in 1..=2_000 {
+///     detector.heartbeat(Beat::new(Time::from_millis(seq * 100), seq));
+/// }
+/// // After 200 s of punctual heartbeats, one second of silence is past the threshold.
+/// assert!(detector.suspicion(Time::from_millis(201_000)) > 3.0);
+/// ```
 #[derive(Clone, Debug)]
 pub struct Adaptive {
     level: f64,
-    /// Mistakes allowed a beat.
+    /// False positives allowed per heartbeat.
     allowed: f64,
     pause: f64,
     detection_max: f64,
@@ -51,17 +59,15 @@ pub struct Adaptive {
     last: Option<Time>,
     seq: u64,
     waited: Waited,
-    /// Heartbeats that never came before the last one, in time that doesn't count.
+    /// Heartbeats suppressed just before the last one.
     spared: u64,
-    /// Mistakes that were allowed and that were made, both fading.
+    /// Decaying counts of allowed and observed false positives.
     budget: f64,
     mistakes: f64,
 }
 
 impl Adaptive {
-    /// A detector of a peer that sends each `interval`, for the mistakes that `level` allows: between 0.1 and 9, cut
-    /// to that. It imagines a pause of ten intervals at first, and waits for a minute at most, or for ten
-    /// intervals if that is more.
+    /// Creates a detector for heartbeats sent every `interval`, with the threshold `level` clamped to 0.1..=9.
     pub fn new(interval: Duration, level: f64) -> Self {
         let interval = nanos(interval).max(1) as f64;
         let level = if level.is_nan() { LEVEL_MAX } else { level.clamp(LEVEL_MIN, LEVEL_MAX) };
@@ -88,22 +94,22 @@ impl Adaptive {
         }
     }
 
-    /// Imagines a pause of this length at first, instead of ten intervals.
+    /// Sets the peer pause tolerated during warm-up. The default is ten intervals.
     #[must_use]
     pub fn with_pause(mut self, pause: Duration) -> Self {
         self.pause = nanos(pause) as f64;
         self
     }
 
-    /// Never waits for longer than this for a heartbeat, instead of a minute or ten intervals. It has to be above the
-    /// interval: below it, a peer would be suspected before each of its beats.
+    /// Caps the wait for a heartbeat. The default is one minute or ten intervals, whichever is longer. It must exceed
+    /// the interval, or the peer is suspected before each heartbeat.
     #[must_use]
     pub fn with_detection_max(mut self, detection_max: Duration) -> Self {
         self.detection_max = nanos(detection_max) as f64;
         self
     }
 
-    /// Lets each expert say what it would have cost, and takes the cheapest.
+    /// Selects the predictor with the lowest mean wait.
     fn choose(&mut self) {
         let tail = self.aim();
         let mut least = f64::INFINITY;
@@ -112,7 +118,7 @@ impl Adaptive {
             if at == FIXED {
                 self.fixed_score = score;
             }
-            // The one that holds the office keeps it against one that is hardly better.
+            // Hysteresis: keep the current predictor unless another is clearly better.
             let cost = expert.cost(score) * if at == self.chosen { INCUMBENT } else { 1.0 };
             if cost < least {
                 (least, self.chosen, self.score) = (cost, at, score);
@@ -121,15 +127,14 @@ impl Adaptive {
         self.choice_in = (self.intervals / 8).min(CHOICE_BEATS) as u32;
     }
 
-    /// The tail to ask the tallies for: what the level allows, less if too many mistakes were made already and
-    /// more if few. It starts as though two had been made.
+    /// The target tail probability, corrected by the observed false positives. Starts as if two had occurred.
     fn aim(&self) -> f64 {
         let steering = (self.budget + STEERING) / (self.mistakes + STEERING + 2.0);
         self.allowed * steering.clamp(0.1, 2.0)
     }
 
-    /// What the φ of this expert's tally lacks to the level at the score that was aimed at. It holds the steering, and what was
-    /// learned since the last choice.
+    /// The threshold minus this predictor's φ at `score`. Accounts for the feedback correction and for samples since
+    /// the last selection.
     fn offset(&self, expert: usize, score: f64) -> f64 {
         self.level - raw_phi(self.experts[expert].tail_at(score))
     }
@@ -143,7 +148,7 @@ impl Adaptive {
         self.experts[expert].score(libm::pow(10.0, self.offset(expert, score) - level))
     }
 
-    /// The pause that is imagined while fewer beats were seen than it takes to expect a mistake.
+    /// The minimum wait during warm-up, which lasts until one false positive would be expected.
     fn floor(&self) -> f64 {
         if self.intervals as f64 * self.allowed >= 1.0 {
             return 0.0;
@@ -151,15 +156,15 @@ impl Adaptive {
         self.rhythm.mean() + self.pause * (PAUSE_BEATS / self.intervals.max(1) as f64).min(1.0)
     }
 
-    /// What the chosen one makes of a pause that has just been may be many times what it needs. A fixed timeout would have kept to the
-    /// mistakes as well, so there is no reason to wait for much longer than that.
+    /// The chosen predictor's wait, capped relative to the fixed timeout. That timeout also meets the target rate and
+    /// does not overreact to a recent pause.
     fn wait(&self, score: f64, fixed_score: f64) -> f64 {
         let longest = self.experts[FIXED].wait(fixed_score) * LENIENCE;
         self.experts[self.chosen].wait(score).min(longest).max(self.floor()).clamp(0.0, self.detection_max)
     }
 
     fn learn(&mut self, gap: f64) {
-        // Where most heartbeats are spared, all long silences are learned, but of the ordinary intervals only a few.
+        // With suppression, all long gaps are sampled but only a few normal ones, so long gaps get less weight.
         let spared = std::mem::take(&mut self.spared);
         let weight =
             if gap > SPARED_INTERVALS * self.rhythm.mean() { 1.0 / (1.0 + spared as f64) } else { 1.0 };
@@ -203,8 +208,8 @@ impl Detector for Adaptive {
         }
     }
 
-    /// φ from the tally of the expert that is in office, or of the fixed timeout that bounds it; zero while a pause is imagined,
-    /// and without bound from the longest wait on.
+    /// The empirical φ of the chosen predictor, or of the fixed timeout that caps it. Zero within the warm-up pause,
+    /// and `f64::MAX` from the maximum wait onwards.
     fn suspicion(&self, now: Time) -> f64 {
         let Some(last) = self.last else { return f64::NEG_INFINITY };
         let silence = elapsed(last, now);
@@ -241,7 +246,7 @@ fn raw_phi(tail: f64) -> f64 {
 const LEVEL_MIN: f64 = 0.1;
 const LEVEL_MAX: f64 = 9.0;
 const PAUSE_INTERVALS: f64 = 10.0;
-/// So many beats without a pause halve the belief in it, then twice as many, and so on.
+/// After this many heartbeats, the warm-up pause shrinks in inverse proportion to their count.
 const PAUSE_BEATS: f64 = 300.0;
 const DETECTION_MAX: Duration = Duration::from_secs(60);
 const DETECTION_INTERVALS: f64 = 10.0;
@@ -256,5 +261,5 @@ const CHOICE_BEATS: u64 = 64;
 /// How many mistakes more or less than allowed it takes to halve or double the aim.
 const STEERING: f64 = 6.0;
 const BUDGET_MAX: f64 = 256.0;
-/// More in a row are not spared, but lost.
+/// Longer runs of missing heartbeats are loss, not suppression.
 const SPARED_MAX: u64 = 16;

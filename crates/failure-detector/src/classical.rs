@@ -6,17 +6,17 @@ use crate::detector::{Beat, Detector, SECOND, after, elapsed, nanos};
 use crate::intervals::{Extreme, Waited};
 use crate::schedule::Schedule;
 
-/// A fixed timeout: the suspicion is the silence in seconds.
+/// A fixed-timeout detector. Suspicion is the time since the last heartbeat, in seconds.
 ///
-/// Nothing is learned, so nothing can be learned wrongly. Right where the time to detect is prescribed; elsewhere
-/// one number rarely suits a local network and a wide one, or this year's load and the next.
+/// Use it when the detection time is prescribed. It does not adapt to the network or the load.
+#[doc(alias("timeout"))]
 #[derive(Clone, Debug, Default)]
 pub struct Fixed {
     last: Option<Time>,
 }
 
 impl Fixed {
-    /// A detector that has heard nothing yet.
+    /// Creates a detector with no heartbeat history.
     pub const fn new() -> Self {
         Self { last: None }
     }
@@ -40,12 +40,11 @@ impl Detector for Fixed {
     }
 }
 
-/// Chen's detector with estimated arrivals (NFD-E in Chen, Toueg and Aguilera 2002): the suspicion is by how
-/// many seconds the next heartbeat is late against the schedule; their α is the level.
+/// Chen's detector with estimated arrival times (NFD-E; Chen, Toueg and Aguilera 2002).
 ///
-/// It needs a sender that keeps its interval; a late beat doesn't make the next one late. With a window of
-/// one beside the long one it is the two-window detector (Tomsic, Sens, Garcia, Arantes and Sopena 2015), which
-/// takes the later of two schedules: after a shift it forgives at once and tightens slowly.
+/// Suspicion is the number of seconds by which the next heartbeat is overdue. The threshold is the paper's safety
+/// margin α. The sender must keep a fixed schedule, so that one late heartbeat does not delay the next.
+#[doc(alias("NFD-E"))]
 #[derive(Clone, Debug)]
 pub struct Chen {
     long: Schedule,
@@ -57,8 +56,8 @@ pub struct Chen {
 }
 
 impl Chen {
-    /// A detector of a peer that sends each `interval`, which averages the offsets of `window` beats: 1 to 65,536,
-    /// 1,000 in the paper, 8 bytes each.
+    /// Creates a detector for heartbeats sent every `interval` that averages the last `window` arrivals. `window` is
+    /// clamped to 1..=65,536 and costs 8 bytes per entry. The paper uses 1,000.
     pub fn new(interval: Duration, window: usize) -> Self {
         Self {
             long: Schedule::new(interval, window),
@@ -69,7 +68,10 @@ impl Chen {
         }
     }
 
-    /// The two-window detector, over the last beat and the last `window` beats.
+    /// Creates the two-window variant (Tomsic, Sens, Garcia, Arantes and Sopena 2015).
+    ///
+    /// It takes the later of two estimates, from the last heartbeat and from the last `window`. It therefore adapts
+    /// immediately when latency rises and slowly when it falls.
     pub fn two_window(interval: Duration, window: usize) -> Self {
         Self { short: Some(Schedule::new(interval, 1)), ..Self::new(interval, window) }
     }
@@ -85,7 +87,7 @@ impl Detector for Chen {
     fn heartbeat(&mut self, beat: Beat) {
         let gap = self.last.map(|last| elapsed(last, beat.at));
         self.grace = 0.0;
-        // It tells of the pause alone.
+        // A heartbeat delayed by a local pause is not a network sample.
         if self.waited.is_one(gap, self.long.interval()) {
             self.long.pass(beat);
         } else {
@@ -112,9 +114,10 @@ impl Detector for Chen {
     }
 }
 
-/// Bertier's detector (Bertier, Marin and Sens, DSN 2002): Chen's schedule, with a margin that follows the error as
-/// TCP's timer follows the round trip. The suspicion is in units of its variation; their φ is the level, 4 in
-/// the paper.
+/// Bertier's detector (Bertier, Marin and Sens, DSN 2002): Chen's arrival estimate with a dynamic safety margin.
+///
+/// The margin tracks the estimation error as TCP's retransmission timer does. Suspicion is measured in multiples of the
+/// error's variation. The threshold is the paper's φ, which it sets to 4.
 #[derive(Clone, Debug)]
 pub struct Bertier {
     schedule: Schedule,
@@ -126,7 +129,7 @@ pub struct Bertier {
 }
 
 impl Bertier {
-    /// A detector of a peer that sends each `interval`, with a schedule averaged over `window` beats.
+    /// Creates a detector for heartbeats sent every `interval` that averages the last `window` arrivals.
     pub fn new(interval: Duration, window: usize) -> Self {
         let schedule = Schedule::new(interval, window);
         // The first estimate of the error is a quarter of the interval.
@@ -169,8 +172,7 @@ impl Detector for Bertier {
     }
 }
 
-/// The silence over the longest interval of the window: the level is how many times the worst that was seen
-/// is too much.
+/// A detector whose timeout is a multiple of the longest recent interval. The threshold is that multiple.
 #[derive(Clone, Debug)]
 pub struct Longest {
     extreme: Extreme,
@@ -179,8 +181,8 @@ pub struct Longest {
 }
 
 impl Longest {
-    /// A detector that takes the longest of the last `window` intervals (1 to 65,536), and `first_interval`
-    /// before there is one.
+    /// Creates a detector over the last `window` intervals (clamped to 1..=65,536). It assumes `first_interval` until
+    /// it has a sample.
     pub fn new(first_interval: Duration, window: usize) -> Self {
         Self { extreme: Extreme::new(window), last: None, first: nanos(first_interval).max(1) }
     }

@@ -6,12 +6,12 @@ use tokio::time::Instant;
 
 use crate::detector::nanos;
 
-/// The driver's clock: tokio's, which a test can pause, and the time that the machine slept, in which that one stands still on
-/// Linux and Apple's systems. Peers go on meanwhile, and so must what their heartbeats are measured by.
+/// The driver's clock: Tokio's, which tests can pause, plus time spent in system suspend. Tokio's clock excludes that
+/// time on Linux and Apple systems.
 pub(crate) struct Clock {
     start: Instant,
     sleepless: Sleepless,
-    /// Nanoseconds that the machine slept, as far as they were noticed by ourselves.
+    /// Nanoseconds of system suspend detected so far.
     noticed: AtomicU64,
     /// All that tokio's clock has missed, in nanoseconds.
     missed: AtomicU64,
@@ -43,7 +43,7 @@ impl Clock {
     }
 }
 
-/// A clock that goes on while the machine sleeps, beside std's, which doesn't.
+/// A clock that counts system suspend, paired with std's, which does not.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 struct Sleepless {
     start: Duration,
@@ -58,8 +58,8 @@ impl Sleepless {
         Self { start: Self::read(), std }
     }
 
-    /// How far it is ahead of std's. It is read first here and second at the start, so that a thread which is interrupted between the
-    /// two takes that for no sleep.
+    /// Time spent suspended. The read order is the reverse of `start`, so that preemption between the two reads is not
+    /// mistaken for suspend.
     fn ahead(&self) -> Duration {
         let sleepless = Self::read().saturating_sub(self.start);
         sleepless.saturating_sub(self.std.elapsed())

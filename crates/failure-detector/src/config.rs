@@ -4,71 +4,77 @@ use crate::detector::SECOND;
 use crate::monitor::EARLY_PARTS;
 use crate::{Adaptive, AnyDetector, Custom, Error, Method, Phi, PhiConfig};
 
-/// How peers are watched, in the terms in which one chooses: how many false alarms one can live with, or how
-/// soon a failure must be known. The other of the two follows, and is reported ([`Quality`](crate::Quality)).
+/// Failure detector settings: a target false positive rate or a maximum detection time.
+///
+/// Choose one of the two, and [`Quality`](crate::Quality) reports both as observed. The [`choosing`](crate::choosing)
+/// guide explains the trade-off.
 ///
 /// ```
 /// use std::time::Duration;
 /// use quorate_failure_detector::Config;
-/// // A false alarm moves a leader: once an hour is enough. Detection is as quick as the network allows.
+/// // Detect as quickly as possible with about one false positive per hour.
 /// let leaders = Config::for_mistakes_per_hour(1.0);
-/// // A lease must have ended after three seconds: suspicion comes within them, at whatever rate of mistakes.
-/// let leases = Config::for_detection_within(Duration::from_secs(3));
-/// assert!(leases.interval < leaders.interval);
+/// // Detect within three seconds, whatever the false positive rate.
+/// let failover = Config::for_detection_within(Duration::from_secs(3));
+/// assert!(failover.interval < leaders.interval);
 /// ```
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
-    /// How often heartbeats are sent, 1 ms to 1 hour; the same on every node. 1 s by default. Detection takes at
-    /// least one interval, and mostly little more on a good network; each halving doubles the traffic, a
-    /// datagram of some 60 bytes a peer.
+    /// The heartbeat interval, from 1 ms to 1 hour. Default: 1 s. It must be the same on all nodes. Detection takes at
+    /// least one interval. Halving it doubles the traffic, which is about 60 bytes per heartbeat and peer.
     pub interval: Duration,
-    /// What to hold to. One mistake an hour and peer by default.
+    /// The detection target. Default: one false positive per peer per hour.
     pub aim: Aim,
-    /// How long to wait for the first heartbeat of a peer from when it is watched; at least `interval`. 10 s by default,
-    /// and three intervals or the time to detect if that is more: peers start together and find each other slowly.
+    /// How long to wait for a newly watched peer's first heartbeat, at least `interval`. Default: 10 s, which lets
+    /// nodes that start together connect. [`every`](Self::every) raises it to three intervals, and
+    /// [`for_detection_within`](Self::for_detection_within) to the detection time.
     pub first_wait: Duration,
-    /// The longest wait for a heartbeat, whatever the aim; above `interval`. 60 s by default, and five intervals if that is
-    /// more. With it, every crash is detected, however bad the network was before.
+    /// The maximum wait for a heartbeat, above `interval`. Default: 60 s; [`every`](Self::every) raises it to five
+    /// intervals. It bounds detection time even after a bad history, such as a long partition.
     pub detection_max: Duration,
-    /// A pause that is allowed for until history speaks. 3 s by default: a garbage collector's, or a virtual machine's
-    /// that moves. It fades with the beats that come without one. Only for [`Adaptive`], which aims in mistakes take.
+    /// The peer pause (garbage collection, VM migration) that [`Adaptive`] tolerates during warm-up. Default: 3 s.
+    /// After 300 heartbeats it shrinks in inverse proportion to their count. It ends when the history is long enough to
+    /// expect one false positive.
     pub pause: Duration,
-    /// By how much more than an interval every heartbeat is waited for at least, up to `detection_max`. 5 ms by default: what
-    /// timers and schedulers of healthy machines are late by at either end. On a network that keeps its time to microseconds,
-    /// all the mistakes that are allowed would else be made to know of a crash a few milliseconds sooner. Only where the aim is in
-    /// mistakes: a level is taken as it is.
+    /// The minimum safety margin added to the interval, capped by `detection_max`. Default: 5 ms, which covers normal
+    /// timer and scheduler delay. Without it, a very regular network would spend the false positive budget to save a
+    /// few milliseconds. Applies only to [`Aim::MistakesPerHour`].
     pub margin_min: Duration,
-    /// How late this process may be woken before it counts as paused itself, above zero. 250 ms by default, and never
-    /// more than half an interval, or 5 ms if that is more. A paused process suspects nobody for its own pause: every peer
-    /// is waited for anew. Too small, and a busy machine suspects late. After a shorter stall, of more than 2 ms, a peer that
-    /// is due is given as long again, so that what came meanwhile can be read.
+    /// How late this process may wake before it treats the delay as a local pause, above zero. Default: 250 ms. Capped
+    /// at half the interval or 5 ms, whichever is longer.
+    ///
+    /// A local pause restarts the wait for each peer (see [`Monitor::skip`](crate::Monitor::skip)), so too small a
+    /// value slows detection on a busy machine. A shorter stall above 2 ms postpones suspicion once by its own length,
+    /// so that queued heartbeats can be read.
     pub local_pause: Duration,
-    /// Peers that can be watched, 1 to a million. 10,000 by default. Each takes some 10 kB.
+    /// The maximum number of watched peers, from 1 to 1,000,000. Default: 10,000. Each uses about 10 kB.
     pub peers_max: usize,
 }
 
-/// What a [`Config`] holds to.
+/// The detection target of a [`Config`]: a false positive rate, a timeout, or an algorithm and threshold.
+#[doc(alias("target", "threshold"))]
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Aim {
-    /// At most so many wrong suspicions an hour of each peer, in the long run: above zero, and no more than there are heartbeats in
-    /// an hour. Fewer than one in a billion heartbeats count as that. Detection is as quick as that allows ([`Adaptive`]).
+    /// A long-run target for false positives per peer per hour, met by [`Adaptive`]. Must be above zero and at most the
+    /// number of heartbeats per hour. The lowest effective rate is one per billion heartbeats.
     MistakesPerHour(f64),
-    /// Suspicion within this time of the arrival of the last heartbeat: within this time of a crash, plus the way of
-    /// that heartbeat. All of it is used, since to wait for less would only add mistakes.
+    /// A fixed timeout from the arrival of the last heartbeat. A crash is suspected within this time plus that
+    /// heartbeat's network delay.
     DetectWithin(Duration),
-    /// A detector by name, at a level in its own unit.
+    /// A built-in algorithm and a suspicion threshold in its unit.
     Level(Method, f64),
-    /// φ accrual with every knob, at this φ: `Aim::Phi(PhiConfig::akka(), 8.0)` is Akka's, `PhiConfig::cassandra()` Cassandra's. Its
-    /// first estimate of the interval is the [`PhiConfig`]'s own.
+    /// Phi accrual with explicit settings and a φ threshold, such as `Aim::Phi(PhiConfig::akka(), 8.0)`.
+    ///
+    /// The [`PhiConfig`] does not follow [`Config::interval`]. Set its `first_interval` and `interval_max` to match.
     Phi(PhiConfig, f64),
-    /// A detector of your own, at a level in its own unit: this makes one for a peer that sends each interval, at first and
-    /// whenever the peer restarts.
+    /// A factory for a [`Custom`] detector, and a suspicion threshold in its unit. The factory receives the heartbeat
+    /// interval. It is called for each new peer and after each peer restart.
     Custom(fn(Duration) -> Box<dyn Custom>, f64),
 }
 
 impl PartialEq for Aim {
-    /// [`Aim::Custom`] goes by the function's address, which may differ for the same function in another part of a program.
+    /// [`Aim::Custom`] compares function addresses, which can differ for the same function.
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::MistakesPerHour(one), Self::MistakesPerHour(other)) => one == other,
@@ -84,13 +90,14 @@ impl PartialEq for Aim {
 }
 
 impl Config {
-    /// At most `mistakes` wrong suspicions an hour of each peer.
+    /// Targets a long-run rate of `mistakes` false positives per peer per hour.
+    #[doc(alias("false positive"))]
     pub fn for_mistakes_per_hour(mistakes: f64) -> Self {
         Self { aim: Aim::MistakesPerHour(mistakes), ..Self::default() }
     }
 
-    /// Suspicion within `time` of a crash. The interval is a fifth of it, so that several heartbeats have to be lost before a
-    /// live peer is suspected.
+    /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false positive takes
+    /// several lost heartbeats.
     pub fn for_detection_within(time: Duration) -> Self {
         let interval = (time / 5).clamp(INTERVAL_MIN, INTERVAL_MAX);
         let default = Self::default();
@@ -104,9 +111,12 @@ impl Config {
         }
     }
 
-    /// The same with another interval. What the interval bounds goes with it: `first_wait` becomes at least three
-    /// intervals, `local_pause` at most half of one (or 5 ms), and `detection_max` at least five, unless the
-    /// time to detect is prescribed.
+    /// Sets the heartbeat interval and adjusts the fields that depend on it.
+    ///
+    /// `first_wait` becomes at least three intervals and `local_pause` at most half an interval (or 5 ms).
+    /// `detection_max` becomes at least five intervals, except with [`Aim::DetectWithin`]. A [`PhiConfig`] in the aim
+    /// is not adjusted.
+    #[doc(alias("heartbeat interval"))]
     #[must_use]
     pub fn every(mut self, interval: Duration) -> Self {
         self.interval = interval;
@@ -118,11 +128,11 @@ impl Config {
         self
     }
 
-    /// Checks all fields.
+    /// Checks the fields' ranges. The fields of a [`PhiConfig`] are not checked; [`Phi::new`] clamps them.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] with the first field beyond its range.
+    /// [`Error::Config`] for the first field that is out of range.
     pub fn validate(&self) -> Result<(), Error> {
         let check =
             |held: bool, field, reason| if held { Ok(()) } else { Err(Error::Config { field, reason }) };

@@ -3,59 +3,57 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// A heartbeat as it arrived here.
+/// A heartbeat arrival: the input to a [`Detector`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Beat {
-    /// When it arrived, by the local clock.
+    /// The arrival time on the local clock.
     pub at: Time,
-    /// Its number: the sender counts its heartbeats, one more each interval. Lost ones leave a hole.
+    /// The sender's sequence number, which increases by one per interval. Lost heartbeats leave gaps.
     pub seq: u64,
 }
 
 impl Beat {
-    /// The heartbeat with this number, arrived at this moment.
+    /// Creates the arrival of heartbeat `seq` at time `at`.
     pub const fn new(at: Time, seq: u64) -> Self {
         Self { at, seq }
     }
 }
 
-/// Judges one peer's silence.
+/// An accrual failure detection algorithm for one peer.
 ///
-/// A detector is a family of deadlines, one for each level of suspicion: [`suspicion`](Self::suspicion) grows
-/// with the time since the last heartbeat, and [`deadline`](Self::deadline) is its inverse, so that a driver sets
-/// one timer instead of asking again and again. What a level means is the detector's own: seconds for a
-/// margin, φ = -log₁₀ of a probability for the accrual ones. Every detector of this crate is tuned by its
-/// level alone, which is what makes their curves comparable.
+/// [`suspicion`](Self::suspicion) grows with the time since the last heartbeat. [`deadline`](Self::deadline) is its
+/// inverse for a suspicion threshold (`level`), so a driver can set one timer instead of polling. Each detector defines
+/// its unit, such as seconds or φ.
 ///
-/// Feed it through a [`Monitor`](crate::Monitor), which sorts out duplicates, restarts, clocks that go back
-/// and the pauses of the local process: one of your own by [`Aim::Custom`](crate::Aim::Custom). A detector itself may assume that beats come in the order of both their
-/// times and their numbers; whatever comes instead must not make it panic.
+/// Use a detector through a [`Monitor`](crate::Monitor), which handles duplicates, restarts, backward clock steps and
+/// local pauses. See [`Custom`] to plug in your own. An implementation may assume increasing times and sequence
+/// numbers, but must not panic on other input.
 pub trait Detector {
-    /// Takes in a heartbeat. O(1), up to amortisation.
+    /// Records a heartbeat in amortised O(1).
     fn heartbeat(&mut self, beat: Beat);
 
-    /// How suspicious the silence is at `now`, in the detector's unit: never NaN, never falling while no
-    /// heartbeat comes; negative infinity where nothing is suspicious at all, before the first heartbeat for one.
+    /// The suspicion level at `now`, in the detector's unit. It must not be NaN or decrease between heartbeats.
+    /// Negative infinity means no suspicion, as before the first heartbeat.
     fn suspicion(&self, now: Time) -> f64;
 
-    /// The first moment at which the suspicion reaches `level`, if no heartbeat comes before; never before the
-    /// last heartbeat. `None` before the first one.
+    /// The first time at which suspicion reaches `level` unless a heartbeat arrives. It is no earlier than the last
+    /// heartbeat. Returns `None` before the first heartbeat.
     fn deadline(&self, level: f64) -> Option<Time>;
 
-    /// The local process stood still for `by`, so that heartbeats could not be taken in: the silence so far is
-    /// shorter by that, and what was delayed by it says nothing about the peer.
+    /// Discounts a local pause of length `by` from the current silence. Delays that the pause caused should not be
+    /// attributed to the peer.
     fn skip(&mut self, by: Duration);
 }
 
-/// A [`Detector`] that can stand behind a [`Monitor`](crate::Monitor), a [`Watcher`](crate::Watcher) and a `FailureDetector`: every
-/// one that can be cloned, printed and sent to another thread. Nobody needs to implement this.
+/// A user-defined [`Detector`], for [`Aim::Custom`](crate::Aim::Custom).
+///
+/// Implemented automatically for detectors that are `Clone + Debug + Send + Sync + 'static`.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::{BootId, Time};
-/// use quorate_failure_detector::{Aim, Beat, Config, Detector, Monitor};
+/// use quorate_failure_detector::{Aim, Beat, BootId, Config, Detector, Monitor, Time};
 ///
-/// /// So many times the longest interval.
+/// /// Times out after a multiple of the longest interval.
 /// #[derive(Clone, Debug)]
 /// struct Times { last: Option<Time>, gap: Duration }
 ///
@@ -82,7 +80,7 @@ pub trait Detector {
 /// # Ok::<_, quorate_failure_detector::Error>(())
 /// ```
 pub trait Custom: Detector + fmt::Debug + Send + Sync {
-    /// A copy of it.
+    /// Clones the detector into a box.
     fn boxed(&self) -> Box<dyn Custom>;
 }
 
@@ -116,8 +114,7 @@ impl<D: Detector + ?Sized> Detector for Box<D> {
     }
 }
 
-/// The moment `nanos` after `start`, rounded up to the nanosecond and never before `start`; not a number is
-/// the end of time.
+/// `start + nanos`, rounded up and no earlier than `start`. NaN gives `Time::MAX`.
 pub(crate) fn after(start: Time, nanos: f64) -> Time {
     if nanos.is_nan() {
         return Time::MAX;

@@ -22,22 +22,47 @@ use crate::observed::{Gates, Observed};
 use crate::trace::Trace;
 use crate::{Config, Error, Event, Heartbeat, Input, Output, Quality, Status, Watcher};
 
-/// The protocol of heartbeats on the wire: messages of 14 bytes ([`Heartbeat::to_bytes`]).
+/// The transport protocol ID of heartbeats. See [`Heartbeat::to_bytes`] for the format.
 pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
 
-/// Watches peers over any [`Transport`], under tokio: sends heartbeats on the control lane, and tells who is
-/// suspected.
+/// A heartbeat failure detector that runs on Tokio over any [`Transport`].
 ///
-/// One task and one timer serve all peers. Every node runs one with the same [`Config::interval`] and watches those it
-/// cares for; heartbeats go to those it watches, so that watching is mutual. Dropping it ends the task and the
-/// heartbeats: the others will suspect this node. Another may then be started on the same transport: the others take
-/// it for a restart.
+/// One task and one timer serve all peers. Heartbeats go on the control lane, and only to watched peers, so **both
+/// nodes must watch each other** and use the same [`Config::interval`]. Use [`observe`](Self::observe) to let
+/// application traffic replace heartbeats.
 ///
-/// The task also ends if a detector of your own panics ([`Aim::Custom`](crate::Aim::Custom)), or its runtime shuts down. Nobody is
-/// watched any more then, and nobody suspected: [`Events`] end, and [`is_running`](Self::is_running) and [`watch`](Self::watch) tell.
+/// # Shutdown
 ///
-/// Where the application's messages go through [`observe`](Self::observe), they count as signs of life, and take the place
-/// of heartbeats.
+/// Dropping the handle stops the heartbeats, so peers will suspect this node. They see a new detector on the same
+/// transport as a restart.
+///
+/// The task also stops if a [`Custom`](crate::Custom) detector panics or the runtime shuts down. A stopped detector
+/// suspects no peer, ends its [`Events`] streams and returns `false` from [`is_running`](Self::is_running).
+///
+/// # Example
+///
+/// ```
+/// use std::{sync::Arc, time::Duration};
+/// use quorate_core::{ClusterId, NodeId};
+/// use quorate_failure_detector::{Config, Event, FailureDetector};
+/// use quorate_transport::MemoryNetwork;
+///
+/// # tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?.block_on(async {
+/// let network = MemoryNetwork::new(ClusterId::new(1));
+/// let config = Config::for_detection_within(Duration::from_secs(2));
+/// let one = FailureDetector::start(Arc::new(network.join(NodeId::new(1))), config.clone())?;
+/// let two = FailureDetector::start(Arc::new(network.join(NodeId::new(2))), config)?;
+/// let mut events = one.events();
+/// one.watch(NodeId::new(2))?;
+/// two.watch(NodeId::new(1))?;
+/// assert!(matches!(events.next().await, Some(Event::Trusted { .. })));
+///
+/// drop(two); // its heartbeats stop
+/// assert!(matches!(events.next().await, Some(Event::Suspected { .. })));
+/// # Ok::<(), Box<dyn std::error::Error>>(()) })?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("health check"))]
 pub struct FailureDetector {
     shared: Arc<Shared>,
     task: JoinHandle<()>,
@@ -46,10 +71,10 @@ pub struct FailureDetector {
 
 pub(crate) struct Shared {
     state: Mutex<State>,
-    /// Rung when a deadline has come nearer than the task sleeps for.
+    /// Wakes the task when a deadline moves before its wake-up time.
     sooner: Notify,
     clock: Clock,
-    /// Of the peers that are watched.
+    /// Per-peer rate limits on traffic notifications.
     pub(crate) gates: Gates,
 }
 
@@ -63,14 +88,18 @@ struct State {
 }
 
 impl FailureDetector {
-    /// Starts without anyone to watch. To be called in a tokio runtime with time enabled.
+    /// Spawns the detector's task, with no watched peers.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`], and [`Error::Transport`] if the protocol has a handler already.
+    /// [`Error::Config`] for an invalid field, or [`Error::Transport`] if the heartbeat handler cannot be registered.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a Tokio runtime. The runtime must have its timer enabled.
     pub fn start(transport: Arc<dyn Transport>, config: Config) -> Result<Self, Error> {
         let interval = config.interval;
-        // Peers know this process by its boot, which outlives the detector: another one must not count like the first.
+        // The boot ID outlives the detector, so each detector needs its own range of sequence numbers.
         let run = RUNS.fetch_add(1, Ordering::Relaxed);
         let watcher = Watcher::new(transport.local().node, config, Time::ZERO)?.numbered_in_run(run);
         let shared = Arc::new(Shared {
@@ -91,11 +120,11 @@ impl FailureDetector {
         Ok(Self { shared, task, _registration: registration })
     }
 
-    /// Watches a peer from now on. Changes nothing if it is watched already.
+    /// Starts monitoring `node` and sending it heartbeats. Has no effect if it is already watched.
     ///
     /// # Errors
     ///
-    /// [`Error::Oneself`], [`Error::TooManyPeers`], [`Error::Stopped`].
+    /// [`Error::Oneself`], [`Error::TooManyPeers`] or [`Error::Stopped`].
     pub fn watch(&self, node: NodeId) -> Result<(), Error> {
         let now = self.shared.now();
         let mut state = self.shared.lock();
@@ -111,7 +140,8 @@ impl FailureDetector {
         watched
     }
 
-    /// Watches a peer no more; those who follow its status see the channel close. Whether it was watched.
+    /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was watched.
+    #[doc(alias("unwatch"))]
     pub fn forget(&self, node: NodeId) -> bool {
         self.shared.gates.close(node);
         let mut state = self.shared.lock();
@@ -119,9 +149,11 @@ impl FailureDetector {
         state.watcher.forget(node)
     }
 
-    /// Tells that this process stood still for so long, and its clocks with it, so that nobody is suspected for that. Only for who
-    /// runs in a virtual machine that was stopped, or moved, and learns of it: the machine's own sleep is noticed, and so is a
-    /// process that was stopped alone. More than a year counts as one.
+    /// Reports a pause during which the local clocks also stopped, so that peers are not suspected for it.
+    ///
+    /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
+    /// detected automatically. `by` is capped at one year.
+    #[doc(alias("VM pause"))]
     pub fn stood_still(&self, by: Duration) {
         let by = by.min(SLEEP_MAX);
         let mut state = self.shared.lock();
@@ -132,73 +164,76 @@ impl FailureDetector {
         self.shared.sooner.notify_one();
     }
 
-    /// Whether its task runs, without which nobody is watched.
+    /// Whether the detector's task is still running.
     pub fn is_running(&self) -> bool {
         self.shared.lock().events.is_some()
     }
 
-    /// What is thought of a peer; `None` if it isn't watched.
+    /// The peer's status, or `None` if it is not watched.
     pub fn status(&self, node: NodeId) -> Option<Status> {
         self.shared.lock().watcher.status(node)
     }
 
-    /// All that are watched.
+    /// The watched peers and their statuses, in node ID order.
     pub fn peers(&self) -> Vec<(NodeId, Status)> {
         self.shared.lock().watcher.peers().collect()
     }
 
-    /// Follows one peer's status: the newest value, without a queue. `None` if it isn't watched.
+    /// Subscribes to a peer's latest status. Returns `None` if it is not watched.
+    #[doc(alias("subscribe"))]
     pub fn follow(&self, node: NodeId) -> Option<watch::Receiver<Status>> {
         let mut state = self.shared.lock();
         let status = state.watcher.status(node)?;
         Some(state.statuses.entry(node).or_insert_with(|| watch::Sender::new(status)).subscribe())
     }
 
-    /// All changes from now on, with their reasons.
+    /// Subscribes to future status changes of all peers.
     pub fn events(&self) -> Events {
         let events = self.shared.lock().events.clone();
-        // Of one that is gone at once, they have ended.
+        // A stopped detector returns a stream that has already ended.
         Events(events.unwrap_or_else(|| broadcast::Sender::new(1)).subscribe())
     }
 
-    /// How well a peer is watched, from what was observed of it; `None` if it isn't watched.
+    /// The peer's observed detection time and false positives, or `None` if it is not watched.
     pub fn quality(&self, node: NodeId) -> Option<Quality> {
         self.shared.lock().watcher.quality(node)
     }
 
-    /// How suspicious the peer's silence is now, in the detector's unit; `None` if it isn't watched.
+    /// The peer's current suspicion level in the detector's unit, or `None` if it is not watched.
     pub fn suspicion(&self, node: NodeId) -> Option<f64> {
         let now = self.shared.now();
         self.shared.lock().watcher.monitor(node).map(|monitor| monitor.suspicion(now))
     }
 
-    /// The same transport, whose messages are signs of life: whatever arrives through it from a peer ends that peer's silence,
-    /// and what goes through it takes the place of heartbeats, to peers that say that they count it. Give it to all
-    /// protocols of the program, on all nodes. A peer that lets only some of them through counts only some of the messages that
-    /// take the place of heartbeats, and may wrongly suspect this node between two that it counts: it then asks for all heartbeats
-    /// for 64 intervals, and for twice as long each time that it happens again.
+    /// Wraps a transport so that application traffic proves liveness and suppresses heartbeats.
     ///
-    /// What takes a heartbeat's place is a message on the control lane, or an answered call on any: others may wait
-    /// behind a snapshot. At most 14 of 16 heartbeats are spared, so that a peer goes on learning the network; in mistakes an hour,
-    /// none before the peer has counted 300.
+    /// Each incoming message resets its sender's timeout. Outgoing control-lane messages and successful calls replace
+    /// heartbeats to peers that advertise that they count traffic. Other messages do not, because they can queue behind
+    /// bulk data. At most 14 of 16 heartbeats are suppressed, so that peers keep sampling the network. Unless the
+    /// timeout is fixed, suppression starts after 300 heartbeats.
     ///
-    /// A message costs a look-up and a load; once in a sixteenth of an interval and peer, it is told to the detector.
+    /// Use the wrapper for all protocols on all nodes. A peer that observes only some traffic can wrongly suspect this
+    /// node. It then asks for all heartbeats for 64 intervals, doubling that on each recurrence.
+    ///
+    /// A message costs a map lookup under a read lock and an atomic load. The detector is updated about 16 times per
+    /// interval at most, per peer and direction.
+    #[doc(alias("heartbeat suppression"))]
     pub fn observe(&self, transport: Arc<dyn Transport>) -> Observed {
         Observed::new(transport, self.shared.clone())
     }
 
-    /// A heartbeat of 14 bytes to put into a message that goes to this peer at once, in place of one of its own that
-    /// would go soon; `None` if none is due. For messages that go by another way than a [`Transport`].
+    /// Returns a 14-byte heartbeat to attach to a message that you send to `to` immediately, outside a [`Transport`].
+    /// It replaces the next scheduled heartbeat. Returns `None` if none is due soon.
     pub fn piggyback(&self, to: NodeId) -> Option<Bytes> {
         let now = self.shared.now();
         self.shared.lock().watcher.piggyback(now, to).map(encode)
     }
 
-    /// Takes in what [`piggyback`](Self::piggyback) made at the other end.
+    /// Records a heartbeat that the peer created with [`piggyback`](Self::piggyback).
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`].
+    /// [`Error::Malformed`] if the bytes are not a heartbeat.
     pub fn hear(&self, from: NodeIdentity, heartbeat: &[u8]) -> Result<(), Error> {
         let heartbeat = Heartbeat::from_bytes(heartbeat).ok_or(Error::Malformed)?;
         self.shared.hear(from, heartbeat);
@@ -209,23 +244,23 @@ impl FailureDetector {
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl FailureDetector {
-    /// Records the heartbeats of a peer from now on, to be written to a file ([`Trace::to_text`]) and replayed over any
-    /// detector: the last `beats_max`, up to [`Trace::RECORDED_MAX`], in 32 bytes each. Begins anew if it is being recorded.
+    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording. The limit
+    /// is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with [`Trace::to_text`].
     ///
     /// # Errors
     ///
-    /// [`Error::NotWatched`].
+    /// [`Error::NotWatched`] if the peer is not watched.
     pub fn record(&self, node: NodeId, beats_max: usize) -> Result<(), Error> {
         self.shared.lock().watcher.record(node, beats_max)
     }
 
-    /// What was recorded of a peer so far; `None` if nothing is being recorded. Copies it, and heartbeats wait for that long:
-    /// a few milliseconds for a million.
+    /// Returns a copy of the peer's recording, if one is active. Copying blocks heartbeat processing, for a few
+    /// milliseconds per million entries.
     pub fn recording(&self, node: NodeId) -> Option<Trace> {
         self.shared.lock().watcher.recording(node)
     }
 
-    /// Records the peer no more, and gives what was recorded; `None` if nothing was.
+    /// Stops recording and returns the trace, or `None` if no recording was active.
     pub fn stop_recording(&self, node: NodeId) -> Option<Trace> {
         self.shared.lock().watcher.stop_recording(node)
     }
@@ -250,14 +285,15 @@ impl fmt::Debug for FailureDetector {
     }
 }
 
-/// The changes in what is thought of peers, from the moment of asking on.
+/// A stream of peer status changes, from [`FailureDetector::events`].
 #[derive(Debug)]
 pub struct Events(broadcast::Receiver<Event>);
 
 impl Events {
-    /// The next change; `None` once the detector is gone. A listener that is more than 1,024 events behind loses the
-    /// oldest, as any does when more peers than that are suspected at once, and is told so by [`Event::Missed`]:
-    /// [`FailureDetector::peers`] is never behind.
+    /// Waits for the next event. Returns `None` after the detector has stopped.
+    ///
+    /// A subscriber that falls more than 1,024 events behind loses the oldest and receives [`Event::Missed`]. Call
+    /// [`FailureDetector::peers`] to resynchronise.
     ///
     /// # Cancel safety
     ///
@@ -280,8 +316,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Watches nobody any more, and lets whoever listens see the end. An `Observed` may hold the rest for as long as the program
-    /// lives.
+    /// Drops all peers and closes subscriptions. An `Observed` can keep the remaining state alive indefinitely.
     fn stop(&self) {
         self.gates.close_all();
         let mut state = self.lock();
@@ -310,7 +345,7 @@ impl Shared {
         }
     }
 
-    /// A panic in somebody's detector ends all, as it does in the task: it goes on into the transport, which may well swallow it.
+    /// Stops the detector if a custom one panics, because the transport may swallow the panic.
     fn take(&self, now: Time, input: Input) {
         let taken = catch_unwind(AssertUnwindSafe(|| self.handle(now, input)));
         taken.unwrap_or_else(|panic| {
@@ -352,7 +387,7 @@ impl Shared {
     }
 }
 
-/// What the task holds for as long as it runs, however it ends.
+/// Stops the detector when the task ends for any reason.
 struct Running(Arc<Shared>);
 
 impl Drop for Running {

@@ -1,48 +1,51 @@
 use quorate_core::{NodeId, Outcome};
 
-/// What a caller can do wrong. Nothing was changed.
+/// A failure detector error. The failed call changed nothing.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A field of the configuration is beyond its range: correct it.
-    #[error("{field} {reason}")]
+    /// A configuration field is out of range.
+    #[error("invalid failure detector config: {field} {reason}")]
     Config {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What it must be.
+        /// The requirement that it violates.
         reason: &'static str,
     },
-    /// As many peers are watched as [`Config::peers_max`](crate::Config::peers_max) allows: raise it, or forget
-    /// some.
-    #[error("node {node} can't be watched: {max} peers are watched already")]
+    /// [`Config::peers_max`](crate::Config::peers_max) is reached. Raise it, or forget unused peers.
+    #[error(
+        "cannot watch node {node}: the limit of {max} peers is reached; raise `peers_max` or forget a peer"
+    )]
     TooManyPeers {
-        /// The node that was to be watched.
+        /// The node that was not added.
         node: NodeId,
         /// The limit.
         max: usize,
     },
-    /// A node doesn't watch itself.
-    #[error("node {0} is this node")]
+    /// A node tried to watch itself.
+    #[error("cannot watch node {0}: it is the local node; leave it out of the peer list")]
     Oneself(NodeId),
-    /// The node isn't watched: watch it first.
-    #[error("node {0} isn't watched")]
+    /// The operation needs a watched peer. Call `watch` first.
+    #[error("node {0} is not watched; call `watch` first")]
     NotWatched(NodeId),
-    /// Another detector, or something else, has the protocol's handler on this transport; or the transport was
-    /// shut down.
-    #[error("the transport takes no handler of heartbeats: {0}")]
+    /// The transport already has a handler for the heartbeat protocol, or was shut down.
+    #[error("failure detector not started: {0}; it needs an open transport with no other heartbeat handler")]
     Transport(String),
-    /// The detector's task has ended, for a detector of your own panicked, or its runtime was shut down: drop the handle
-    /// and start another.
-    #[error("the failure detector has stopped")]
+    /// The detector's task ended because a custom detector panicked or the runtime shut down. Drop the handle and start
+    /// a new one.
+    #[error(
+        "the failure detector has stopped after a panic or runtime shutdown; drop it and start a new one"
+    )]
     Stopped,
-    /// A heartbeat that came with other traffic is not one: it was made by something else, or by a version that this
-    /// one doesn't know.
-    #[error("these bytes are no heartbeat")]
+    /// A piggybacked heartbeat has the wrong length or an unknown version.
+    #[error(
+        "heartbeat ignored: expected 14 bytes of format version 1; pass the output of `piggyback` unchanged"
+    )]
     Malformed,
 }
 
 impl Error {
-    /// [`Outcome::NotDone`], always.
+    /// Returns [`Outcome::NotDone`]: the failed call had no effect.
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

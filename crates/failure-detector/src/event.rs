@@ -4,90 +4,90 @@ use quorate_core::{BootId, NodeId, Time};
 
 use crate::Heartbeat;
 
-/// What is thought of a peer.
+/// The local view of a peer's liveness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Status {
-    /// It has not been heard yet, and its first wait isn't over.
+    /// No heartbeat has arrived yet, and [`Config::first_wait`](crate::Config::first_wait) has not elapsed.
     Awaited,
-    /// Its heartbeats come.
+    /// The peer is considered alive.
     Trusted,
-    /// Its silence has passed the deadline.
+    /// The peer missed its deadline. It may be down, slow or unreachable.
     Suspected,
 }
 
-/// What a [`Watcher`](crate::Watcher) takes in.
+/// An input to a [`Watcher`](crate::Watcher).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Input {
     /// A heartbeat arrived, on its own or with other traffic.
     Heartbeat {
-        /// From whom. One who isn't watched is ignored.
+        /// The sender. Unwatched peers are ignored.
         from: NodeId,
-        /// The run of its process.
+        /// The sender's process incarnation.
         boot: BootId,
-        /// What it says.
+        /// The heartbeat.
         heartbeat: Heartbeat,
     },
-    /// Something else arrived that the peer sent: a message, a call, an answer.
+    /// An application message, request or response arrived from a peer.
     Traffic {
-        /// From whom. One who isn't watched is ignored.
+        /// The sender. Unwatched peers are ignored.
         from: NodeId,
-        /// The run of its process, if that is known.
+        /// The sender's process incarnation, if known.
         boot: Option<BootId>,
         /// When it arrived, no later than now.
         at: Time,
     },
-    /// Something else was sent to a peer, or it answered a call: a message that it counts, if it says that it does. For one that
-    /// may wait behind others, as on a busy lane, only the answer shows that it went.
+    /// An application message was sent and may replace a heartbeat. If it can queue behind other data, report it only
+    /// after the peer has answered.
     Sent {
-        /// To whom. One who isn't watched is ignored.
+        /// The recipient. Unwatched peers are ignored.
         to: NodeId,
         /// When it was sent, no later than now.
         at: Time,
     },
-    /// Time has passed.
+    /// The timer fired: check deadlines and send due heartbeats.
     Deadline,
 }
 
-/// What a [`Watcher`](crate::Watcher) wants done.
+/// An action that a [`Watcher`](crate::Watcher) requests from its driver.
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[non_exhaustive]
 pub enum Output {
-    /// Send a heartbeat; it may be lost.
+    /// Send a heartbeat. Best-effort delivery is enough.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What it says.
+        /// The heartbeat.
         heartbeat: Heartbeat,
     },
-    /// Tell whoever listens.
+    /// Report a status change to the application.
     Event(Event),
 }
 
-/// A change in what is thought of a peer.
+/// A change in a peer's [`Status`].
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// The peer is suspected from now on.
+    /// The peer became suspected.
     Suspected {
-        /// Who.
+        /// The peer.
         node: NodeId,
-        /// How long it has been silent, without the pauses of this process; `None` if it was never heard.
+        /// The time since its last heartbeat or message, excluding local pauses. `None` if nothing has arrived.
         silence: Option<Duration>,
         /// The detector's suspicion, in its unit.
         suspicion: f64,
     },
-    /// The peer is trusted from now on.
+    /// The peer became trusted, or restarted.
     Trusted {
-        /// Who.
+        /// The peer.
         node: NodeId,
-        /// Why.
+        /// The cause of the change.
         why: Trust,
     },
-    /// This listener to a driver was too slow, or too much happened at once: so many events before the next one are gone. What is
-    /// thought now, `FailureDetector::peers` tells. A [`Watcher`](crate::Watcher) misses none.
+    /// The subscriber lagged and lost events. Read the current state from `FailureDetector::peers`. A
+    /// [`Watcher`](crate::Watcher) does not emit this.
     Missed {
-        /// How many.
+        /// The number of lost events.
         count: u64,
     },
 }
@@ -95,10 +95,10 @@ pub enum Event {
 /// Why a peer is trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Trust {
-    /// It was heard for the first time.
+    /// Its first heartbeat arrived.
     First,
-    /// It was heard again, by a heartbeat or another message: the suspicion was a mistake, or the network has healed.
+    /// A heartbeat or message arrived while it was suspected: a false positive or a healed partition.
     Again,
-    /// It was heard from another boot, or another run of its detector: it had crashed, suspected or not, and is back.
+    /// Its process or its detector restarted, whether or not it was suspected.
     Restarted,
 }

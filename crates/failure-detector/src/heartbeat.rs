@@ -1,48 +1,46 @@
 use std::time::Duration;
 
-/// A heartbeat on its way from one [`Watcher`](crate::Watcher) to another.
+/// The heartbeat message that one [`Watcher`](crate::Watcher) sends to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub struct Heartbeat {
-    /// Its number: one more each interval, whether it is sent or not.
+    /// The sequence number. It increases by one per interval, even if a heartbeat is suppressed.
     pub seq: u64,
-    /// Whether its sender counts the receiver's other messages as signs of life, so that these may take the place of
+    /// Whether the sender counts the receiver's application traffic as liveness, so that the receiver may suppress
     /// heartbeats.
     pub counts: bool,
-    /// How it lies in the sender's schedule.
+    /// The heartbeat's position in the sender's schedule.
     pub place: Place,
-    /// How long before it was due it was sent, because something else went to the peer just then. It counts from when it was
-    /// due, or the next one would seem late. Up to 71 minutes, in whole microseconds on the wire.
+    /// How far ahead of schedule a piggybacked heartbeat was sent. The receiver adds this to the arrival time, so that
+    /// the next one does not seem late. Encoded in microseconds, up to 71 minutes.
     pub early: Duration,
 }
 
-/// How a heartbeat lies in its sender's schedule.
+/// A heartbeat's position in the sender's schedule, which decides whether it is a timing sample.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Place {
-    /// Sent when it was due, as the one before it.
+    /// Sent on schedule, like the previous heartbeat.
     Due,
-    /// Sent when it was due, but those just before it were not: other messages took their place. The time since the last
-    /// one says nothing of the network.
+    /// Sent on schedule after suppressed heartbeats. The gap since the last one is not a network sample.
     AfterSpared,
-    /// Between two that are due, since the messages that had taken a heartbeat's place came no more: a sign of life, and
-    /// nothing else.
+    /// Sent off schedule because the traffic that suppressed a heartbeat stopped. It only proves liveness.
     Between,
 }
 
 impl Heartbeat {
-    /// The heartbeat with this number, due, of a sender that counts nothing else.
+    /// Creates an on-schedule heartbeat that does not permit suppression.
     pub const fn new(seq: u64) -> Self {
         Self { seq, counts: false, place: Place::Due, early: Duration::ZERO }
     }
 
-    /// The same where the clock can't say when it came: the time since the last one says nothing.
+    /// Marks the arrival time as unreliable, so that the gap is not sampled.
     pub(crate) const fn out_of_time(self) -> Self {
         let place = if matches!(self.place, Place::Due) { Place::AfterSpared } else { self.place };
         Self { place, ..self }
     }
 
-    /// As it is on the wire: a byte for the version, one of flags, then the number in 8 bytes and the microseconds by which
-    /// it is early in 4, little-endian. Who sent it, and from which boot, is the transport's to say.
+    /// Encodes 14 bytes: version (1), flags (1), `seq` (8) and `early` in microseconds (4), little-endian. The
+    /// transport supplies the sender's node and boot IDs.
     pub const fn to_bytes(self) -> [u8; HEARTBEAT_BYTES] {
         let [a, b, c, d, e, f, g, h] = self.seq.to_le_bytes();
         let early = self.early.as_micros();
@@ -55,8 +53,8 @@ impl Heartbeat {
         [VERSION, place | if self.counts { COUNTS } else { 0 }, a, b, c, d, e, f, g, h, i, j, k, l]
     }
 
-    /// Reads what [`to_bytes`](Self::to_bytes) wrote; `None` if it is something else. Flags that this version doesn't
-    /// know are passed over.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). Returns `None` for a wrong length or version, and ignores
+    /// unknown flags.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let ([VERSION, flags], rest) = bytes.split_first_chunk()? else { return None };
         let (seq, early) = rest.split_first_chunk()?;

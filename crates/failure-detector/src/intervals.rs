@@ -14,7 +14,7 @@ pub(crate) struct Intervals {
     len: usize,
     sum: u64,
     squares: u128,
-    /// Of the count.
+    /// `1 / len`.
     inverse: f64,
     mean: f64,
     deviation: f64,
@@ -112,12 +112,10 @@ impl Extreme {
     }
 }
 
-/// Tells the beats of a catch-up burst from beats in their own time.
+/// Filters out catch-up bursts, whose short gaps would shrink the timeout and cause false positives.
 ///
-/// After a pause of the sender or the network, what was held back arrives at once. Those gaps say nothing about
-/// the peer's rhythm, and a window that took them in would shrink: it would suspect the peer at its next
-/// ordinary beat. A gap of more than two intervals leaves a debt of as many beats as it had room for; while
-/// there is debt, gaps of less than a quarter of an interval pay it off and are not counted.
+/// A gap above two intervals creates a debt of the heartbeats that fit in it. Following gaps below a quarter of an
+/// interval repay the debt and are not sampled.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Burst {
     debt: u32,
@@ -148,8 +146,7 @@ impl Burst {
     }
 }
 
-/// Tells the beats that waited for a pause of the local process to end, for detectors that take the peer's own bursts for
-/// what they are: the first one after it, and as many more as were due meanwhile, if they come at once.
+/// Identifies heartbeats queued during a local pause: the first one after it, and a burst of those due during it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Waited {
     is_next: bool,

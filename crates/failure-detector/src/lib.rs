@@ -1,4 +1,42 @@
-#![doc = include_str!("../README.md")]
+//! Heartbeat failure detectors: phi accrual, Chen, Bertier, fixed timeouts and a self-tuning default.
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_failure_detector::{BootId, Config, Monitor, Time};
+//!
+//! fn main() -> Result<(), quorate_failure_detector::Error> {
+//!     // Target one false positive ("mistake") per hour, with a heartbeat every 100 ms.
+//!     let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
+//!     let mut peer = Monitor::new(&config, Time::ZERO)?;
+//!
+//!     // The peer numbers its heartbeats and picks a new boot ID each time it starts.
+//!     // With a real clock, the time is `Time::ZERO + start.elapsed()`.
+//!     for seq in 1..=600 {
+//!         peer.heartbeat(Time::from_millis(seq * 100), BootId::new(1), seq);
+//!     }
+//!     assert!(!peer.is_suspected(Time::from_millis(60_100)));
+//!     assert!(peer.is_suspected(Time::from_millis(65_000)));
+//!     Ok(())
+//! }
+//! ```
+//!
+//! | Task | Type |
+//! |---|---|
+//! | Watch peers over a transport on Tokio | `FailureDetector` |
+//! | Watch many peers from your own event loop (sans-IO) | [`Watcher`] |
+//! | Watch one peer with your own heartbeats | [`Monitor`] |
+//! | Use only an algorithm | [`Adaptive`], [`Phi`] or another [`Detector`] |
+//! | Set a target and check the result | [`Config`], [`Quality`] |
+//!
+//! The [`choosing`] guide covers tuning. A suspected peer may be alive, so do not use suspicion for fencing.
+//!
+//! # Features
+//!
+//! - `tokio`: the `FailureDetector` driver and the `Observed` transport wrapper.
+//! - `trace` (default): recording, generating and replaying heartbeat traces.
+//!
+//! The crate's `README.md` lists limits and guarantees, and `docs/design.md` explains the design.
+
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -56,3 +94,7 @@ pub use observed::Observed;
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod trace;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

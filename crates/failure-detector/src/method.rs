@@ -5,10 +5,11 @@ use quorate_core::Time;
 
 use crate::{Adaptive, Beat, Bertier, Chen, Custom, Detector, Fixed, Longest, Model, Phi, PhiConfig};
 
-/// Every detector of this crate by name, for configuration and comparison.
+/// The built-in detection algorithms, for configuration and comparison.
+#[doc(alias("algorithm"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Method {
-    /// [`Adaptive`]: near the best of the others on every network.
+    /// [`Adaptive`]: targets a false positive rate.
     Adaptive,
     /// [`Fixed`]: a timeout.
     Fixed,
@@ -27,7 +28,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// All of them, ours first.
+    /// All algorithms, starting with `Adaptive`.
     pub const ALL: [Self; 8] = [
         Self::Adaptive,
         Self::Fixed,
@@ -39,8 +40,8 @@ impl Method {
         Self::Longest,
     ];
 
-    /// A detector of a peer that sends each `interval`, to be asked for its deadline at `level`; with windows
-    /// of 1,000 beats.
+    /// Creates a detector for heartbeats sent every `interval` and the threshold `level`. Windows hold 1,000
+    /// heartbeats.
     pub fn build(self, interval: Duration, level: f64) -> AnyDetector {
         let phi = |model| {
             Phi::new(PhiConfig { model, window: WINDOW, first_interval: interval, ..PhiConfig::default() })
@@ -57,7 +58,7 @@ impl Method {
         }
     }
 
-    /// The lowest and the highest level that make sense for a peer that sends each `interval`, in the detector's unit.
+    /// The lowest and highest useful thresholds for this heartbeat interval, in the detector's unit.
     pub const fn levels(self, interval: Duration) -> (f64, f64) {
         let seconds = interval.as_secs_f64();
         match self {
@@ -84,22 +85,22 @@ impl fmt::Display for Method {
     }
 }
 
-/// One of the detectors of this crate, or any other, chosen while the program runs.
+/// A [`Detector`] chosen at run time.
 #[derive(Clone, Debug)]
 pub enum AnyDetector {
-    /// Ours.
+    /// The self-tuning detector.
     Adaptive(Adaptive),
     /// A timeout.
     Fixed(Fixed),
     /// φ accrual, in any of its models.
     Phi(Phi),
-    /// Chen's, with one window or two.
+    /// Chen's detector, with one or two windows.
     Chen(Chen),
-    /// Bertier's.
+    /// Bertier's detector.
     Bertier(Bertier),
     /// A multiple of the longest interval.
     Longest(Longest),
-    /// One from outside this crate.
+    /// A user-defined detector.
     Custom(Box<dyn Custom>),
 }
 

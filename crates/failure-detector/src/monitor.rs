@@ -8,27 +8,14 @@ use crate::detector::nanos;
 use crate::trace::{Recorder, Trace};
 use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Quality};
 
-/// Watches one peer: a detector behind the guards that it takes in the field.
+/// A failure detector for one peer that handles duplicates, restarts, clock steps and local pauses.
 ///
-/// - A heartbeat counts once, and only if its number is above the last one's: duplicates and stragglers don't.
-/// - A new boot starts anew, its history with it, and so does a new run of the sender within a boot. The number's
-///   upper 16 bits tell the run ([`Watcher::numbered_in_run`](crate::Watcher::numbered_in_run)); without runs they are zero.
-/// - A heartbeat of a boot that was replaced is stale, unless its number is new and the boot that replaced it has
-///   fallen silent past its deadline: a straggler from before a restart can't shut the living out for good. Answers to calls
-///   don't say which boot gave them, and don't count for that. The last four boots that were replaced are remembered.
-/// - A clock that goes back stands still instead, and what comes until it has caught up ends the silence and teaches nothing.
-/// - A pause of the local process, told by [`skip`](Self::skip), is taken off the silence, and the wait begins anew. Of one
-///   silence, that holds for three pauses.
-/// - Any other message of the peer's, told by [`sign_of_life`](Self::sign_of_life), ends the silence, but says nothing of the
-///   rhythm; nor does the time in which such messages took the place of heartbeats ([`Place::AfterSpared`]). But a silence among
-///   them of more than 1.25 intervals is learned like one among heartbeats.
-/// - A heartbeat that was sent early, with another message, counts from when it was due ([`Heartbeat::early`]).
-/// - Before the first heartbeat, the peer has [`Config::first_wait`] from the moment of watching.
+/// It does no I/O: the caller supplies heartbeats and the time. The peer has [`Config::first_wait`] to send its first
+/// heartbeat.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::{BootId, Time};
-/// use quorate_failure_detector::{Config, Heard, Monitor};
+/// use quorate_failure_detector::{BootId, Config, Heard, Monitor, Time};
 ///
 /// let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
 /// let mut peer = Monitor::new(&config, Time::ZERO)?;
@@ -40,6 +27,21 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 /// assert!(peer.is_suspected(peer.deadline()));
 /// # Ok::<_, quorate_failure_detector::Error>(())
 /// ```
+///
+/// # Input handling
+///
+/// - A heartbeat counts only if its sequence number exceeds the last one.
+/// - A new process incarnation ([`BootId`]) resets the history. So does a new run number in the top 16 bits of the
+///   sequence number ([`Watcher::numbered_in_run`](crate::Watcher::numbered_in_run)).
+/// - The last four replaced incarnations are remembered, and their heartbeats are stale. One is accepted again if its
+///   sequence number is new and its replacement missed its deadline, so a delayed heartbeat cannot lock out a live
+///   peer. Responses to calls have no boot ID and do not extend that deadline.
+/// - If the clock steps back, time holds until it catches up. Heartbeats in that period prove liveness but are not
+///   sampled.
+/// - [`skip`](Self::skip) discounts up to three local pauses per silence.
+/// - [`sign_of_life`](Self::sign_of_life) resets the timeout without adding a sample. While heartbeats are suppressed
+///   ([`Place::AfterSpared`]), only silences above 1.25 intervals are sampled.
+/// - A piggybacked heartbeat counts from its scheduled time ([`Heartbeat::early`]).
 #[derive(Clone, Debug)]
 pub struct Monitor {
     config: Config,
@@ -55,12 +57,13 @@ pub struct Monitor {
     silence: Duration,
     /// The pauses of this process that were taken off the silence.
     pauses: u32,
-    /// By how much the deadline was moved for what this process had no time to hear, since the last sign of life.
+    /// Deadline extensions granted for local stalls since the last sign of life.
     lent: Duration,
     /// Whether the judgement was put off since then.
     is_deferred: bool,
     current: Option<(BootId, u64)>,
-    /// The deadline by what named the boot. Answers to calls don't, and can't speak for one against another.
+    /// The deadline based only on messages with a boot ID. Responses have none, so they cannot decide between
+    /// incarnations.
     named_until: Time,
     /// Heartbeats that the detector has taken in since it began anew.
     learned: u64,
@@ -71,26 +74,25 @@ pub struct Monitor {
     recorder: Option<Box<Recorder>>,
 }
 
-/// What became of a heartbeat.
+/// How a [`Monitor`] classified a heartbeat or message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Heard {
-    /// It was taken in.
+    /// Accepted.
     Counted,
-    /// It was taken in as the first of another boot, or of another run within the boot: the peer has restarted, whatever
-    /// was thought of it before.
+    /// Accepted as the first from a restarted process or detector. The history was reset.
     Restarted,
-    /// It came before, or was overtaken. Not counted.
+    /// Ignored as a duplicate or out of order.
     Repeated,
-    /// It is from a boot or a run that was replaced. Not counted.
+    /// Ignored because it is not from the current incarnation or run.
     Stale,
 }
 
 impl Monitor {
-    /// Watches a peer from `now` on.
+    /// Starts monitoring a peer at `now`.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a field is out of range.
     pub fn new(config: &Config, now: Time) -> Result<Self, Error> {
         config.validate()?;
         Ok(Self::validated(config, now))
@@ -120,13 +122,13 @@ impl Monitor {
         }
     }
 
-    /// Takes in a heartbeat of this boot of the peer, with this number: one that was sent when it was due, as the one
-    /// before it.
+    /// Records an on-schedule heartbeat. `boot` must change when the peer restarts, and `seq` must increase by one per
+    /// interval.
     pub fn heartbeat(&mut self, now: Time, boot: BootId, seq: u64) -> Heard {
         self.hear(now, boot, Heartbeat::new(seq))
     }
 
-    /// Takes in a heartbeat of this boot of the peer.
+    /// Records a [`Heartbeat`], taking its suppression and piggybacking fields into account.
     pub fn hear(&mut self, now: Time, boot: BootId, heartbeat: Heartbeat) -> Heard {
         let heartbeat = if now < self.now { heartbeat.out_of_time() } else { heartbeat };
         self.now = self.now.max(now);
@@ -173,11 +175,10 @@ impl Monitor {
         heard
     }
 
-    /// Takes in that the peer lives, from anything but a heartbeat: a message of this boot of it, or of whichever it is now
-    /// if that isn't told. The silence starts again; of the rhythm nothing is learned.
+    /// Records an application message: resets the timeout without adding a timing sample.
     ///
-    /// Before the first heartbeat nothing is known to go by, and a boot that is not the one watched may be of the past: both
-    /// are [`Heard::Stale`].
+    /// A `boot` of `None` means the current incarnation. Returns [`Heard::Stale`] for another incarnation, or before
+    /// the first heartbeat.
     pub fn sign_of_life(&mut self, now: Time, boot: Option<BootId>) -> Heard {
         self.sign_of_life_at(now, now, boot)
     }
@@ -202,12 +203,13 @@ impl Monitor {
         Heard::Counted
     }
 
-    /// When the peer is to be suspected, if no heartbeat comes before. Cached: costs nothing.
+    /// When the peer becomes suspected unless something arrives first. The value is cached.
     pub const fn deadline(&self) -> Time {
         self.deadline
     }
 
-    /// Whether the deadline has passed.
+    /// Whether `now` has reached the [`deadline`](Self::deadline).
+    #[doc(alias("is_available", "is_alive"))]
     pub fn is_suspected(&self, now: Time) -> bool {
         now.max(self.now) >= self.deadline
     }
@@ -219,26 +221,30 @@ impl Monitor {
         self.detector.suspicion(Time::from_nanos(now.saturating_sub(nanos(self.lived_on))))
     }
 
-    /// The suspicion at which the peer is suspected, but for what [`Config::margin_min`] adds to the wait.
+    /// The suspicion threshold. [`Config::margin_min`] and [`Config::detection_max`] can override the deadline that it
+    /// implies.
+    #[doc(alias("threshold"))]
     pub const fn level(&self) -> f64 {
         self.level
     }
 
-    /// When the last heartbeat or other sign of life came, if one did; later by the pauses since, and by what a heartbeat was early.
+    /// The arrival time of the last heartbeat or message, if any, moved forward by local pauses and
+    /// [`Heartbeat::early`].
     pub const fn last_heard(&self) -> Option<Time> {
         self.last
     }
 
-    /// The boot that is watched, if one was heard.
+    /// The peer's current process incarnation, or `None` before its first heartbeat.
     pub fn boot(&self) -> Option<BootId> {
         self.current.map(|(boot, _)| boot)
     }
 
-    /// Takes a pause of the local process, which ended `now`, off the silence: it could have heard nothing in that time.
+    /// Discounts a local pause of length `by` that ended at `now`.
     ///
-    /// What came meanwhile may still lie unread, or be lost. So unless the peer was suspected before, it is waited for as long as
-    /// after a sign of life; but pauses that follow each other in one silence add no more than one such wait together. From the
-    /// fourth pause on, the silence goes on as it would without: a process that hardly ever runs in time has to judge all the same.
+    /// Heartbeats from that period may be unread or lost, so the wait restarts unless the peer was already suspected.
+    /// Within one silence, these restarts add at most one full wait. Pauses after the third are ignored, so that an
+    /// overloaded process still detects failures.
+    #[doc(alias("local pause"))]
     pub fn skip(&mut self, now: Time, by: Duration) {
         self.now = self.now.max(now);
         if self.pauses == PAUSES_MAX {
@@ -256,7 +262,7 @@ impl Monitor {
         self.pass_over(by);
     }
 
-    /// How well the peer is watched so far.
+    /// The detection time and false positives observed so far.
     pub const fn quality(&self) -> Quality {
         self.quality
     }
@@ -266,7 +272,7 @@ impl Monitor {
         self.learned
     }
 
-    /// Puts the judgement off until then, if that wasn't done since the last sign of life: what came may lie unread.
+    /// Postpones suspicion once per silence, because heartbeats may be queued.
     pub(crate) fn defer(&mut self, until: Time) {
         if !std::mem::replace(&mut self.is_deferred, true) {
             self.lent += until.since(self.deadline);
@@ -274,7 +280,7 @@ impl Monitor {
         }
     }
 
-    /// Nobody was suspected until now: a deadline that has passed unseen was none.
+    /// Moves an unnoticed deadline to `now`, so that it does not count as a false positive.
     pub(crate) fn excuse(&mut self, now: Time) {
         let by = now.since(self.deadline);
         self.lent += by;
@@ -286,8 +292,8 @@ impl Monitor {
         (self.pauses, self.lent, self.is_deferred) = (0, Duration::ZERO, false);
     }
 
-    /// How long to wait after a sign of life that is no heartbeat: as long as after the last one that was. But one that was late
-    /// may be waited for only shortly, as it was late by its schedule, and what comes now is due by none.
+    /// The wait after an application message: the last heartbeat's wait, but at least the mean. A late heartbeat gets a
+    /// short wait from its schedule, which does not apply to messages.
     fn wait(&self) -> Duration {
         let Some(last) = self.last else { return self.config.first_wait };
         let wait = self.deadline.since(last).saturating_sub(self.lent);
@@ -308,8 +314,7 @@ impl Monitor {
         self.learned += 1;
     }
 
-    /// The time since the last heartbeat doesn't count, for others were spared. But if the peer was silent in it for long, by
-    /// all that came, that was a silence like any other, and is shown as though it had come last.
+    /// Skips the gap left by suppressed heartbeats. A long silence within it is still sampled, as if it came last.
     fn learn_spared(&mut self, at: Time, since_life: Duration, heartbeat: Heartbeat) {
         // What the detector last heard was a heartbeat, so that this is the whole time since.
         let whole = since_life + self.lived_on;
@@ -380,24 +385,24 @@ impl Monitor {
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Monitor {
-    /// Records the heartbeats that count from now on: the last `beats_max` of them, 1 to [`Trace::RECORDED_MAX`] and cut to
-    /// that, in 32 bytes each. What was recorded before is dropped.
+    /// Starts recording the last `beats_max` accepted heartbeats, discarding any earlier recording. The limit is
+    /// clamped to between 1 and [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes.
     pub fn record(&mut self, beats_max: usize) {
         self.recorder = Some(Box::new(Recorder::new(self.config.interval, beats_max)));
     }
 
-    /// What was recorded so far; `None` if nothing is being recorded. Copies it.
+    /// Returns a copy of the recording, or `None` if no recording is active.
     pub fn recording(&self) -> Option<Trace> {
         self.recorder.as_ref().map(|recorder| recorder.trace())
     }
 
-    /// Records no more, and gives what was recorded; `None` if nothing was.
+    /// Stops recording and returns the trace, or `None` if no recording was active.
     pub fn stop_recording(&mut self) -> Option<Trace> {
         self.recorder.take().map(|recorder| recorder.trace())
     }
 }
 
-/// How the runs of two numbers lie to each other, in serial arithmetic: they wrap after 65,536.
+/// Compares the run parts of two sequence numbers with 16-bit serial number arithmetic.
 const fn runs(seq: u64, last: u64) -> Ordering {
     match ((seq >> RUN_SHIFT) as u16).wrapping_sub((last >> RUN_SHIFT) as u16) as i16 {
         ..0 => Ordering::Less,
@@ -411,8 +416,7 @@ pub(crate) const RUN_SHIFT: u32 = 48;
 const RETIRED_MAX: usize = 4;
 /// No heartbeat is sent earlier than this part of an interval.
 pub(crate) const EARLY_PARTS: u32 = 4;
-/// A silence of more intervals than this among messages that take the place of heartbeats is one: while they go, a sign of life
-/// comes each interval, and a little late at times.
+/// During suppression, gaps above this many intervals are sampled. Shorter ones are normal.
 pub(crate) const SPARED_INTERVALS: f64 = 1.25;
-/// Who wakes up may stall again before the inbox is read, but not time after time.
+/// The number of local pauses discounted per silence. A process can stall again before it reads its inbox.
 const PAUSES_MAX: u32 = 3;

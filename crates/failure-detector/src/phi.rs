@@ -7,14 +7,25 @@ use crate::detector::{Beat, Detector, after, elapsed, nanos};
 use crate::intervals::{Burst, Intervals};
 use crate::tail;
 
-/// The φ accrual detector (Hayashibara, Défago, Yared and Katayama, SRDS 2004): suspicion is -log₁₀ of the
-/// probability that a heartbeat still comes after a silence this long, from the mean and deviation of the last
-/// intervals.
+/// The phi accrual failure detector (Hayashibara, Défago, Yared and Katayama, SRDS 2004).
 ///
-/// φ = 1 is wrong once in ten beats if the model holds, φ = 8 once in a hundred million. It seldom holds that
-/// far out: where heavy tails and pauses rule, take [`Adaptive`](crate::Adaptive).
+/// Suspicion is φ: -log₁₀ of the probability that a heartbeat arrives this late, estimated from recent intervals. If
+/// the model holds, a threshold of 1 gives one false positive per 10 heartbeats, and 8 gives one per 10⁸. Real tails
+/// are usually heavier, so prefer [`Adaptive`](crate::Adaptive) where long pauses occur.
 ///
-/// A heartbeat and a φ cost some nanoseconds each, a window of 1,000 takes 8 kB.
+/// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB.
+///
+/// ```
+/// use quorate_failure_detector::{Beat, Detector, Phi, PhiConfig, Time};
+///
+/// let mut detector = Phi::new(PhiConfig::akka());
+/// for seq in 1..=10 {
+///     detector.heartbeat(Beat::new(Time::from_millis(seq * 1_000), seq));
+/// }
+/// assert!(detector.suspicion(Time::from_millis(11_000)) < 8.0);
+/// assert!(detector.suspicion(Time::from_millis(20_000)) > 8.0);
+/// ```
+#[doc(alias("phi accrual", "PhiAccrualFailureDetector"))]
 #[derive(Clone, Debug)]
 pub struct Phi {
     config: PhiConfig,
@@ -34,50 +45,55 @@ pub struct Phi {
     gap_max: u64,
 }
 
-/// How [`Phi`] sees the intervals.
+/// Settings for the [`Phi`] accrual detector.
+///
+/// The defaults tolerate no pause: with punctual heartbeats, φ reaches 8 when one is about 6 ms late. Set `pause` and
+/// `deviation_min` for your network, or start from [`akka`](Self::akka).
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct PhiConfig {
-    /// The distribution. [`Model::Normal`] by default.
+    /// The distribution of intervals. Default: [`Model::Normal`].
     pub model: Model,
-    /// Intervals remembered, 1 to 65,536. 1,000 by default: more is steadier, fewer follow a change faster. Each
-    /// takes 8 bytes.
+    /// The number of intervals sampled, from 1 to 65,536, at 8 bytes each. Default: 1,000. Larger windows are steadier
+    /// and adapt more slowly.
+    #[doc(alias("max_sample_size"))]
     pub window: usize,
-    /// The least standard deviation. 1 ms by default. The intervals of an idle local network deviate by
-    /// microseconds, and then the first hiccup of the scheduler would be ten sigma. [`Model::Exponential`]
-    /// does without.
+    /// The minimum standard deviation. Default: 1 ms. An idle LAN deviates by microseconds, so without a minimum any
+    /// scheduler delay would cause suspicion. Unused by [`Model::Exponential`].
+    #[doc(alias("min_std_deviation"))]
     pub deviation_min: Duration,
-    /// Added to the mean: a silence that is normal besides, such as a collector's pause. Zero by default, since every
-    /// detection comes later by all of it, and only who knows the peers can say what pauses they make. It is the
-    /// dependable way to fewer mistakes: scaling the deviation up instead is the worst one, when pauses are rare and
-    /// long. [`Model::Exponential`] does without.
+    /// The acceptable heartbeat pause, such as for garbage collection. Default: zero. It is added to the mean and
+    /// delays each detection by its full length. For rare, long pauses it works better than a larger deviation. Unused
+    /// by [`Model::Exponential`].
+    #[doc(alias("acceptable_heartbeat_pause"))]
     pub pause: Duration,
-    /// The interval that is expected before any was seen, above zero. 1 s by default. The first heartbeat puts
-    /// it into the window twice, a quarter more and a quarter less.
+    /// The initial interval estimate, above zero. Default: 1 s. Set it to the heartbeat interval. It seeds the window
+    /// with two samples at ±25%, or one exact sample for [`Model::Exponential`].
+    #[doc(alias("first_heartbeat_estimate"))]
     pub first_interval: Duration,
-    /// After so many real intervals, 1 or more, the first estimate leaves the window. 8 by default; `usize::MAX` leaves
-    /// it until the window pushes it out.
+    /// The number of real samples after which the initial estimate is dropped, at least 1. Default: 8. `usize::MAX`
+    /// keeps it until it leaves the window.
     pub first_until: usize,
-    /// Intervals longer than this aren't counted. None by default.
+    /// Excludes longer intervals from the window. Default: `None`.
     pub interval_max: Option<Duration>,
-    /// Intervals whose end found φ at this or above aren't counted. None by default: what was a mistake once
-    /// is worth remembering.
+    /// Excludes intervals in which φ reached this value. Default: `None`, so that the detector learns from false
+    /// positives.
     pub phi_max: Option<f64>,
 }
 
-/// The distribution that [`Phi`] takes intervals to have.
+/// The distribution that [`Phi`] assumes for heartbeat intervals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum Model {
     /// Normal, with the exact tail of [`tail`](crate::tail).
     Normal,
-    /// The logistic approximation of the normal tail, as Akka, Pekko and Hazelcast take it, but finite. A tenth
-    /// off at φ = 8: what they call 8 is a true 7.06.
+    /// The logistic approximation of the normal tail used by Akka, Pekko and Hazelcast, kept finite. Its φ of 8
+    /// corresponds to an exact φ of 7.06.
     Logistic,
-    /// Exponential, as Cassandra takes it: φ is the silence over the mean, times 0.434.
+    /// Exponential, as in Cassandra: φ is 0.434 times the elapsed time divided by the mean interval.
     Exponential,
 }
 
 impl Phi {
-    /// A detector that has heard nothing yet. Fields beyond their range are cut to it.
+    /// Creates a detector with no heartbeat history. Out-of-range fields are clamped.
     pub fn new(config: PhiConfig) -> Self {
         let config = PhiConfig { first_until: config.first_until.max(1), ..config };
         let first = nanos(config.first_interval).max(1) as f64;
@@ -97,8 +113,8 @@ impl Phi {
         }
     }
 
-    /// The same detector, with the tail inverted for `level` once, which else takes most of the time of each
-    /// [`deadline`](Detector::deadline). No answer changes, and other levels can still be asked for.
+    /// Precomputes the inverse tail for the threshold `level`, which otherwise dominates the cost of
+    /// [`Detector::deadline`]. Results do not change, and other thresholds still work.
     #[must_use]
     pub fn prepared_for(mut self, level: f64) -> Self {
         self.prepared = Some((level, self.deviate(level)));
@@ -148,7 +164,7 @@ impl Phi {
         }
     }
 
-    /// Apart, so that heartbeats that don't ask for it carry none of it.
+    /// Not inlined, to keep the path without `phi_max` small.
     #[inline(never)]
     fn reaches(&self, level: f64, gap: u64) -> bool {
         self.phi_after(gap as f64) >= level
@@ -191,7 +207,7 @@ impl Detector for Phi {
         self.last = Some(beat.at);
     }
 
-    /// φ: at least zero, and finite.
+    /// The current φ, finite and non-negative. Negative infinity before the first heartbeat.
     #[inline]
     fn suspicion(&self, now: Time) -> f64 {
         self.last.map_or(f64::NEG_INFINITY, |last| self.phi_after(elapsed(last, now)))
@@ -213,9 +229,27 @@ impl Detector for Phi {
 }
 
 impl PhiConfig {
-    /// As Akka's cluster has it: logistic, deviation at least 100 ms, an acceptable pause of 3 s, a first
-    /// estimate of 1 s that stays in the window, and intervals that ended in suspicion (threshold 8) left out. The beats of
-    /// a catch-up burst, which theirs counts, are left out as well.
+    /// Akka Cluster's defaults, for a threshold of 8 and **one heartbeat per second**.
+    ///
+    /// Uses the logistic model, a 100 ms minimum deviation, a 3 s acceptable pause and a 1 s initial estimate that
+    /// stays in the window. Intervals that reach φ = 8 are excluded. Unlike in Akka, catch-up bursts are also excluded.
+    ///
+    /// For another interval, set `first_interval`. Otherwise intervals above about 5 s are all excluded, and a punctual
+    /// peer is suspected before each heartbeat.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_failure_detector::{Aim, BootId, Config, Monitor, PhiConfig, Time};
+    ///
+    /// let interval = Duration::from_secs(10);
+    /// let aim = Aim::Phi(PhiConfig { first_interval: interval, ..PhiConfig::akka() }, 8.0);
+    /// let mut peer = Monitor::new(&Config { aim, ..Config::default() }.every(interval), Time::ZERO)?;
+    /// for seq in 1..=100 {
+    ///     peer.heartbeat(Time::from_millis(seq * 10_000), BootId::new(1), seq);
+    /// }
+    /// assert_eq!(peer.quality().mistakes, 0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn akka() -> Self {
         Self {
             model: Model::Logistic,
@@ -227,8 +261,10 @@ impl PhiConfig {
         }
     }
 
-    /// As Cassandra has it: exponential, a first estimate of 2 s that stays in the window, and intervals above
-    /// 2 s left out, as are here the beats of a catch-up burst. Its threshold is 8.
+    /// Cassandra's defaults, for a threshold of 8.
+    ///
+    /// Uses the exponential model and a 2 s initial estimate that stays in the window. Intervals above 2 s and catch-up
+    /// bursts are excluded. For slower heartbeats, raise `first_interval` and `interval_max`.
     pub fn cassandra() -> Self {
         Self {
             model: Model::Exponential,

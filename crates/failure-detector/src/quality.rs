@@ -1,54 +1,54 @@
 use std::fmt;
 use std::time::Duration;
 
-/// How well a peer is watched, from what was observed so far: the metrics of Chen, Toueg and Aguilera 2002, section 2.
+/// Observed quality-of-service metrics for one peer (Chen, Toueg and Aguilera 2002, section 2).
 ///
-/// As long as no mistake was seen, its rate isn't zero but unknown: what can be said then is a bound, and the type of
-/// the answer says so ([`Estimate`]).
+/// A *mistake* is a false positive. Until one occurs, rates are reported as confidence bounds ([`Estimate`]) instead of
+/// zero.
 ///
 /// ```
 /// use std::time::Duration;
 /// use quorate_failure_detector::{Estimate, Quality};
 /// let quality = Quality { heartbeats: 3_601, watched: Duration::from_secs(3_600), ..Quality::default() };
-/// // An hour without a mistake: with a confidence of 95 %, no more than three an hour.
+/// // One hour without a false positive: at most three per hour, with 95% confidence.
 /// assert!(matches!(quality.mistakes_per_hour(), Estimate::AtMost(rate) if (2.99..3.0).contains(&rate)));
 /// ```
+#[doc(alias("QoS", "metrics"))]
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Quality {
-    /// Heartbeats that were counted.
+    /// The number of accepted heartbeats.
     pub heartbeats: u64,
-    /// How long the peer has been watched, from its first heartbeat, without the pauses of this process.
+    /// The observation time since the first heartbeat, excluding local pauses.
     pub watched: Duration,
-    /// Suspicions that a later heartbeat or message of the same boot proved wrong: those that a [`Watcher`](crate::Watcher) told. A
-    /// [`Monitor`](crate::Monitor) that stands alone tells nobody, and counts each deadline that passed.
+    /// False positives: suspicions disproved by a later heartbeat or message from the same incarnation. A
+    /// [`Watcher`](crate::Watcher) counts those that it reported. A standalone [`Monitor`](crate::Monitor) counts each
+    /// missed deadline.
     pub mistakes: u64,
-    /// How long they lasted together.
+    /// The total duration of the false positives.
     pub mistaken: Duration,
-    /// T_D: how soon a crash is to be expected to be suspected, from the last heartbeat's arrival, as the mean over the
-    /// last thousand or so heartbeats. From the crash itself it is that heartbeat's way more, and half an interval less.
-    /// `None` before the first heartbeat.
+    /// The mean detection time (T_D) from a heartbeat's arrival, over about the last 1,000 heartbeats. To measure from
+    /// the crash, add the network delay and subtract half an interval. `None` before the first heartbeat.
     pub detection: Option<Duration>,
 }
 
-/// A figure from what was observed.
+/// A measured value or a 95% confidence bound.
 ///
-/// Bounds hold with a confidence of 95 %, by the rule of three: what happened in none of n independent trials happens in
-/// no more than 3/n of them, since 0.95 is 1 - e⁻³, nearly (Hanley and Lippman-Hand 1983). They take mistakes for
-/// independent of each other.
+/// Bounds use the rule of three: an event absent from n trials has a probability of at most 3/n (Hanley and
+/// Lippman-Hand 1983). This assumes independent false positives.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Estimate<T> {
     /// Nothing was observed yet.
     Unknown,
-    /// From the mistakes that were seen.
+    /// Computed from observed false positives.
     Measured(T),
-    /// No mistake was seen: no more than this.
+    /// An upper bound, because no false positive was observed.
     AtMost(T),
-    /// No mistake was seen: no less than this.
+    /// A lower bound, because no false positive was observed.
     AtLeast(T),
 }
 
 impl<T> Estimate<T> {
-    /// The figure, measured or a bound; `None` if nothing was observed yet.
+    /// The measurement or bound, or `None` if unknown.
     pub fn value(self) -> Option<T> {
         match self {
             Self::Unknown => None,
@@ -56,7 +56,7 @@ impl<T> Estimate<T> {
         }
     }
 
-    /// The figure, if mistakes were seen.
+    /// The measurement, or `None` if this is a bound or unknown.
     pub fn measured(self) -> Option<T> {
         match self {
             Self::Measured(value) => Some(value),
@@ -74,7 +74,7 @@ impl<T> Estimate<T> {
     }
 }
 
-/// `0.25` if measured, `≤3.00` or `≥0.99` for bounds, `?` if unknown; the value as the formatter asks.
+/// Formats as `0.25`, `≤3.00`, `≥0.99` or `?`. Formatter options apply to the number.
 impl<T: fmt::Display> fmt::Display for Estimate<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (sign, value) = match self {
@@ -89,12 +89,12 @@ impl<T: fmt::Display> fmt::Display for Estimate<T> {
 }
 
 impl Quality {
-    /// λ_M, wrong suspicions an hour. Without any, at most three in the time watched.
+    /// The false positive rate (λ_M) per hour. If none occurred, an upper bound of three per observed period.
     pub fn mistakes_per_hour(&self) -> Estimate<f64> {
         rate(self.mistakes, self.watched)
     }
 
-    /// T_MR, the mean time from one mistake to the next. Without any, at least a third of the time watched.
+    /// The mean time between false positives (T_MR). If none occurred, a lower bound of a third of the observed period.
     pub fn mistake_recurrence(&self) -> Estimate<Duration> {
         let longest = Duration::MAX.as_secs_f64();
         match self.mistakes_per_hour() {
@@ -107,13 +107,13 @@ impl Quality {
         })
     }
 
-    /// T_M, how long a mistake lasts on average; `None` without any.
+    /// The mean duration of a false positive (T_M), or `None` if none occurred.
     pub fn mistake_duration(&self) -> Option<Duration> {
         self.mistaken.checked_div(u32::try_from(self.mistakes).unwrap_or(u32::MAX))
     }
 
-    /// P_A, query accuracy: the probability that the live peer is trusted at a moment drawn at random. Without a mistake
-    /// at least 1 - 3/n after n intervals, if those with a mistake are no longer than the others.
+    /// The query accuracy (P_A): the probability that a live peer is trusted at a random time. After n intervals
+    /// without a false positive, a lower bound of 1 - 3/n, which assumes equally long intervals.
     pub fn accuracy(&self) -> Estimate<f64> {
         let watched = self.watched.as_secs_f64();
         if watched <= 0.0 {

@@ -4,13 +4,13 @@ use std::array;
 use std::f64::consts::{FRAC_1_SQRT_2, LN_2, LN_10, LOG2_E, LOG10_E, PI};
 use std::sync::LazyLock;
 
-/// φ of a standard normal deviate: -log₁₀ P(Z > z), within 1e-9 relative from -5 on (measured: 5e-13 at worst, at -5).
+/// Returns φ = -log₁₀ P(Z > z) for a standard normal Z, with a relative error below 1e-9 for z from -5 to 1,000.
 ///
-/// `1 - cdf(z)` in 64-bit floats is infinite from z = 8.3 on, and the logistic approximation that most
-/// implementations take is off by a tenth at z = 5 and infinite by 25. This one is finite and ordered for every
-/// z: 137.5 at 25, 217,150 at 1,000. Not a number counts as no suspicion: zero.
+/// Computed from `1 - cdf(z)` in `f64`, φ becomes infinite at z = 8.3. The common logistic approximation is about 10%
+/// off at z = 5 and infinite by 25. This function stays finite and monotonic: 137.5 at 25, and 217,150 at 1,000. NaN
+/// gives zero.
 ///
-/// Costs a few nanoseconds between -8 and 40, and a logarithm or an exponential outside.
+/// It uses a table for z from -8 to 40, and a logarithm or exponential outside that range.
 ///
 /// ```
 /// use quorate_failure_detector::tail::phi;
@@ -34,10 +34,10 @@ pub fn phi(z: f64) -> f64 {
     low + (middle + (c8 + c9 * t) * t4) * t4
 }
 
-/// The inverse of [`phi`]: the deviate whose upper tail has this φ, within 1e-12 relative or absolute,
-/// whichever is larger.
+/// The inverse of [`phi`]: the z-score for this φ, within 1e-12 relative or absolute error, whichever is larger.
 ///
-/// Zero or less, and not a number, give -37.5: there, the lower tail is as small as a normal float can be. Costs several Newton steps.
+/// NaN and non-positive inputs give -37.5, where the lower tail underflows. The result is capped at 1e9. Costs several
+/// Newton iterations.
 ///
 /// ```
 /// use quorate_failure_detector::tail::{deviate, phi};

@@ -1,4 +1,4 @@
-//! Traces of heartbeats: recorded or generated, replayed over any detector, and scored.
+//! Records or generates heartbeat traces, and replays them to compare and calibrate detectors.
 //!
 //! ```
 //! use quorate_failure_detector::trace::{Kind, Trace, calibrate};
@@ -10,8 +10,8 @@
 //! assert!(score.detection.as_millis() > 100);
 //! ```
 //!
-//! Those of a live peer are recorded by [`Watcher::record`](crate::Watcher::record), or
-//! [`Monitor::record`](crate::Monitor::record), and in a driver's process by `FailureDetector::record`.
+//! To record a live peer, use [`Monitor::record`](crate::Monitor::record), [`Watcher::record`](crate::Watcher::record)
+//! or `FailureDetector::record`.
 
 mod curve;
 mod generate;
@@ -28,7 +28,7 @@ pub use self::replay::{Score, calibrate, replay};
 pub use self::text::{TraceError, TraceProblem};
 use crate::Beat;
 
-/// The heartbeats of one peer in the order in which they were taken in: times and numbers rise.
+/// One peer's heartbeat arrivals, with increasing times and sequence numbers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trace {
     interval: Duration,
@@ -40,25 +40,24 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// The most heartbeats that are kept of a live peer: four million, a day of one each 20 ms.
+    /// The maximum length of a live recording: four million heartbeats, or about a day at 20 ms intervals.
     pub const RECORDED_MAX: usize = 4_000_000;
 
-    /// An empty trace of a peer that sends each `interval`.
+    /// Creates an empty trace for heartbeats sent every `interval`.
     pub const fn new(interval: Duration) -> Self {
         Self { interval, beats: Vec::new(), skips: Vec::new(), warm: 0 }
     }
 
-    /// Records a heartbeat. One whose number or time is not above that of the last is left out, as a
-    /// [`Monitor`](crate::Monitor) would. Each takes 16 bytes.
+    /// Appends a heartbeat (16 bytes). It is ignored unless both its time and its sequence number exceed the last
+    /// one's.
     pub fn record(&mut self, beat: Beat) {
         if self.beats.last().is_none_or(|last| last.seq < beat.seq && last.at < beat.at) {
             self.beats.push(beat);
         }
     }
 
-    /// Records that of the time between the last heartbeat and the next, this much doesn't count: whoever listened stood
-    /// still, or other messages took the place of heartbeats. Replay tells it to the detector
-    /// ([`Detector::skip`](crate::Detector::skip)) and takes it off all times, as a [`Monitor`](crate::Monitor) does.
+    /// Excludes `by` from the gap before the next heartbeat, for a local pause or suppressed heartbeats. Replay passes
+    /// it to [`Detector::skip`](crate::Detector::skip) and leaves it out of the scores.
     pub fn skip(&mut self, by: Duration) {
         let before = self.beats.len();
         // Before the first one, there is no silence yet.
@@ -81,8 +80,8 @@ impl Trace {
         &self.beats
     }
 
-    /// The trace to calibrate on, and the one to score on: the first half, and the whole of which only the
-    /// second half counts, so that it is met by a detector that knows the first, as in the field.
+    /// Splits into a calibration trace and an evaluation trace. The first is the first half. The second is the whole
+    /// trace, with its first half as unscored warm-up.
     pub fn halves(&self) -> (Self, Self) {
         let middle = self.beats.len() / 2;
         let skips = self.skips.iter().filter(|(before, _)| *before < middle).copied().collect();
@@ -90,7 +89,7 @@ impl Trace {
         (first, self.clone().warmed(middle))
     }
 
-    /// The same trace, of which the first `beats` only warm the detector up.
+    /// Marks the first `beats` heartbeats as unscored warm-up.
     #[must_use]
     pub fn warmed(mut self, beats: usize) -> Self {
         self.warm = beats.min(self.beats.len());

@@ -2,23 +2,18 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// What flows between this node and one peer beside heartbeats, and which heartbeats it makes unnecessary.
+/// Heartbeat suppression state for one peer. Four rules keep suppression safe:
 ///
-/// A message that arrives is a sign of life, as good as a heartbeat for that. Where the peer counts ours, heartbeats to
-/// it can be spared while messages go to it anyway. Four rules make that safe:
-///
-/// - The peer says in its heartbeats that it did count messages of ours within its last two intervals. What it doesn't
-///   say, or says no more, doesn't hold: a peer that suspects us says that it doesn't count. If that was a mistake it doesn't
-///   count for a while, each time for twice as long: it may count only some of the messages that go to it.
-/// - What it is told itself has to be certain, so none is spared before the last few have said the same.
-/// - Its next sign of life never comes later than a heartbeat would have: where messages cease, a heartbeat follows
-///   within 7/8 of an interval after the last of them.
-/// - Two in a row of each sixteen are sent in any case, so that the peer goes on learning what the network is like.
+/// - The peer must advertise that it counted this node's messages within its last two intervals. It stops when it
+///   suspects this node. After a false positive it backs off exponentially, because it may observe only some traffic.
+/// - This node repeats its own advertisement in several heartbeats before suppressing any, in case some are lost.
+/// - When traffic stops, a heartbeat follows within 7/8 of an interval of the last message.
+/// - Two consecutive heartbeats in sixteen are always sent, so that the peer keeps sampling the network.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traffic {
     /// When a message of the peer's was last counted.
     heard: Option<Time>,
-    /// Until when none of the peer's count for one of its heartbeats, and how often that came to be.
+    /// The end of the suppression backoff, and the number of backoffs so far.
     doubted: (Time, u32),
     /// When a message that the peer can count was last sent.
     sent: Option<Time>,
@@ -36,7 +31,7 @@ impl Traffic {
         self.heard = Some(now);
     }
 
-    /// The peer was suspected and lives: for some time, all its heartbeats are wanted.
+    /// Requests all heartbeats for a backoff period after a false positive.
     pub(crate) fn doubt(&mut self, now: Time, interval: Duration) {
         let times = self.doubted.1;
         self.doubted = (now + interval * (DOUBT_INTERVALS << times), (times + 1).min(DOUBLINGS_MAX));
@@ -47,7 +42,7 @@ impl Traffic {
         self.sent = self.sent.max(Some(at));
     }
 
-    /// The peer has restarted: what was heard of it, said to it and sent to it was another's.
+    /// Resets the state after the peer restarted.
     pub(crate) fn begin_anew(&mut self) {
         *self = Self { spared: self.spared, ..Self::default() };
     }

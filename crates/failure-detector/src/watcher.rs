@@ -11,19 +11,35 @@ use crate::traffic::Traffic;
 use crate::wheel::{Entry, Wheel};
 use crate::{Config, Error, Event, Heard, Heartbeat, Input, Monitor, Output, Quality, Status, Trust};
 
-/// Watches many peers and is watched by them: sends heartbeats, takes them in, and says who is suspected.
+/// A sans-IO failure detector for many peers: schedules heartbeats and reports status changes.
 ///
-/// A [`Core`]: it reads no clock and no socket. All deadlines lie on one timer wheel; a heartbeat moves no timer, for a
-/// deadline that moved on is noticed when the old one comes up.
+/// Drive it through [`Core`]. Deadlines share one timer wheel. Report application traffic with [`Input::Traffic`] and
+/// [`Input::Sent`] to count it as liveness and suppress heartbeats.
 ///
-/// It also knows when its own process was paused: whoever drives it calls [`Core::handle`] no later than
-/// [`Core::deadline`], and a call that is later than [`Config::local_pause`], or half an interval, shows that nobody could. All peers
-/// are then waited for anew, before anything else happens, so that a process which was suspended suspects nobody for it. After
-/// a shorter stall nobody is suspected for as long again, in which what lies unread can be taken in. The time has to be that of a clock that
-/// goes on while the machine sleeps: std's `Instant` stands still then on Linux and macOS.
+/// # Local pauses
 ///
-/// Whoever also tells it what else arrives and is sent ([`Input::Traffic`], [`Input::Sent`]) has every message count as a sign of
-/// life, and saves heartbeats to peers to which messages go anyway and that say that they count them.
+/// The driver must call [`Core::handle`] by [`Core::deadline`]. A call that is later than [`Config::local_pause`]
+/// allows counts as a local pause, which restarts the wait for each peer ([`Monitor::skip`]). Tests must therefore step
+/// through the deadlines instead of jumping ahead. Use a clock that counts system suspend; `std::time::Instant` does
+/// not on Linux and macOS.
+///
+/// # Example
+///
+/// ```
+/// use quorate_failure_detector::{Config, Core, Input, NodeId, Status, Time, Watcher};
+///
+/// let peer = NodeId::new(2);
+/// let mut watcher = Watcher::new(NodeId::new(1), Config::default(), Time::ZERO)?;
+/// watcher.watch(Time::ZERO, peer)?;
+/// while let Some(now) = watcher.deadline().filter(|at| *at <= Time::from_millis(11_000)) {
+///     watcher.handle(now, Input::Deadline);
+///     while let Some(output) = watcher.poll() {
+///         println!("{output:?}"); // send heartbeats and report events here
+///     }
+/// }
+/// assert_eq!(watcher.status(peer), Some(Status::Suspected)); // silent for longer than `first_wait`
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Watcher {
     config: Config,
@@ -35,7 +51,7 @@ pub struct Watcher {
     unsure_until: Time,
     places: BTreeMap<NodeId, u32>,
     peers: Vec<Option<Peer>>,
-    /// One for each place of `peers`. They lie apart since each is looked at once an interval, and a peer fills many cache lines.
+    /// Parallel to `peers`. Stored separately because each is read once per interval and a peer spans many cache lines.
     timers: Vec<Timer>,
     free: Vec<u32>,
     stamps: u32,
@@ -72,11 +88,11 @@ struct Timer {
 }
 
 impl Watcher {
-    /// Watches nobody yet.
+    /// Creates a watcher for the node `local`, with no peers.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`].
+    /// [`Error::Config`] if a field is out of range.
     pub fn new(local: NodeId, config: Config, now: Time) -> Result<Self, Error> {
         config.validate()?;
         Ok(Self {
@@ -102,22 +118,22 @@ impl Watcher {
         })
     }
 
-    /// Numbers its heartbeats as those of this run within the boot, instead of run 0. Whoever starts another watcher in
-    /// the same boot counts the runs, wrapping from 65,535 to 0: peers would take numbers that begin again in the same
-    /// run for repeated ones, and suspect this node until they have caught up.
+    /// Sets the run number (default 0), which distinguishes successive watchers in one process incarnation.
     ///
-    /// The run takes the upper 16 bits of a number; the lower 48 last for thousands of years.
+    /// Increment it for each new watcher, wrapping after 65,535. Otherwise peers discard the restarted sequence numbers
+    /// as duplicates and suspect this node. The run occupies the top 16 bits of a sequence number; the other 48 last
+    /// for thousands of years.
     #[must_use]
     pub const fn numbered_in_run(mut self, run: u16) -> Self {
         self.run = (run as u64) << RUN_SHIFT;
         self
     }
 
-    /// Watches a peer from now on, and sends it heartbeats. Changes nothing if it is watched already.
+    /// Starts monitoring `node` and sending it heartbeats. Has no effect if it is already watched.
     ///
     /// # Errors
     ///
-    /// [`Error::Oneself`], [`Error::TooManyPeers`].
+    /// [`Error::Oneself`] or [`Error::TooManyPeers`].
     pub fn watch(&mut self, now: Time, node: NodeId) -> Result<(), Error> {
         self.pass_time(now);
         if node == self.local {
@@ -142,11 +158,11 @@ impl Watcher {
         Ok(())
     }
 
-    /// Watches a peer no more. Whether it was watched.
+    /// Stops watching `node`. Returns whether it was watched.
     pub fn forget(&mut self, node: NodeId) -> bool {
         let Some(place) = self.places.remove(&node) else { return false };
         self.peers[place as usize] = None;
-        // Its wheel entry stays, to serve whoever has the place next.
+        // The wheel entry stays for the next peer at this index.
         self.timers[place as usize].deadline = Time::MAX;
         self.free.push(place);
         true
@@ -157,27 +173,27 @@ impl Watcher {
     pub(crate) fn forget_all(&mut self) {
         self.places.clear();
         (self.peers, self.timers, self.free) = (Vec::new(), Vec::new(), Vec::new());
-        // Both name places.
+        // Both hold indices into `peers`.
         self.spared.clear();
         self.wheel = Wheel::new(self.now, self.config.interval / SLOTS_PER_INTERVAL);
     }
 
-    /// What is thought of a peer; `None` if it isn't watched.
+    /// The peer's status, or `None` if it is not watched.
     pub fn status(&self, node: NodeId) -> Option<Status> {
         self.peer(node).map(|peer| peer.status)
     }
 
-    /// How the peer is watched: its detector, suspicion, quality. `None` if it isn't.
+    /// The peer's [`Monitor`], or `None` if it is not watched.
     pub fn monitor(&self, node: NodeId) -> Option<&Monitor> {
         self.peer(node).map(|peer| &peer.monitor)
     }
 
-    /// How well a peer is watched; `None` if it isn't.
+    /// The peer's observed detection time and false positives, or `None` if it is not watched.
     pub fn quality(&self, node: NodeId) -> Option<Quality> {
         self.monitor(node).map(Monitor::quality)
     }
 
-    /// All that are watched, by name.
+    /// The watched peers and their statuses, in node ID order.
     pub fn peers(&self) -> impl Iterator<Item = (NodeId, Status)> + '_ {
         self.places.keys().filter_map(|node| Some((*node, self.status(*node)?)))
     }
@@ -203,7 +219,7 @@ impl Watcher {
         }
     }
 
-    /// Moves the time on, and makes good for what this process has slept through.
+    /// Advances time and compensates for local pauses.
     fn pass_time(&mut self, now: Time) {
         // Since the last call it was not paused, or that call has been counted.
         let due = Core::deadline(self).map_or(now, |due| due.max(self.now));
@@ -219,8 +235,8 @@ impl Watcher {
         }
     }
 
-    /// Everything here stood still for so long, the clock by which `now` was read included: from now on, times are that much later.
-    /// All are waited for that much longer, however short it was.
+    /// Reports a pause of length `by` during which the caller's clock also stopped, such as a VM pause. It is
+    /// discounted however short it was. Add `by` to all times passed afterwards.
     pub fn stood_still(&mut self, now: Time, by: Duration) {
         self.pass_time(now);
         self.now += by;
@@ -310,7 +326,7 @@ impl Watcher {
         self.due = due;
     }
 
-    /// Suspects the peer, whose deadline has passed, unless that is put off. Until when it is waited for.
+    /// Suspects an overdue peer unless a local stall defers that. Returns its next deadline.
     fn judge(&mut self, place: u32) -> Time {
         let Some(peer) = self.peers[place as usize].as_mut() else { return Time::MAX };
         if self.now < self.unsure_until {

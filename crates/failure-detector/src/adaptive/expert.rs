@@ -1,6 +1,6 @@
 use super::tally::Tally;
 
-/// One way of seeing an interval: so many of its own scales after its own place.
+/// A predictor. It scores an interval as `(interval - place) / scale`.
 #[derive(Clone, Debug)]
 pub(crate) struct Expert {
     /// Both in nanoseconds after the last beat, for the next one.
@@ -16,8 +16,7 @@ impl Expert {
         Self { place: interval, scale: interval, places: 0.0, scales: 0.0, tally: Tally::new() }
     }
 
-    /// Takes in how long the interval was, which stands for `weight` of them. Above `horizon` beats, the older half of the
-    /// memory fades.
+    /// Records a weighted interval. Halves the history once it exceeds `horizon` heartbeats.
     pub(crate) fn learn(&mut self, gap: f64, weight: f64, horizon: f64) {
         self.tally.add((gap - self.place) / self.scale, weight);
         self.places += self.place * weight;

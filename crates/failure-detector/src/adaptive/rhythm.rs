@@ -2,8 +2,7 @@ use quorate_core::Time;
 
 use crate::Beat;
 
-/// What is known of a peer's rhythm, in a few dozen numbers: exponentially weighted where the detectors of the
-/// papers keep windows of a thousand.
+/// A peer's arrival statistics. Uses exponentially weighted averages instead of the papers' sliding windows.
 #[derive(Clone, Debug)]
 pub(crate) struct Rhythm {
     interval: f64,
@@ -68,7 +67,7 @@ impl Rhythm {
         self.last_offset = offset;
     }
 
-    /// A beat that says nothing of the rhythm, but where the schedule goes on from.
+    /// Resumes the schedule without sampling this heartbeat.
     pub(crate) fn pass(&mut self) {
         self.last_offset = self.offset_fast.mean;
     }

@@ -1,8 +1,8 @@
-/// How often each score was seen, in bins of an eighth of an octave, from which the tail is read both ways.
+/// A logarithmic histogram of scores, with eight bins per octave.
 ///
-/// Where the question goes beyond the twelve largest scores, the answer goes on from them as a power law whose
-/// exponent is Hill's estimate (*A Simple General Approach to Inference About the Tail of a Distribution*,
-/// 1975), leaned towards a heavy tail of 1.5 for as long as there is little to estimate it from.
+/// Beyond the twelve largest scores, the tail is a power law. Its exponent is Hill's estimate (*A Simple General
+/// Approach to Inference About the Tail of a Distribution*, 1975), biased towards a heavy tail of 1.5 while data is
+/// scarce.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     bins: Box<[f32; BINS]>,

@@ -4,16 +4,16 @@ use std::time::Duration;
 use super::{Score, Trace};
 use crate::Method;
 
-/// A detector's trade on a trace: each point is a level.
+/// A detector's trade-off between detection time and false positives on one trace.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Curve {
-    /// Which detector.
+    /// The algorithm.
     pub method: Method,
-    /// The scores by rising level: slower, and fewer mistakes.
+    /// One score per threshold, in increasing order of threshold.
     pub scores: Vec<Score>,
 }
 
-/// The curves of all detectors on a trace, each at `points` levels, spaced evenly in logarithms.
+/// Computes each built-in detector's curve at `points` logarithmically spaced thresholds.
 pub fn curves(trace: &Trace, points: usize) -> Vec<Curve> {
     let curve = |method: Method| {
         let (low, high) = method.levels(trace.interval());
@@ -24,10 +24,10 @@ pub fn curves(trace: &Trace, points: usize) -> Vec<Curve> {
     Method::ALL.map(curve).into()
 }
 
-/// The curves of a trace, under its name.
+/// One chart for [`svg`]: the curves of a trace, with a title.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Panel {
-    /// What stands above it.
+    /// The title.
     pub name: String,
     /// The interval of the heartbeats, which sets the scale: detection times of 0.8 to 200 intervals are shown.
     pub interval: Duration,
@@ -36,7 +36,7 @@ pub struct Panel {
 }
 
 impl Panel {
-    /// The panel of a trace, with `points` levels a curve.
+    /// Computes the chart for `trace`, with `points` thresholds per curve.
     pub fn new(name: impl Into<String>, trace: &Trace, points: usize) -> Self {
         Self { name: name.into(), interval: trace.interval(), curves: curves(trace, points) }
     }
@@ -48,10 +48,10 @@ impl Panel {
     }
 }
 
-/// Draws panels side by side: detection time across, mistakes an hour up, both logarithmic; down and left is
-/// better.
+/// Renders panels side by side as SVG: false positives per hour against detection time, on logarithmic axes. Lower left
+/// is better.
 ///
-/// The same curves give the same bytes: coordinates are rounded to a tenth, by pure-Rust logarithms.
+/// The output is reproducible: it uses portable logarithms and rounds coordinates to 0.1.
 pub fn svg(panels: &[Panel]) -> String {
     let width = MARGIN + panels.len() as f64 * PANEL;
     let height = TOP + PLOT + 70.0;
@@ -127,7 +127,7 @@ fn line(svg: &mut String, element: &str) {
     svg.push('\n');
 }
 
-/// A name may come from a file's.
+/// Escapes XML, because a title may come from a file name.
 fn escape(name: &str) -> String {
     name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -7,32 +7,30 @@ use quorate_core::{Rng, Time};
 use super::Trace;
 use crate::Beat;
 
-/// The five kinds of arrivals that detectors meet, each generated from a seed; all send each 100 ms.
+/// Synthetic network models for generating traces, each with a 100 ms heartbeat interval.
 ///
-/// None of them is what any detector assumes. No one detector is the best on all five.
+/// No single classical detector is best on all five.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Kind {
-    /// A local network: delays of a fraction of a millisecond, one beat in a thousand a few milliseconds
-    /// late, hardly any lost.
+    /// A LAN: sub-millisecond delay, one heartbeat in 1,000 up to a few milliseconds late, and almost no loss.
     Lan,
-    /// A path across continents: 140 ms with a heavy tail, 0.4 % lost, at times many in a row, after
-    /// the measurements of Hayashibara et al. 2004 between Japan and Switzerland.
+    /// An intercontinental link: 140 ms delay with a heavy tail, and 0.4% loss in bursts. Modelled on the
+    /// Japan-Switzerland measurements of Hayashibara et al. 2004.
     Wan,
-    /// A local network, but the sender's process stands still 60 times an hour, for a quarter of a second in
-    /// the middle and for many seconds at times. The beats that were due go out together afterwards.
+    /// A LAN whose sender pauses about 60 times per hour, for a median of 300 ms and sometimes many seconds. Overdue
+    /// heartbeats are then sent in a burst.
     Gc,
-    /// Latency and jitter change all at once, every ten minutes or so, as routes and loads do.
+    /// Latency and jitter change abruptly about every ten minutes, as after a route change.
     Shift,
-    /// Heartbeats heard through gossip: news arrives on average each 100 ms, but from random hops, so that
-    /// one arrival says nothing of the next.
+    /// Gossip: independent, exponentially distributed intervals with a mean of 100 ms.
     Gossip,
 }
 
 impl Kind {
-    /// All five.
+    /// All network models.
     pub const ALL: [Self; 5] = [Self::Lan, Self::Wan, Self::Gc, Self::Shift, Self::Gossip];
 
-    /// A trace of `count` beats sent; the same for the same seed, on every machine.
+    /// Generates the arrivals of `count` sent heartbeats. A seed gives the same trace on any machine.
     pub fn generate(self, seed: u64, count: u64) -> Trace {
         let mut draw = Draw(Rng::from_seed(seed ^ ((self as u64 + 1) << 56)));
         let mut trace = Trace::new(INTERVAL);

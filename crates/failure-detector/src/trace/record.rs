@@ -8,10 +8,10 @@ use crate::detector::nanos;
 use crate::monitor::RUN_SHIFT;
 use crate::{Beat, Error, Monitor, Watcher};
 
-/// Keeps the last heartbeats of a live peer, as its monitor counts them.
+/// Keeps the last heartbeats that a monitor accepted.
 ///
-/// A trace is of one peer that lives. So where the peer restarted, the time that it was down is cut out, and the numbers go
-/// on from those before: the first heartbeat afterwards stands one interval after the last.
+/// A trace describes a live peer, so downtime is cut out. After a restart, sequence numbers continue and the first
+/// heartbeat is placed one interval after the last.
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
     interval: Duration,
@@ -89,23 +89,24 @@ impl Recorder {
 
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Watcher {
-    /// Records the heartbeats of a peer from now on: the last `beats_max` that count ([`Monitor::record`]).
+    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording. The limit
+    /// is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with [`Trace::to_text`].
     ///
     /// # Errors
     ///
-    /// [`Error::NotWatched`].
+    /// [`Error::NotWatched`] if the peer is not watched.
     pub fn record(&mut self, node: NodeId, beats_max: usize) -> Result<(), Error> {
         let monitor = self.monitor_mut(node).ok_or(Error::NotWatched(node))?;
         monitor.record(beats_max);
         Ok(())
     }
 
-    /// What was recorded of a peer so far, in a copy; `None` if nothing is being recorded.
+    /// Returns a copy of the recording, or `None` if no recording is active.
     pub fn recording(&self, node: NodeId) -> Option<Trace> {
         self.monitor(node).and_then(Monitor::recording)
     }
 
-    /// Records the peer no more, and gives what was recorded; `None` if nothing was.
+    /// Stops recording and returns the trace, or `None` if no recording was active.
     pub fn stop_recording(&mut self, node: NodeId) -> Option<Trace> {
         self.monitor_mut(node).and_then(Monitor::stop_recording)
     }

@@ -5,39 +5,39 @@ use crate::detector::nanos;
 use crate::quality::rate;
 use crate::{Detector, Estimate, Method};
 
-/// What a detector was worth on a trace, in the terms of Chen, Toueg and Aguilera 2002, section 2.
+/// A detector's quality of service on a trace (Chen, Toueg and Aguilera 2002, section 2).
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Score {
-    /// Mean time from the arrival of the last heartbeat to the suspicion, if the peer fails after any beat of
-    /// the trace: T_D without the way of that heartbeat, which is the same for every detector.
+    /// The mean time from a heartbeat's arrival to suspicion, had the peer then crashed. This is T_D without the
+    /// network delay, which is the same for all detectors.
     pub detection: Duration,
-    /// Heartbeats that arrived after the peer was suspected.
+    /// False positives: heartbeats that arrived after the deadline.
     pub mistakes: u64,
-    /// Mistakes an hour, as counted: zero where none was made. What that says of the network is [`rate`](Self::rate).
+    /// Observed false positives per hour. If it is zero, [`rate`](Self::rate) gives a confidence bound.
     pub mistakes_per_hour: f64,
-    /// How long the trace was scored, without what was skipped.
+    /// The scored duration, excluding warm-up and skipped time.
     pub watched: Duration,
-    /// How long a mistake lasted, on average: T_M. Zero without mistakes.
+    /// The mean duration of a false positive (T_M), or zero if none occurred.
     pub mistake_duration: Duration,
-    /// The fraction of time in which the peer, which lived all along, was trusted: P_A.
+    /// The fraction of time in which the peer was trusted (P_A).
     pub accuracy: f64,
 }
 
 impl Trace {
-    /// Replays a detector with this level over the trace.
+    /// Scores a built-in detector on this trace at the threshold `level`.
     pub fn replay(&self, method: Method, level: f64) -> Score {
         replay(self, &mut method.build(self.interval(), level), level)
     }
 }
 
 impl Score {
-    /// λ_M, mistakes an hour. Without any, at most three in the time that was scored.
+    /// The false positive rate (λ_M) per hour. If none occurred, an upper bound of three per observed period.
     pub fn rate(&self) -> Estimate<f64> {
         rate(self.mistakes, self.watched)
     }
 }
 
-/// Replays any detector, as it is, over a trace, and scores the beats after the warm-up.
+/// Replays a trace into `detector`, without resetting it, and scores the heartbeats after the warm-up.
 pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64) -> Score {
     let beats = trace.beats();
     let mut skips = trace.skips.iter().peekable();
@@ -72,10 +72,9 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
     }
 }
 
-/// The lowest level at which the detector makes no more than so many mistakes an hour on the trace, to a
-/// thousandth; the highest that is tried if none will do.
+/// Finds the lowest threshold that gives at most `mistakes_per_hour` false positives on the trace, to within 0.1%.
 ///
-/// A bisection over whole replays, which takes every detector for what it does and not for what it is.
+/// Bisects the range of [`Method::levels`] with full replays, and returns its upper end if no threshold is enough.
 pub fn calibrate(method: Method, trace: &Trace, mistakes_per_hour: f64) -> f64 {
     let (mut low, mut high) = method.levels(trace.interval());
     while high / low > 1.001 {

@@ -7,9 +7,10 @@ use super::Trace;
 use crate::Beat;
 
 impl Trace {
-    /// The trace as text, some 25 bytes a heartbeat: at the top `interval` and its nanoseconds, then a line for each
-    /// heartbeat, its time in nanoseconds and its number. Between two of them, `skip` and nanoseconds say how much of
-    /// the time doesn't count.
+    /// Formats the trace as text, at about 25 bytes per heartbeat.
+    ///
+    /// The first line is `interval NANOS`. Each heartbeat is a line `ARRIVAL_NANOS SEQ`. A line `skip NANOS` records a
+    /// [`skip`](Self::skip).
     ///
     /// ```text
     /// interval 100000000
@@ -31,12 +32,12 @@ impl Trace {
         text
     }
 
-    /// Reads what [`to_text`](Self::to_text) wrote, or what was written by hand or from another program's log: empty lines
-    /// and those that begin with `#` are passed over, and so are heartbeats that others have overtaken.
+    /// Parses the format of [`to_text`](Self::to_text). Ignores blank lines, `#` comment lines and out-of-order
+    /// heartbeats. Lines must end in LF or CRLF, and a byte-order mark is not accepted.
     ///
     /// # Errors
     ///
-    /// The first line that can't be read, and what it should hold.
+    /// A [`TraceError`] for the first invalid line.
     pub fn from_text(text: &str) -> Result<Self, TraceError> {
         let lines = text.lines().map(str::trim).enumerate();
         let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
@@ -62,14 +63,14 @@ impl Trace {
     }
 }
 
-/// A trace that can't be read. Nothing was kept; mend the line.
+/// A syntax error in a text trace. Fix the line and parse again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("line {line} of the trace {problem}")]
 #[non_exhaustive]
 pub struct TraceError {
-    /// Which line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// What is wrong with it.
+    /// The defect in that line.
     pub problem: TraceProblem,
 }
 
@@ -77,25 +78,25 @@ pub struct TraceError {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum TraceProblem {
-    /// The first line doesn't hold the interval, or holds one beyond 1 µs to 1 hour; or there is no line.
-    #[error("should be `interval` and the nanoseconds from one heartbeat to the next, 1 µs to 1 hour")]
+    /// The `interval` header is missing or outside 1 µs to 1 hour.
+    #[error("should be `interval NANOS`, with a heartbeat interval from 1 µs to 1 hour")]
     Interval,
-    /// It isn't two words.
-    #[error("should hold a time and a number, or `skip` and a time")]
+    /// The line has only one field.
+    #[error("should be `ARRIVAL_NANOS SEQ` or `skip NANOS`")]
     Words,
-    /// The time of a heartbeat is no whole number of nanoseconds below 2⁶⁴.
+    /// The arrival time is not a `u64` of nanoseconds.
     #[error("should begin with a time in whole nanoseconds")]
     Time,
-    /// The number of a heartbeat is no whole number below 2⁶⁴.
+    /// The sequence number is not a `u64`.
     #[error("should end with the heartbeat's number")]
     Number,
-    /// What is to be skipped is no whole number of nanoseconds below 2⁶⁴.
-    #[error("should say in whole nanoseconds what is to be skipped")]
+    /// The skipped time is not a `u64` of nanoseconds.
+    #[error("should be `skip NANOS`, with a whole number of nanoseconds")]
     Skip,
 }
 
 impl TraceError {
-    /// Reading has no effect.
+    /// Returns [`Outcome::NotDone`]: the failed call had no effect.
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

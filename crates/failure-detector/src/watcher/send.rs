@@ -1,4 +1,4 @@
-//! What a watcher sends: heartbeats by its schedule, but those whose place other messages take.
+//! Heartbeat scheduling, suppression and piggybacking.
 
 use std::time::Duration;
 
@@ -9,9 +9,11 @@ use crate::detector::nanos;
 use crate::{Config, Heartbeat, Output, Place, Status};
 
 impl Watcher {
-    /// A heartbeat to send along with other traffic that goes to this peer right now, in place of the one that is nearly
-    /// due; `None` if none is due within a quarter of an interval, or half of what the longest wait is above one. It says by how
-    /// much it is early, so that the peer waits for the next one as long as ever.
+    /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next scheduled
+    /// one.
+    ///
+    /// Returns `None` unless one is due within a quarter of an interval, and within half the margin between the
+    /// interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
     pub fn piggyback(&mut self, now: Time, to: NodeId) -> Option<Heartbeat> {
         let due_in = self.next_send.since(now);
         // One that is overdue, because the process was paused, has the number of its place in the schedule.
@@ -56,7 +58,7 @@ impl Watcher {
         self.next_look = self.look_after(self.now);
     }
 
-    /// Sends a sign of life to whom a heartbeat was spared if messages to it have ceased.
+    /// Sends an off-schedule heartbeat to peers whose traffic stopped after a suppressed one.
     pub(super) fn look(&mut self) {
         if self.now < self.next_look {
             return;
