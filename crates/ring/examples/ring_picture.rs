@@ -1,5 +1,5 @@
-//! Draws whose the arcs of a ring are, before and after a node joins, beside what plain hash modulo n would have
-//! moved. Writes SVG to standard output, or to the file that is named.
+//! Draws a ring before and after a node joins, compared with `hash % n`. Writes SVG to the named file or to standard
+//! output.
 
 use std::fmt::Write;
 

@@ -1,11 +1,11 @@
-//! Shows how evenly a ring shares out its keys, and what moves when a node joins or leaves.
+//! Reports a ring's balance and the keys that move when a node joins.
 //!
 //! ```text
-//! cargo run --example ring_report -- 1 2 3:2 4
-//! cargo run --example ring_report -- --points 1024 1 2 3
+//! cargo run -p quorate-ring --example ring_report -- 1 2 3:2 4
+//! cargo run -p quorate-ring --example ring_report -- --points 1024 1 2 3
 //! ```
 //!
-//! Nodes are numbers, with a weight behind a colon if it is not 1.
+//! Each node is `ID` or `ID:WEIGHT`.
 
 use std::process::ExitCode;
 
@@ -83,7 +83,7 @@ fn parse(
         if argument == "--points" {
             let points = arguments.next().ok_or("--points needs a number")?;
             config.points_per_weight =
-                points.parse().map_err(|_| format!("{points}: no number of points"))?;
+                points.parse().map_err(|_| format!("--points needs a whole number, got {points}"))?;
             continue;
         }
         let (id, weight) = argument.split_once(':').unwrap_or((&argument, "1"));

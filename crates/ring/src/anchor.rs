@@ -7,16 +7,14 @@ use crate::hash::below;
 use crate::node::sorted;
 use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
 
-/// AnchorHash: any node may leave or come back, movement is minimal, and a lookup takes about the same time for
-/// ten nodes and ten thousand (Mendelson, Vargaftik, Barabash, Lorenz, Keslassy and Orda 2020, "AnchorHash: a
-/// scalable consistent hash", algorithm 3).
+/// AnchorHash: consistent hashing with minimal movement, arbitrary removal and near-constant lookup time.
 ///
-/// The capacity is fixed when it is made. There are no weights; `1 + ln(capacity / nodes)` steps are expected
-/// for a lookup, so a capacity of about twice the nodes costs little.
+/// Implements algorithm 3 of Mendelson, Vargaftik, Barabash, Lorenz, Keslassy and Orda 2020, "AnchorHash: a scalable
+/// consistent hash". The capacity is fixed and nodes have no weights. A lookup takes `1 + ln(capacity / nodes)`
+/// expected steps, so a capacity of twice the node count is cheap.
 ///
-/// It has a history: a node that joins takes the place that was freed last, so that two processes agree only if
-/// they made the same changes in the same order, or if one sent the other its [`encode`](Anchor::encode)d
-/// state. Made afresh from a set of nodes, it does not depend on their order.
+/// Placement depends on history. Processes agree only if they apply the same changes in the same order, or share the
+/// state through [`encode`](Self::encode).
 ///
 /// ```
 /// use quorate_ring::{Anchor, NodeId};
@@ -31,16 +29,18 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
 /// # }
 /// ```
 ///
-/// # The frozen rule
+/// # Placement specification
 ///
-/// The buckets are the paper's, with the functions of [`PlacementId`]. A key's hash `h` first meets bucket
-/// `below(h, capacity)`. A bucket `b` that doesn't work sends it on with another hash, which is the next `h` too:
-/// the two halves of the product of 128 bits `(h ^ (b + 1) · 0x9e3779b97f4a7c15) · 0xd6e8feb86659fd93`, one xored into the other.
-/// The nodes that it is made from take the buckets from 0 on in the order of ids, and the others were removed from the last one
-/// on; a node that joins takes the bucket that was removed last.
+/// These rules are part of [`PlacementId::V1`]; [`PlacementId`] defines `below` and `mix`.
 ///
-/// The nodes after the owner are those of further hashes: each is `mix(h + 0x9e3779b97f4a7c15)` of the one before. When 32 in a row
-/// brought no new node, the rest follows in the order of ids.
+/// - A key hash `h` starts at bucket `below(h, capacity)`.
+/// - A removed bucket `b` replaces `h` with the XOR of the two halves of the 128-bit product
+///   `(h ^ (b + 1) · 0x9e3779b97f4a7c15) · 0xd6e8feb86659fd93`, and the lookup continues as in the paper.
+/// - The initial nodes take the buckets from 0 in ID order. The rest count as removed, highest first. A joining node
+///   takes the most recently removed bucket.
+/// - Replicas are the owners of successive hashes `mix(h + 0x9e3779b97f4a7c15)`. After 32 consecutive repeats, the
+///   remaining nodes follow in ID order.
+#[doc(alias("AnchorHash"))]
 #[derive(Clone, Debug)]
 pub struct Anchor {
     buckets: Vec<Bucket>,
@@ -50,7 +50,7 @@ pub struct Anchor {
     place: Vec<u32>,
     /// `R`: the buckets without a node, the last one removed at the end.
     removed: Vec<u32>,
-    /// Whose each working bucket is.
+    /// The node of each working bucket.
     ids: Vec<NodeId>,
     members: BTreeMap<NodeId, u32>,
     epoch: u64,
@@ -60,16 +60,16 @@ pub struct Anchor {
 struct Bucket {
     /// `A`: 0 while it works, or how many worked just after it was removed.
     after: u32,
-    /// `K`: who took its place.
+    /// `K`: the bucket that replaced it.
     successor: u32,
 }
 
 impl Anchor {
-    /// A placement on these nodes, whose order makes no difference, with room for `capacity` nodes.
+    /// Creates a placement with room for `capacity` nodes. The order of `nodes` does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a capacity outside 1 to 2²⁴, [`Error::TooManyNodes`] for more nodes than capacity,
+    /// [`Error::Config`] if `capacity` is outside 1 to 2²⁴, [`Error::TooManyNodes`] if the nodes exceed it, or
     /// [`Error::DuplicateNode`].
     pub fn new<N: Into<NodeId>>(capacity: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         let nodes = sorted(nodes.into_iter().map(|id| Node::from(id.into())))?;
@@ -105,24 +105,24 @@ impl Anchor {
         })
     }
 
-    /// The node that owns the key; `None` if there is none.
+    /// Returns the key's node, or `None` if there are no nodes.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The node that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
-        // Of no nodes too there is a bucket that none worked after.
+        // With no nodes, the last removed bucket has `after == 0` and would look like a working one.
         if self.members.is_empty() {
             return None;
         }
         let mut hash = hash.get();
         let mut at = below(hash, self.buckets.len() as u32);
         let mut after = self.buckets[at as usize].after;
-        // Whether a bucket works is a toss that no branch predictor foresees. So the first hops are made by everybody,
-        // and count for those whose bucket does not work and sends them to one that stood longer.
+        // Whether a bucket works is unpredictable, so the first hops are computed without branches. They apply only if
+        // the bucket is removed and its target outlived it.
         for _ in 0..HOPS {
             let sent = rehash(hash, at);
             let next = below(sent, after);
@@ -155,22 +155,22 @@ impl Anchor {
         }
     }
 
-    /// The first `count` distinct nodes, the owner first. Fewer if there are fewer.
+    /// Returns up to `count` distinct nodes for the key, primary first.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         let count = count.min(self.members.len());
         distinct::draw(hash, count, owners, |hash| self.owner_of(hash), self.nodes());
     }
 
-    /// Adds a node. Keys move to it from all others, and nowhere else.
+    /// Adds a node. Keys move only to that node.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`]; [`Error::TooManyNodes`] at capacity.
+    /// [`Error::DuplicateNode`] if it is a member, or [`Error::TooManyNodes`] at capacity.
     pub fn add(&mut self, node: impl Into<NodeId>) -> Result<(), Error> {
         let node = node.into();
         if self.members.contains_key(&node) {
@@ -190,11 +190,11 @@ impl Anchor {
         Ok(())
     }
 
-    /// Removes a node. Its keys spread over all others, and no other key moves.
+    /// Removes a node. Only its keys move, spreading over the remaining nodes.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`].
+    /// [`Error::UnknownNode`] if it is not a member.
     pub fn remove(&mut self, node: NodeId) -> Result<(), Error> {
         let bucket = self.members.remove(&node).ok_or(Error::UnknownNode(node))?;
         self.vacate(bucket, self.members.len());
@@ -212,12 +212,12 @@ impl Anchor {
         self.place[last as usize] = place;
     }
 
-    /// How many changes were made to it.
+    /// The number of changes applied.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// How many nodes it has room for.
+    /// The maximum number of nodes.
     pub fn capacity(&self) -> u32 {
         self.buckets.len() as u32
     }
@@ -227,9 +227,10 @@ impl Anchor {
         self.members.keys().copied()
     }
 
-    /// Nodes and history as bytes. The layout is that of [`Ring::encode`](crate::Ring::encode), with the kind
-    /// `QA` and after the epoch: the capacity, the removed buckets in the order of their removal, and the ids of
-    /// the working buckets in the order of the buckets.
+    /// Encodes the nodes and the removal history.
+    ///
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QA`. The body holds the epoch, the
+    /// capacity, the counted list of removed buckets in removal order, and the node IDs in bucket order.
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(Kind::Anchor, PlacementId::V1);
         writer.number(self.epoch);
@@ -245,13 +246,13 @@ impl Anchor {
         writer.finish()
     }
 
-    /// Reads what [`Anchor::encode`] wrote. Bytes from strangers are safe to try: every bucket takes a byte of them at
-    /// least, and 60 bytes of memory at most.
+    /// Decodes the output of [`encode`](Self::encode). Memory is bounded for untrusted input: a bucket takes at least
+    /// one input byte and at most 60 bytes of memory.
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`] for bytes that are damaged, cut, too long or of a later version, or that no history leads
-    /// to; [`Error::DuplicateNode`]; [`Error::Config`] for a capacity of 0.
+    /// [`Error::Encoding`] for corrupt input, an unknown version or an impossible history, [`Error::DuplicateNode`], or
+    /// [`Error::Config`] for a capacity of 0.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Anchor)?;
         let epoch = reader.number()?;

@@ -7,23 +7,21 @@ use crate::hash::{below, mix};
 use crate::sync::{AtomicU64, Ordering, fence};
 use crate::{Error, KeyHash, Ring};
 
-/// A ring on which no node carries more than `1 + c` times its share of what is under way (Mirrokni,
-/// Thorup and Zadimoghaddam 2018, "Consistent hashing with bounded loads").
+/// Consistent hashing with bounded loads: limits each node to `1 + c` times its share of in-flight requests.
 ///
-/// A request goes to its key's owner unless that one is full; then to the owners of a few hashes drawn from the
-/// key's, and after those to the first node with room. A node's bound is `(1 + c)` times its weight's share of
-/// all requests under way, this one among them, rounded up. Drawing again, rather than walking on to the
-/// neighbour as the paper does, spreads a full node's surplus over all others, so that it can't fill the next
-/// node and then the one after that.
+/// Based on Mirrokni, Thorup and Zadimoghaddam 2018, "Consistent hashing with bounded loads". A node's limit is `1 + c`
+/// times its weighted share of all in-flight requests, including the new one, rounded up. If the key's owner is full,
+/// the key is rehashed, for up to 16 tries in total, and then the first node with room is used. The paper forwards to
+/// the next node instead, which can cause cascading overflow.
 ///
-/// The counters are lock-free: any number of threads may share one. A [`Held`] counts until it is dropped; a
-/// [`HeldOwned`] does so too and can be sent to another task.
+/// The counters are lock-free, so threads can share one instance. A request counts until its [`Held`] or [`HeldOwned`]
+/// guard is dropped.
 ///
 /// ```
 /// use quorate_ring::{Bounded, Ring};
 /// # fn main() -> Result<(), quorate_ring::Error> {
 /// let bounded = Bounded::new(Ring::new([1, 2, 3, 4])?, 250)?;
-/// // One hot key: 25 % above the mean, no more, go to its owner.
+/// // A hot key's owner takes at most 25% more than the mean, rounded up.
 /// let held: Vec<_> = (0..100).map(|_| bounded.hold(b"hot")).collect::<Result<_, _>>()?;
 /// let owner = bounded.ring().owner(b"hot").expect("four nodes");
 /// assert_eq!(bounded.load(owner), 32);
@@ -36,14 +34,13 @@ use crate::{Error, KeyHash, Ring};
 ///
 /// # Guarantees
 ///
-/// - When a request is admitted, its node's load is within the bound for all that was under way at a moment since the
-///   call began. On one thread that is the moment of the admission. With several, requests that end between the
-///   reading of the total and the admission have lowered the bound a little earlier than the admission knows, by
-///   `1 + c` times the node's share of them.
-/// - Requests that end later lower the bound for the next ones; those that are held stay where they are.
-/// - Some node always has room, because the bounds sum to more than is under way: [`Bounded::hold`] ends with a node
-///   unless there is none at all. A try fails only if another thread took the room, and so made progress.
-/// - The same loads give the same choice everywhere.
+/// - An admitted request keeps its node within the limit for a total observed during the call. With several threads,
+///   requests that finish during the call may already have lowered the limit.
+/// - Admitted requests do not move when the limit falls.
+/// - [`hold`](Self::hold) succeeds if any node has a positive weight, because the limits sum to more than the total. It
+///   retries only when another thread has made progress.
+/// - The same key, ring and loads give the same choice on any machine.
+#[doc(alias("bounded loads", "CHBL", "hot key"))]
 #[derive(Debug)]
 pub struct Bounded {
     ring: Ring,
@@ -53,9 +50,9 @@ pub struct Bounded {
     /// Where they lie in `nodes`, by their slots in the ring.
     slots: Vec<u32>,
     weights: u64,
-    /// All that is under way or just being placed: never less than the loads' sum.
+    /// Requests in flight or being placed. At least the sum of the loads.
     total: Arc<Total>,
-    /// Nodes that left and may have requests still, in the order of ids: for who asks after them, and in case that they come back.
+    /// Removed nodes that may still have requests, in ID order. Kept for queries and in case they rejoin.
     left: Vec<Counter>,
 }
 
@@ -67,7 +64,7 @@ struct Counter {
     load: Arc<Load>,
 }
 
-/// What is under way on a node, in a cache line of its own, so that threads that count on different nodes don't wait for each other.
+/// A node's in-flight count, cache-padded to avoid false sharing.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Load {
@@ -77,7 +74,7 @@ struct Load {
     total: Arc<Total>,
 }
 
-/// What is under way on all nodes, in a cache line of its own too.
+/// The total in-flight count, cache-padded.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Total(AtomicU64);
@@ -91,12 +88,12 @@ impl Load {
 }
 
 impl Counter {
-    /// Whether the one who asks is the last to know the counter, and it stands at 0.
+    /// Whether this is the last reference to the counter and the count is 0.
     fn is_done(&self) -> bool {
         if Arc::strong_count(&self.load) > 1 {
             return false;
         }
-        // Behind this, what the others counted before they went is seen.
+        // Makes the updates of dropped references visible.
         fence(Ordering::Acquire);
         self.load.count.load(Ordering::Relaxed) == 0
     }
@@ -108,24 +105,27 @@ fn find(counters: &[Counter], node: NodeId) -> Option<&Counter> {
     counters.get(at)
 }
 
-/// A request that counts on its node until this is dropped.
+/// A guard that counts one in-flight request on its node until it is dropped.
+#[doc(alias("permit", "guard"))]
 #[derive(Debug)]
-#[must_use = "dropping it at once takes the request off its node"]
+#[must_use = "the request stops counting as soon as the guard is dropped"]
 pub struct Held<'a>(&'a Load);
 
-/// As [`Held`], for a request that outlives the borrow: a spawned task or a response body. It keeps its node's counter, and
-/// neither the [`Bounded`] that placed it nor its ring, so it may last as long as it likes.
+/// An owned [`Held`] guard, for a spawned task or a response body. It keeps only the counters alive, not the
+/// [`Bounded`] or its ring.
 #[derive(Debug)]
-#[must_use = "dropping it at once takes the request off its node"]
+#[must_use = "the request stops counting as soon as the guard is dropped"]
 pub struct HeldOwned(Arc<Load>);
 
 impl Bounded {
-    /// Bounded loads over a ring, with `slack_permille` thousandths above the mean, from 1 to 100,000; 250 is usual.
-    /// Less slack is better balance, and more keys away from their owners: about `1 / c²` tries find room.
+    /// Bounds the loads on `ring`, with `c = slack_permille / 1000`. A typical value is 250.
+    ///
+    /// Less slack balances better but sends more requests away from their owners. Finding room takes about `1 / c²`
+    /// tries.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`].
+    /// [`Error::Config`] if `slack_permille` is outside 1 to 100,000.
     pub fn new(ring: Ring, slack_permille: u32) -> Result<Self, Error> {
         if !(1..=SLACK_MAX).contains(&slack_permille) {
             return Err(Error::Config { field: "slack_permille", reason: "must be 1 to 100,000" });
@@ -142,12 +142,10 @@ impl Bounded {
         Ok(blank.with_ring(ring))
     }
 
-    /// The same loads over another ring, such as the one after a node joined. Counters go with the node ids: what is
-    /// held from this one counts on its node there too, and in the total, until it is dropped. So replace this one by
-    /// the other, and drop it: who has it still may go on placing requests on nodes that left. They count too.
+    /// Returns an instance for a new ring that shares this one's in-flight counts, matched by node ID.
     ///
-    /// What is under way on nodes that left stays in the total, so that the bounds of the others are higher by their
-    /// share of it until it ends.
+    /// Replace and drop the old instance, which can still place requests on removed nodes. Requests on removed nodes
+    /// stay in the total until they finish, which raises the other nodes' limits.
     pub fn with_ring(&self, ring: Ring) -> Self {
         let known: BTreeMap<NodeId, &Counter> =
             self.nodes.iter().chain(&self.left).map(|counter| (counter.id, counter)).collect();
@@ -171,38 +169,39 @@ impl Bounded {
         Self { ring, slack_permille: self.slack_permille, nodes, slots, weights, total, left }
     }
 
-    /// Places a request and counts it until the result is dropped.
+    /// Picks a node for a request and counts it until the guard is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::NoNode`].
+    /// [`Error::NoNode`] if no node has a positive weight.
+    #[doc(alias("acquire"))]
     pub fn hold(&self, key: &[u8]) -> Result<Held<'_>, Error> {
         self.hold_of(KeyHash::of(key))
     }
 
-    /// Places a request for the key with this hash.
+    /// Like [`hold`](Self::hold), for a precomputed hash.
     ///
     /// # Errors
     ///
-    /// [`Error::NoNode`].
+    /// [`Error::NoNode`] if no node has a positive weight.
     pub fn hold_of(&self, hash: KeyHash) -> Result<Held<'_>, Error> {
         self.take(hash).map(|node| Held(&node.load))
     }
 
-    /// Places a request as [`Bounded::hold`] does, with a result that borrows nothing.
+    /// Like [`hold`](Self::hold), with a guard that does not borrow `self`.
     ///
     /// # Errors
     ///
-    /// [`Error::NoNode`].
+    /// [`Error::NoNode`] if no node has a positive weight.
     pub fn hold_owned(&self, key: &[u8]) -> Result<HeldOwned, Error> {
         self.hold_owned_of(KeyHash::of(key))
     }
 
-    /// The same for the key with this hash.
+    /// Like [`hold_owned`](Self::hold_owned), for a precomputed hash.
     ///
     /// # Errors
     ///
-    /// [`Error::NoNode`].
+    /// [`Error::NoNode`] if no node has a positive weight.
     pub fn hold_owned_of(&self, hash: KeyHash) -> Result<HeldOwned, Error> {
         self.take(hash).map(|node| HeldOwned(Arc::clone(&node.load)))
     }
@@ -254,15 +253,15 @@ impl Bounded {
         (u128::from(weight) * u128::from(total), u128::from(1000 * self.weights))
     }
 
-    /// How much is under way on the node now, also on one that was drained or left the ring. 0 for a node that never was there.
-    /// Whether a node can be stopped is told by [`Bounded::is_drained`].
+    /// The node's in-flight requests, even if it was drained or removed. Zero for an unknown node. Use
+    /// [`is_drained`](Self::is_drained) to decide whether it can be stopped.
     pub fn load(&self, node: NodeId) -> u64 {
         let counter = find(&self.nodes, node).or_else(|| find(&self.left, node));
         counter.map_or(0, |counter| counter.load.count.load(Ordering::Acquire))
     }
 
-    /// Whether the node can be stopped: it was drained or left the ring, nothing is under way on it, and nobody has an
-    /// earlier [`Bounded`] still, which could place more there. Ask the latest one.
+    /// Whether the node can be stopped: it was removed or has weight 0, has no in-flight requests, and no older
+    /// instance can still pick it. Call this on the newest instance.
     ///
     /// ```
     /// use quorate_ring::{Bounded, NodeId, Ring};
@@ -279,26 +278,26 @@ impl Bounded {
         find(&self.nodes, node).is_none() && find(&self.left, node).is_none_or(Counter::is_done)
     }
 
-    /// The most that the node may have with what is under way now; 0 for a node that takes nothing.
+    /// The node's load limit at the current total. Zero for a non-member or a weight of 0.
     pub fn bound(&self, node: NodeId) -> u64 {
         let Ok(at) = self.nodes.binary_search_by_key(&node, |node| node.id) else { return 0 };
         let (share, unit) = self.share(at, self.total());
         u64::try_from(share.div_ceil(unit)).unwrap_or(u64::MAX)
     }
 
-    /// How much is under way on all nodes, with what is just being placed.
+    /// The number of requests in flight or being placed, on all nodes.
     pub fn total(&self) -> u64 {
         self.total.0.load(Ordering::Acquire)
     }
 
-    /// The ring beneath.
+    /// The underlying ring.
     pub fn ring(&self) -> &Ring {
         &self.ring
     }
 }
 
 impl Held<'_> {
-    /// The node that takes the request.
+    /// The node chosen for the request.
     pub fn node(&self) -> NodeId {
         self.0.node
     }
@@ -311,7 +310,7 @@ impl Drop for Held<'_> {
 }
 
 impl HeldOwned {
-    /// The node that takes the request.
+    /// The node chosen for the request.
     pub fn node(&self) -> NodeId {
         self.0.node
     }

@@ -1,22 +1,35 @@
-//! Rings that place keys exactly as other systems do, for those who must agree with them.
+//! Placements compatible with ketama, nginx, Envoy, Redis Cluster, Cassandra and Guava.
 //!
-//! For anything else take the placements of the crate's root: most of these pay for old hashes, move more keys
-//! than they need to, or are less even. Each is tested against vectors of its original, and most against its recorded answers.
+//! Use these when keys must map to the same servers as in another system. Otherwise prefer the types at the crate root:
+//! most of these have slower hashes, more movement or worse balance. Each is checked against the original's test
+//! vectors, and most also against its recorded output.
 //!
-//! | ring | agrees with | keys hashed by | moves on a change |
+//! | Placement | Compatible with | Key hash | Movement on a change |
 //! |---|---|---|---|
-//! | [`KetamaRing::libketama`] | libketama | MD5 | more than needed: a node's points depend on the number of nodes |
-//! | [`KetamaRing::libmemcached`] | libmemcached with `KETAMA_WEIGHTED` | MD5 | as above |
-//! | [`KetamaRing::libmemcached_unweighted`] | libmemcached with `KETAMA` alone | one-at-a-time, MD5 | to or from the changed node only |
-//! | [`NginxRing`] | nginx `hash … consistent`, pingora-ketama | CRC-32 | to or from the changed node only |
-//! | [`EnvoyRing`] | Envoy's `ring_hash` | xxHash64 | more than needed, as ketama |
-//! | [`EnvoyMaglev`] | Envoy's `maglev` | xxHash64 | some between other nodes |
-//! | [`RedisCluster`] | Redis Cluster's slots and hash tags | CRC-16 | what you assign |
-//! | [`CassandraRing`] | Cassandra's and ScyllaDB's Murmur3Partitioner | Murmur3 | what you assign |
-//! | [`CassandraReplicas`] | its NetworkTopologyStrategy | Murmur3 | what you assign |
-//! | [`guava_jump`] | Guava's `Hashing.consistentHash` | – | minimal, at the upper end |
+//! | [`KetamaRing::libketama`] | libketama | MD5 | above minimal: virtual nodes depend on the server count |
+//! | [`KetamaRing::libmemcached`] | libmemcached with `KETAMA_WEIGHTED` | MD5 | as libketama |
+//! | [`KetamaRing::libmemcached_unweighted`] | libmemcached with `KETAMA` | one-at-a-time, MD5 | minimal |
+//! | [`NginxRing`] | nginx `hash … consistent`, pingora-ketama | CRC-32 | minimal |
+//! | [`EnvoyRing`] | Envoy `ring_hash` | xxHash64 | as libketama |
+//! | [`EnvoyMaglev`] | Envoy `maglev` | xxHash64 | some between unchanged nodes |
+//! | [`RedisCluster`] | Redis Cluster slots and hash tags | CRC-16 | as assigned |
+//! | [`CassandraRing`] | Cassandra and ScyllaDB Murmur3Partitioner | Murmur3 | as assigned |
+//! | [`CassandraReplicas`] | Cassandra NetworkTopologyStrategy | Murmur3 | as assigned |
+//! | [`guava_jump`] | Guava `Hashing.consistentHash` | caller's | minimal; only the last bucket can change |
 //!
-//! Google's jump hash is [`jump`](crate::jump) itself.
+//! [`jump`](crate::jump) matches Google's published jump hash.
+//!
+//! ```
+//! use quorate_ring::NodeId;
+//! use quorate_ring::compat::{NginxRing, Server};
+//!
+//! let ring = NginxRing::new([
+//!     Server::new(NodeId::new(1), "192.0.2.1", 8080),
+//!     Server::new(NodeId::new(2), "192.0.2.2", 8080).weighted(2),
+//! ])?;
+//! assert!(ring.owner(b"/index.html").is_some());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 use quorate_core::NodeId;
 
@@ -38,31 +51,31 @@ pub use ketama::{KetamaHash, KetamaRing};
 pub use nginx::NginxRing;
 pub use redis::{RedisCluster, redis_slot};
 
-/// A server as other systems name it: they hash its address.
+/// A server's address and weight, as configured in the other system.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Server {
-    /// Who it is to you.
+    /// The ID that lookups return.
     pub id: NodeId,
-    /// The host exactly as it stands in the other system's configuration: these rings hash the text.
+    /// The host, exactly as written in the other system's configuration. The text is hashed.
     pub host: String,
-    /// The port, if the other system's configuration gives one: a port left out is not hashed as the default one.
+    /// The port, if that configuration has one. An omitted port can hash differently from the default port.
     pub port: Option<u16>,
     /// The weight, above 0.
     pub weight: u32,
 }
 
 impl Server {
-    /// A server of weight 1.
+    /// Creates a server of weight 1.
     pub fn new(id: NodeId, host: impl Into<String>, port: u16) -> Self {
         Self { id, host: host.into(), port: Some(port), weight: 1 }
     }
 
-    /// A server of weight 1 whose port does not stand in the other system's configuration.
+    /// Creates a server of weight 1 that is configured without a port.
     pub fn portless(id: NodeId, host: impl Into<String>) -> Self {
         Self { id, host: host.into(), port: None, weight: 1 }
     }
 
-    /// The same server with this weight.
+    /// Sets the weight.
     pub fn weighted(self, weight: u32) -> Self {
         Self { weight, ..self }
     }

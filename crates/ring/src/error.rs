@@ -1,76 +1,86 @@
 use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
-/// Why a placement could not be built, changed or read. Nothing has changed then: what was there stands.
+/// An error from building, updating, querying or decoding a placement. The failed call changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A node was given twice. Which of the two weights is meant can't be known: give it once.
+    /// A node ID appears twice in the input, or is already a member.
     #[error("node {0} was given twice")]
     DuplicateNode(NodeId),
-    /// A node was to be removed, or to be given a slot, that is not a member, or has a weight of 0.
-    #[error("node {0} is not a member")]
+    /// A node to remove is not a member, or a node to receive a slot is not a member with a positive weight.
+    #[error(
+        "change rejected: node {0} is not a member, or has weight 0 and cannot take a slot; check the node list"
+    )]
     UnknownNode(NodeId),
-    /// A member's zone was not told, though replicas are to be spread over zones. Tell it with those of the others.
-    #[error("node {0} has no zone")]
+    /// Zone-aware placement needs a zone for each member, and this one has none.
+    #[error("placement not built: node {0} has no zone; assign a zone to each member")]
     NoZone(NodeId),
-    /// More nodes than the algorithm holds. Each type states its limit.
-    #[error("{nodes} nodes are more than {max}")]
+    /// The node count exceeds the placement type's limit.
+    #[error("cannot place {nodes} nodes: the limit is {max}; use fewer nodes, or a larger capacity or table")]
     TooManyNodes {
-        /// How many were given.
+        /// The requested number.
         nodes: usize,
-        /// How many can be held.
+        /// The limit.
         max: usize,
     },
-    /// The weights ask for more points than a ring holds ([`POINTS_MAX`](crate::POINTS_MAX)). Lower the weights
-    /// or [`RingConfig::points_per_weight`](crate::RingConfig::points_per_weight).
-    #[error("{points} points are more than {max}")]
+    /// The weights need more virtual nodes than [`POINTS_MAX`](crate::POINTS_MAX) or the decoding limit allows. Lower
+    /// the weights or [`RingConfig::points_per_weight`](crate::RingConfig::points_per_weight), or use
+    /// [`Ring::decode_within`](crate::Ring::decode_within).
+    #[error(
+        "ring not built: {points} virtual nodes exceed the limit of {max}; \
+         lower the weights or `points_per_weight`, or raise the decoding limit with `decode_within`"
+    )]
     TooManyPoints {
-        /// How many were asked for.
+        /// The requested number.
         points: u64,
-        /// How many can be held.
+        /// The limit.
         max: u64,
     },
-    /// A setting is outside its range.
-    #[error("{field} {reason}")]
+    /// A setting or argument is invalid.
+    #[error("invalid placement argument: `{field}` {reason}")]
     Config {
-        /// Which field of which configuration, or which argument.
+        /// The name of the field or argument.
         field: &'static str,
-        /// What it has to be.
+        /// The requirement that it violates.
         reason: &'static str,
     },
-    /// Bytes that are no encoding, or one that this version can't read.
+    /// The bytes are corrupt, encode another type, or use an unknown format version.
     #[error("cannot read the encoding at byte {offset}: {reason}")]
     Encoding {
-        /// Where reading stopped.
+        /// The byte offset at which decoding failed.
         offset: usize,
-        /// What is wrong there.
+        /// The defect found.
         reason: &'static str,
     },
-    /// A plan was made for another state than the one it is applied to, or for another table, even if the epochs are
-    /// equal. Plan again.
-    #[error("the plan was made for another table, at epoch {planned}, and this one is at epoch {epoch}")]
+    /// The plan was made for a different table state, even if the epochs match. Plan again.
+    #[error(
+        "plan not applied: it is for another table state (plan epoch {planned}, table epoch {epoch}); plan again"
+    )]
     StalePlan {
-        /// The epoch the plan starts from.
+        /// The epoch that the plan was made for.
         planned: u64,
-        /// The epoch it met.
+        /// The table's current epoch.
         epoch: u64,
     },
-    /// Others hold a slot than those whom the move names: it has moved already, or the move belongs to another table.
-    #[error("slot {slot} is not held by those whom it is to move from, but by {holders:?}")]
+    /// The slot's replicas differ from the move's `before` list. The move was already applied or belongs to another
+    /// table.
+    #[error(
+        "slot {slot} not moved: its replicas {holders:?} differ from the move's `before` list; plan again"
+    )]
     SlotElsewhere {
-        /// Which slot.
+        /// The slot number.
         slot: u32,
-        /// Who holds it, the owner first.
+        /// Its current replicas, primary first.
         holders: Vec<NodeId>,
     },
-    /// No node can take a key: there is none, or all weights are 0.
-    #[error("no node can take a key")]
+    /// The ring has no node with a positive weight.
+    #[error("request not placed: the ring has no node with a positive weight; add one")]
     NoNode,
 }
 
 impl Error {
-    /// Always [`Outcome::NotDone`]: nothing here changes in place before every check has passed.
+    /// Returns [`Outcome::NotDone`]: the failed call had no effect.
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

@@ -3,10 +3,11 @@ use core::fmt;
 use quorate_core::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The hash of a key, from which every native placement of this crate is computed.
+/// A key's 64-bit hash: xxh3-64 with seed 0, as specified by [`PlacementId`].
 ///
-/// It is xxh3-64 with seed 0 over the key's bytes: see [`PlacementId`]. Hash a key once and look it up in
-/// several places by the `…_of` methods. It resists no adversary: the crate page tells what does.
+/// Hash a key once and pass it to the `_of` methods of several placements. The hash is not keyed, so an attacker can
+/// choose keys that overload one node. For untrusted keys, compute a keyed hash such as SipHash and wrap it with
+/// [`new`](Self::new).
 ///
 /// ```
 /// use quorate_ring::KeyHash;
@@ -16,19 +17,19 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct KeyHash(u64);
 
 impl KeyHash {
-    /// Hashes a key, which for 21 bytes takes 2 to 7 ns, as the machine is.
+    /// Hashes a key.
     #[inline]
     pub fn of(key: &[u8]) -> Self {
         Self(xxh3_64(key))
     }
 
-    /// Wraps a hash that was computed elsewhere. It has to be uniform over 64 bits, or the balance is lost.
+    /// Wraps an existing hash. Balance depends on it being uniform over all 64 bits.
     #[inline]
     pub const fn new(hash: u64) -> Self {
         Self(hash)
     }
 
-    /// The 64 bits.
+    /// The hash value.
     #[inline]
     pub const fn get(self) -> u64 {
         self.0
@@ -41,11 +42,14 @@ impl fmt::Debug for KeyHash {
     }
 }
 
-/// The name of the rules by which keys are placed: the hashes, and what each type makes of them.
+/// The version of the hash functions and placement rules.
 ///
-/// Nodes that have it in common agree on owners if they also have the same type of placement, with the same configuration and the
-/// same members: rings of 160 and of 100 points share the name, and a fifth of the keys has other owners. A digest is of all that, so nodes
-/// that greet each other can compare it:
+/// A version's rules do not change with the crate version, features, platform or byte order. Encodings and digests
+/// include it.
+///
+/// Processes agree on owners if they have the same version, placement type, configuration and members. For example,
+/// rings with 160 and 100 virtual nodes per node disagree on many keys. A digest covers all four, so compare digests in
+/// a handshake:
 ///
 /// ```
 /// use quorate_ring::{Ring, RingConfig};
@@ -58,30 +62,28 @@ impl fmt::Debug for KeyHash {
 /// # }
 /// ```
 ///
-/// [`Rendezvous`](crate::Rendezvous), [`Maglev`](crate::Maglev) and [`Jump`](crate::Jump) have one too.
-/// [`Anchor`](crate::Anchor) and [`Slots`](crate::Slots) have a history: there compare the [`KeyHash`] of the encoded state.
+/// [`Rendezvous`](crate::Rendezvous), [`Maglev`](crate::Maglev) and [`Jump`](crate::Jump) also have digests.
+/// [`Anchor`](crate::Anchor) and [`Slots`](crate::Slots) depend on their history, so compare the [`KeyHash`] of their
+/// encodings.
 ///
-/// What a name stands for never changes: not with a version of this crate, a feature, the machine or its
-/// byte order. A better way would get another name. Encodings and digests carry it.
+/// # Version 1
 ///
-/// | part | [`PlacementId::V1`] |
+/// | Part | Rule |
 /// |---|---|
-/// | key hash | xxh3-64, seed 0, of the key's bytes |
-/// | point `j` of node `n` on a [`Ring`](crate::Ring) | xxh3-64 of 16 bytes: `n`, then `j`, both 64 bits little-endian; the upper 40 bits count |
-/// | owner on a ring | the first point at or after the key's upper 40 bits, wrapping; of equal points the lowest node id |
-/// | seed of node `n` elsewhere | xxh3-64 of the 8 bytes of `n`, little-endian |
+/// | Key hash | xxh3-64 of the key's bytes, seed 0 |
+/// | Virtual node `j` of node `n` | top 40 bits of the xxh3-64 of `n` then `j`, each a little-endian `u64` |
+/// | Ring owner | first virtual node at or after the key hash's top 40 bits, wrapping; the lowest ID wins ties |
+/// | Seed of node `n` in other placements | xxh3-64 of `n` as a little-endian `u64` |
 ///
-/// The rules of [`Rendezvous`](crate::Rendezvous), [`Anchor`](crate::Anchor), [`Jump`](crate::Jump),
-/// [`Maglev`](crate::Maglev) and [`Slots`](crate::Slots) stand with these types and are frozen under the same name. Two
-/// functions of theirs are:
+/// The other placement types specify their rules on their own pages, using two functions:
 ///
-/// - `below(h, n) = floor(h · n / 2⁶⁴)`, a number below `n`;
-/// - `mix(x)`, the finaliser of MurmurHash3 with the constants of Stafford's variant 13: with `x` a word of 64 bits,
+/// - `below(h, n) = floor(h · n / 2⁶⁴)`.
+/// - `mix(x)`, the 64-bit MurmurHash3 finaliser with Stafford's variant 13 constants:
 ///   `x ^= x >> 30; x *= 0xbf58476d1ce4e5b9; x ^= x >> 27; x *= 0x94d049bb133111eb; x ^= x >> 31`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Default)]
 #[non_exhaustive]
 pub enum PlacementId {
-    /// The first.
+    /// Version 1, based on xxh3-64.
     #[default]
     V1,
 }
@@ -94,14 +96,14 @@ impl PlacementId {
         }
     }
 
-    /// The number that stands in encodings.
+    /// The numeric code used in encodings.
     pub const fn code(self) -> u16 {
         match self {
             Self::V1 => 1,
         }
     }
 
-    /// The way with this number, if this version of the crate knows it.
+    /// The inverse of [`code`](Self::code), or `None` for an unknown code.
     pub const fn from_code(code: u16) -> Option<Self> {
         match code {
             1 => Some(Self::V1),
@@ -125,7 +127,7 @@ pub(crate) fn point_hash(node: NodeId, point: u32) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// What stands for a node where it has no points.
+/// A node's seed, for placements without virtual nodes.
 pub(crate) fn node_seed(node: NodeId) -> u64 {
     xxh3_64(&node.get().to_le_bytes())
 }

@@ -3,11 +3,11 @@ use quorate_core::NodeId;
 use crate::encoding::{Kind, digest};
 use crate::{Error, KeyHash, NODES_MAX, Placement, PlacementId, distinct};
 
-/// Jump consistent hashing: numbered shards, and no memory at all (Lamping and Veach 2014, "A fast, minimal
-/// memory, consistent hash algorithm").
+/// Jump consistent hash: maps keys to numbered shards without a table.
 ///
-/// The nodes are `0` to `shards - 1`; shards come and go at the upper end only, and have no weights. Take it for
-/// shard numbers that a table maps to nodes; where any node may leave, take [`Anchor`](crate::Anchor).
+/// Implements Lamping and Veach 2014, "A fast, minimal memory, consistent hash algorithm". The node IDs are
+/// `0..shards`. Shards have no weights and can be added or removed only at the end. Use [`Anchor`](crate::Anchor) if
+/// any node may leave.
 ///
 /// ```
 /// use quorate_ring::{Jump, NodeId};
@@ -19,17 +19,17 @@ use crate::{Error, KeyHash, NODES_MAX, Placement, PlacementId, distinct};
 /// # }
 /// ```
 ///
-/// # The frozen rule
+/// # Placement specification
 ///
-/// The owner is the paper's function, [`jump`], of the key's hash. The shards after it are drawn as those of
-/// [`Anchor`](crate::Anchor) are.
+/// The owner is [`jump`] of the key's hash. Replicas are chosen by rehashing, as for [`Anchor`](crate::Anchor).
+#[doc(alias("jump hash"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Jump {
     shards: u32,
 }
 
 impl Jump {
-    /// A placement on this many shards.
+    /// Creates a placement over `shards` shards.
     ///
     /// # Errors
     ///
@@ -41,31 +41,31 @@ impl Jump {
         Ok(Self { shards })
     }
 
-    /// The shard that owns the key; `None` if there is none.
+    /// Returns the key's shard, or `None` if there are no shards.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The shard that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
         (self.shards > 0).then(|| NodeId::new(u64::from(jump(hash.get(), self.shards))))
     }
 
-    /// The first `count` distinct shards, the owner first. Fewer if there are fewer.
+    /// Returns up to `count` distinct nodes for the key, primary first.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         let rest = (0..u64::from(self.shards)).map(NodeId::new);
         let count = count.min(self.shards as usize);
         distinct::draw(hash, count, owners, |hash| self.owner_of(hash), rest);
     }
 
-    /// What processes compare to know that they agree: see [`PlacementId`].
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`].
     pub fn digest(&self) -> u64 {
         digest(Kind::Jump, PlacementId::V1, self.shards, std::iter::empty())
     }
@@ -85,10 +85,10 @@ impl Placement for Jump {
     }
 }
 
-/// The bucket, from 0 to `buckets - 1`, of a 64-bit key; 0 for no bucket. Bit for bit the function of the
-/// paper's figure 1, whose floating point is followed in integers, so that it is the same on every machine.
+/// Returns the jump consistent hash of `key` in `0..buckets`, or 0 if `buckets` is 0.
 ///
-/// About `ln(buckets)` steps of a division each.
+/// Matches figure 1 of Lamping and Veach 2014 exactly. It emulates the paper's floating-point arithmetic with integers,
+/// so results do not depend on the platform. Takes about `ln(buckets)` divisions.
 pub fn jump(mut key: u64, buckets: u32) -> u32 {
     let mut bucket = 0;
     let mut next = 0;

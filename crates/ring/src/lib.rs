@@ -1,4 +1,39 @@
-#![doc = include_str!("../README.md")]
+//! Consistent hashing for sharding, replica placement and load balancing.
+//!
+//! ```
+//! use quorate_ring::{NodeId, Ring, diff};
+//!
+//! fn main() -> Result<(), quorate_ring::Error> {
+//!     let ring = Ring::new([1, 2, 3])?; // node IDs, each with weight 1
+//!     let replicas = ring.owners(b"user:42", 2); // primary first
+//!     assert_eq!(ring.owner(b"user:42"), Some(replicas[0]));
+//!
+//!     // Adding a node returns a new ring. Keys move only to that node.
+//!     let grown = ring.with(4)?;
+//!     assert!(diff(&ring, &grown).moves.iter().all(|range| range.to == Some(NodeId::new(4))));
+//!     Ok(())
+//! }
+//! ```
+//!
+//! | Task | Type |
+//! |---|---|
+//! | Hash ring with weighted virtual nodes | [`Ring`] |
+//! | Zone- and rack-aware replicas | [`Replicas`] |
+//! | Limit the load from hot keys | [`Bounded`] |
+//! | Stateful data with tracked migration | [`Slots`] |
+//! | Cache or router with up to about 200 nodes | [`Rendezvous`] |
+//! | Many equal nodes, with one order of changes | [`Anchor`] |
+//! | Numbered shards | [`Jump`] |
+//! | Load balancing that tolerates remapping | [`Maglev`] |
+//!
+//! Nodes are 64-bit IDs and keys are bytes. Placement is stable across releases and platforms; see [`PlacementId`].
+//!
+//! # Features
+//!
+//! - `compat`: placements that match ketama, nginx, pingora, Envoy, Redis Cluster, Cassandra and Guava.
+//!
+//! The crate's `README.md` lists limits and guarantees, and `docs/design.md` explains the design.
+
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -29,7 +64,7 @@ pub use hash::{KeyHash, PlacementId};
 pub use jump::{Jump, jump};
 pub use maglev::Maglev;
 pub use node::{Change, Node};
-/// While a plan of [`Slots`] is under way, nodes that leave count, and are named for the slots that they hold still.
+/// During a [`Slots`] migration, leaving nodes still count and are returned for the slots that they hold.
 #[doc(inline)]
 pub use quorate_core::Placement;
 pub use quorate_core::{NodeId, Outcome};
@@ -39,8 +74,12 @@ pub use ring::{Diff, Moved, ReplicaMove, Ring, RingConfig, Walk, diff, diff_owne
 pub use slots::{SlotMove, SlotPlan, Slots};
 pub use topology::Location;
 
-/// The most nodes that any placement holds, unless its type says less: 2²⁴.
+/// The maximum number of nodes in a placement: 2²⁴. Some types have a lower limit.
 pub const NODES_MAX: usize = 1 << 24;
 
-/// The most points that a ring holds: 2²⁵, of 15 to 16 bytes each. Weights that ask for more are an error.
+/// The maximum number of virtual nodes in a ring: 2²⁵, at 15 to 16 bytes each.
 pub const POINTS_MAX: u64 = 1 << 25;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

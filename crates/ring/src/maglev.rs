@@ -8,15 +8,13 @@ use crate::hash::{below, mix, node_seed};
 use crate::node::sorted;
 use crate::{Error, KeyHash, Node, Placement, PlacementId};
 
-/// Maglev hashing: one load from a table that the nodes filled in turns (Eisenbud et al. 2016, "Maglev: a fast and
-/// reliable software network load balancer", section 3.4).
+/// Maglev hashing: one table lookup and near-perfect balance, at the cost of extra key movement.
 ///
-/// The fastest lookup and nearly perfect balance, for more movement than is needed: besides the joining node's
-/// own share some entries change hands between the others (1.55 times the ideal in all when one joins 100, on
-/// 65,537 entries). Take it where a stale owner costs a cache miss rather than data.
+/// Implements section 3.4 of Eisenbud et al. 2016, "Maglev: a fast and reliable software network load balancer". A
+/// change also moves some keys between unchanged nodes: adding one node to 100 moves 1.55 times the minimum with the
+/// default table. Use it where a moved key costs only a cache miss.
 ///
-/// The table has a size of its own, which never depends on the nodes: crates that derive it remap nearly
-/// every key when one node joins.
+/// The table size is independent of the node count, because resizing would remap almost all keys.
 ///
 /// ```
 /// use quorate_ring::Maglev;
@@ -27,12 +25,14 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId};
 /// # }
 /// ```
 ///
-/// # The frozen rule
+/// # Placement specification
 ///
-/// With the functions and the seeds `s` of [`PlacementId`](crate::PlacementId), and a table of `m` entries: a node goes
-/// through the entries from `below(s, m)` on in steps of `below(mix(s), m - 1) + 1`, and takes the first free one whenever it
-/// has a turn. Its turn `k`, counted from 1, is in round `ceil(k · heaviest / weight)`; within a round turns go by node id. A key
-/// with hash `h` belongs to entry `below(h, m)`, and the nodes after its owner are those of the entries behind, wrapping.
+/// [`PlacementId`] defines `below`, `mix` and a node's seed `s`. The table has `m` entries.
+///
+/// - A node probes from `below(s, m)` in steps of `below(mix(s), m - 1) + 1` and takes the first free entry on each
+///   turn.
+/// - Its turn `k`, counted from 1, is in round `ceil(k · heaviest / weight)`. Within a round, nodes go in ID order.
+/// - A key hash `h` maps to entry `below(h, m)`. Replicas come from the following entries, wrapping around.
 #[derive(Clone, Debug)]
 pub struct Maglev {
     table: Vec<u16>,
@@ -41,22 +41,22 @@ pub struct Maglev {
 }
 
 impl Maglev {
-    /// A table of [`Maglev::TABLE_SIZE`] entries for these nodes, whose order makes no difference.
+    /// Creates a table of [`TABLE_SIZE`](Self::TABLE_SIZE) entries. The order of `nodes` does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`]; [`Error::TooManyNodes`] above 65,535.
+    /// [`Error::DuplicateNode`], or [`Error::TooManyNodes`] above 65,535.
     pub fn new<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         Self::with_table(Self::TABLE_SIZE, nodes)
     }
 
-    /// A table of `size` entries, a prime of 3 to 16,777,213; at least 100 times the nodes keeps the unneeded
-    /// movement to about as much as the needed. All tables that are to agree need the same size.
+    /// Creates a table of `size` entries, a prime from 3 to 16,777,213. All processes must use the same size. With at
+    /// least 100 entries per node, a change moves up to about twice the minimum.
     ///
     /// # Errors
     ///
-    /// As [`Maglev::new`]; [`Error::Config`] for another size; [`Error::TooManyNodes`] for more nodes than
-    /// entries.
+    /// [`Error::Config`] for an invalid size, [`Error::TooManyNodes`] if nodes outnumber entries, or the errors of
+    /// [`new`](Self::new).
     pub fn with_table<N: Into<Node>>(size: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         if !(3..=SIZE_MAX).contains(&size) || !is_prime(size) {
             return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 16,777,213" });
@@ -69,25 +69,25 @@ impl Maglev {
         Ok(Self { table: fill(size, &live), live })
     }
 
-    /// The node that owns the key; `None` if no node has a weight above 0.
+    /// Returns the key's node, or `None` if no node has a positive weight.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The node that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
         let entry = self.table.get(below(hash.get(), self.table.len() as u32) as usize)?;
         self.live.get(usize::from(*entry)).map(|node| node.id)
     }
 
-    /// The first `count` distinct nodes from the key's entry on, the owner first. Fewer if there are fewer.
+    /// Returns up to `count` distinct nodes, starting at the key's table entry.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         let start = below(hash.get(), self.table.len() as u32) as usize;
         let count = count.min(self.live.len());
@@ -100,12 +100,13 @@ impl Maglev {
         owners.extend(new.take(count).map(|node| self.live[node].id));
     }
 
-    /// What processes compare to know that they agree: see [`PlacementId`]. Nodes of weight 0 do not count.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes of weight
+    /// 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Maglev, PlacementId::V1, self.table.len() as u32, self.live.iter().copied())
     }
 
-    /// How many entries each node with a weight has, in the order of ids.
+    /// The number of table entries of each node with a positive weight, in ID order.
     pub fn entries(&self) -> Vec<(NodeId, u32)> {
         let mut counts = vec![0; self.live.len()];
         for entry in &self.table {
@@ -114,7 +115,7 @@ impl Maglev {
         self.live.iter().map(|node| node.id).zip(counts).collect()
     }
 
-    /// The size of the table unless another is chosen: the paper's.
+    /// The default table size, from the paper.
     pub const TABLE_SIZE: u32 = 65_537;
 }
 

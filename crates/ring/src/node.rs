@@ -2,20 +2,19 @@ use quorate_core::NodeId;
 
 use crate::{Error, NODES_MAX};
 
-/// A node and its weight: how many shares of the keys it gets.
+/// A node ID and its weight.
 ///
-/// A node that is given as a bare [`NodeId`] or number has weight 1.
+/// Converts from a [`NodeId`] or `u64` with weight 1, and from an `(id, weight)` pair.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Node {
-    /// Who.
+    /// The node's ID.
     pub id: NodeId,
-    /// How many shares, beside the other nodes' weights. A weight of 0 drains: the node stays a member and owns
-    /// nothing.
+    /// The node's relative share of the keys. A weight of 0 drains it: it stays a member but gets no keys.
     pub weight: u32,
 }
 
 impl Node {
-    /// A node of this weight.
+    /// Creates a node with the given weight.
     pub const fn new(id: NodeId, weight: u32) -> Self {
         Self { id, weight }
     }
@@ -39,12 +38,12 @@ impl From<(u64, u32)> for Node {
     }
 }
 
-/// A step from one set of nodes to the next.
+/// A membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The node joins, or its weight becomes this one.
+    /// Adds the node or changes its weight.
     Set(Node),
-    /// The node leaves.
+    /// Removes the node.
     Remove(NodeId),
 }
 

@@ -9,12 +9,11 @@ use crate::hash::{mix, node_seed};
 use crate::node::{changed, sorted};
 use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
 
-/// Rendezvous or highest-random-weight hashing: each node scores the key, and the best score owns it (Thaler and
-/// Ravishankar 1998, "Using name-based mappings to increase hit rates"; the weights of Schindelhauer and
-/// Schomaker 2005, "Weighted distributed hash tables", by logarithms).
+/// Rendezvous (highest random weight) hashing: each node scores the key, and the best score wins.
 ///
-/// The best balance that hashing gives, no memory but the nodes, exact weights, and movement that is minimal for
-/// every number of replicas at once. A lookup looks at every node: take it for up to some 200.
+/// It needs no tuning, honours weights and moves the fewest keys for any replica count. A lookup scores all nodes, so
+/// use it for up to about 200. See Thaler and Ravishankar 1998, "Using name-based mappings to increase hit rates".
+/// Weights use the logarithmic method of Schindelhauer and Schomaker 2005, "Weighted distributed hash tables".
 ///
 /// ```
 /// use quorate_ring::{NodeId, Rendezvous};
@@ -28,21 +27,22 @@ use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
 /// # }
 /// ```
 ///
-/// # The frozen rule
+/// # Placement specification
 ///
-/// A node's score for a key is a number `u` of 64 bits. With `h` the key's hash, `s` the node's seed and `h0`, `h1`, …
-/// their 16-bit parts from the lowest on, its upper 16 bits are `(s0 ^ h0) · (h1 | 1) + s1 · (h2 | 1)` with the top
-/// bit turned over: two multiplications of 16 bits. Its lower 48 are the upper 48 of a 64-bit mix of `h ^ s`. The node
-/// with the lowest `-log2(u / 2⁶⁴) / weight` owns the key, by a logarithm in fixed point; of equal ones that with the
-/// highest `u`, then that with the lowest id. With equal weights that is the highest `u`, which the upper 16 bits
-/// nearly always decide: they are computed for eight nodes at a time wherever the machine has vectors, by the same
-/// arithmetic as elsewhere.
+/// Let `h` be the key hash, `s` the node's seed (see [`PlacementId`]), and `h0`, `h1`, … their 16-bit parts, lowest
+/// first.
+///
+/// - The top 16 bits of the 64-bit score `u` are `(s0 ^ h0) · (h1 | 1) + s1 · (h2 | 1)` in 16-bit arithmetic, with the
+///   top bit flipped. The low 48 are the top 48 of `mix(h ^ s)`.
+/// - The lowest `-log2(u / 2⁶⁴) / weight` wins, using a fixed-point logarithm. Ties go to the highest `u`, then the
+///   lowest ID.
 ///
 /// # Costs
 ///
-/// One pass over the nodes: with equal weights eight or more of them at a time, which the crate page's table times; with unequal ones,
-/// which take a logarithm and a comparison of fractions each, ten times as much and more. [`Rendezvous::owners`] scores them one by
-/// one. Building costs a sort of the nodes, an update as much.
+/// With equal weights the top 16 bits almost always decide, and [`owner`](Self::owner) computes them for eight or more
+/// nodes at once with SIMD. Unequal weights cost at least ten times as much. [`owners`](Self::owners) scores nodes one
+/// at a time. Building and updating sort the nodes.
+#[doc(alias("HRW", "highest random weight"))]
 #[derive(Clone, Debug)]
 pub struct Rendezvous {
     /// All members, in the order of ids.
@@ -82,11 +82,11 @@ struct Parts {
 }
 
 impl Rendezvous {
-    /// A placement on these nodes, whose order makes no difference.
+    /// Creates a placement. The order of `nodes` does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`], and [`Error::TooManyNodes`] above [`NODES_MAX`](crate::NODES_MAX).
+    /// [`Error::DuplicateNode`], or [`Error::TooManyNodes`] above [`NODES_MAX`](crate::NODES_MAX).
     pub fn new<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         Ok(Self::build(sorted(nodes)?))
     }
@@ -98,13 +98,13 @@ impl Rendezvous {
         Self { nodes, live, chunks, even }
     }
 
-    /// The node that owns the key; `None` if no node has a weight above 0.
+    /// Returns the key's node, or `None` if no node has a positive weight.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The node that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
         if !self.even {
@@ -119,50 +119,50 @@ impl Rendezvous {
         self.live.get(at).map(|live| live.id)
     }
 
-    /// The nodes with the `count` best scores, the owner first. Fewer if there are fewer.
+    /// Returns up to `count` nodes for the key, best score first.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         best(self.live.iter().map(|live| live.scored(hash)).collect(), count, owners);
     }
 
-    /// This placement after `changes`.
+    /// Returns a new placement with `changes` applied in order.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`] for a removal of a node that isn't there at that step; otherwise as
-    /// [`Rendezvous::new`].
+    /// [`Error::UnknownNode`] if a change removes a non-member, or the errors of [`new`](Self::new).
     pub fn update(&self, changes: &[Change]) -> Result<Self, Error> {
         Ok(Self::build(changed(&self.nodes, changes)?))
     }
 
-    /// This placement with one more node, or with the node's weight changed.
+    /// Returns a new placement with `node` added or reweighted.
     ///
     /// # Errors
     ///
-    /// As [`Rendezvous::update`].
+    /// The errors of [`update`](Self::update).
     pub fn with(&self, node: impl Into<Node>) -> Result<Self, Error> {
         self.update(&[Change::Set(node.into())])
     }
 
-    /// This placement without one of its nodes.
+    /// Returns a new placement without `node`.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`].
+    /// [`Error::UnknownNode`] if it is not a member.
     pub fn without(&self, node: NodeId) -> Result<Self, Error> {
         self.update(&[Change::Remove(node)])
     }
 
-    /// What processes compare to know that they agree: see [`PlacementId`]. Nodes of weight 0 do not count.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes of weight
+    /// 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Rendezvous, PlacementId::V1, 0, self.nodes())
     }
 
-    /// All members in the order of their ids, those of weight 0 too.
+    /// The members in ID order, including those of weight 0.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = Node> + '_ {
         self.nodes.iter().copied()
     }

@@ -4,22 +4,12 @@ use crate::ring::replica_moves;
 use crate::topology::Topology;
 use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
 
-/// Replicas on distinct nodes that are spread over zones and racks, in the manner of Cassandra's
-/// NetworkTopologyStrategy.
+/// Zone- and rack-aware replica placement on a ring, like Cassandra's NetworkTopologyStrategy.
 ///
-/// Within a zone the walk round the ring takes the first node of each rack, then the nodes it passed over, both
-/// in the ring's order, so that replicas share a rack only when all racks have one. [`Replicas::owners_in`] takes a
-/// number for each zone; [`Replicas::owners`] a number in all, dealt over the zones in the order in which the walk
-/// meets them, so that no zone has two more than another unless that one has no more nodes.
-///
-/// Both are prefix-stable: more replicas are the same ones and some more. The sets for a zone are those of
-/// Cassandra; the walk goes round the end of the ring to its start.
-///
-/// # Costs
-///
-/// A lookup walks the ring until it has all replicas, and clears a few bytes for each zone and rack. Over zones of like size that
-/// takes a few points more than replicas. Where a zone with `m` of `n` nodes has to give one, it takes some `n / m` points to meet
-/// it: with as many replicas as zones, a zone of one node among a thousand costs a thousand steps of some nanoseconds.
+/// Within a zone, the ring walk takes the first node of each rack, then the skipped nodes. Replicas therefore share a
+/// rack only when all racks have one. [`owners_in`](Self::owners_in) takes a replica count per zone.
+/// [`owners`](Self::owners) spreads a total over the zones in ring order, so that their counts differ by at most one
+/// unless a zone runs out of nodes. Raising a count keeps the existing replicas.
 ///
 /// ```
 /// use quorate_ring::{Location, NodeId, Replicas, Ring};
@@ -35,6 +25,13 @@ use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Costs
+///
+/// A lookup uses a few bytes per zone and rack, and walks the ring until it has all replicas. With zones of similar
+/// size, that is slightly more than one step per replica. Reaching a zone with `m` of `n` nodes takes about `n / m`
+/// steps.
+#[doc(alias("rack awareness", "zone awareness", "NetworkTopologyStrategy"))]
 #[derive(Clone, Debug)]
 pub struct Replicas {
     ring: Ring,
@@ -42,46 +39,47 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Replicas over a ring, each of whose nodes stands somewhere. Places of other nodes are ignored.
+    /// Creates the placement from each node's location. Locations of non-members are ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::NoZone`] for a node of the ring without a place; [`Error::DuplicateNode`] for one with two.
+    /// [`Error::NoZone`] if a node with a positive weight has no location, or [`Error::DuplicateNode`] if a node has
+    /// two.
     pub fn new(ring: Ring, places: impl IntoIterator<Item = (NodeId, Location)>) -> Result<Self, Error> {
         let topology = Topology::new(ring.live(), places)?;
         Ok(Self { ring, topology })
     }
 
-    /// The first `count` replicas, the owner first, spread over zones and then racks. Fewer if there are fewer
-    /// nodes.
+    /// Returns up to `count` replicas, primary first, spread over zones and then racks.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         self.owners_of(KeyHash::of(key), count)
     }
 
-    /// The same for the key with this hash.
+    /// Like [`owners`](Self::owners), for a precomputed hash.
     pub fn owners_of(&self, hash: KeyHash, count: usize) -> Vec<NodeId> {
         self.topology.spread(self.ring.walk(hash).slots(), count)
     }
 
-    /// The replicas for a number in each zone: Cassandra's NetworkTopologyStrategy. In the order of the zones
-    /// given, each zone's in the order of its own walk. A zone gives no more than it has nodes.
+    /// Returns the replicas for `(zone, replication factor)` pairs, grouped in that order. A zone with too few nodes
+    /// contributes all of them.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a zone that no node stands in, or that is named twice.
+    /// [`Error::Config`] if a zone is listed twice or has no node with a positive weight. Remove a zone from `counts`
+    /// before draining its last node.
     pub fn owners_in(&self, key: &[u8], counts: &[(&str, usize)]) -> Result<Vec<NodeId>, Error> {
         self.topology.within(self.ring.walk(KeyHash::of(key)).slots(), counts)
     }
 
-    /// The exact ranges whose first `count` replicas are another set after than before, as
-    /// [`diff_owners`](crate::diff_owners) tells them for a plain ring: the rings may differ, and so may the places. Two
-    /// lookups of replicas for each point of either ring, at the cost told above.
+    /// Returns the hash ranges whose set of `count` replicas differs in `after`, like
+    /// [`diff_owners`](crate::diff_owners). Both the rings and the locations may differ. Costs two replica lookups per
+    /// virtual node of either ring.
     pub fn diff(&self, after: &Self, count: usize) -> Vec<ReplicaMove> {
         let owners = |replicas: &Self, hash| replicas.owners_of(hash, count);
         replica_moves(&self.ring, &after.ring, |hash| owners(self, hash), |hash| owners(after, hash))
     }
 
-    /// The ring beneath.
+    /// The underlying ring.
     pub fn ring(&self) -> &Ring {
         &self.ring
     }

@@ -19,16 +19,14 @@ pub use walk::Walk;
 
 use lines::Lines;
 
-/// A hash ring: each node owns the arcs before its points (Karger et al. 1997, "Consistent hashing and random
-/// trees", sections 3 and 4; the virtual nodes of Stoica et al. 2001, Chord).
+/// A consistent hash ring with weighted virtual nodes.
 ///
-/// A node of weight `w` has `w` times [`RingConfig::points_per_weight`] points. A key belongs to the first
-/// point at or after its hash, and after the last point to the first one. A joining node takes keys and gives
-/// none, a leaving one gives and takes none, and a change of weight moves keys to or from that node only:
-/// point `j` of a node lies at the same place whatever the other nodes and the weights.
+/// A node has [`RingConfig::points_per_weight`] virtual nodes (*points*) per unit of weight. A key belongs to the first
+/// one at or after its hash, wrapping around. Their positions depend only on the node's ID, so adding, removing or
+/// reweighting a node moves keys only to or from that node. See Karger et al. 1997, "Consistent hashing and random
+/// trees", sections 3 and 4, and Chord (Stoica et al. 2001).
 ///
-/// The ring is a value that never changes: an update gives another and leaves this one as it is. A clone is one more owner
-/// of the same snapshot, so readers keep theirs for as long as they like.
+/// A ring is immutable. Updates return a new ring, and clones share one snapshot.
 ///
 /// ```
 /// use quorate_ring::{NodeId, Ring};
@@ -46,36 +44,36 @@ use lines::Lines;
 ///
 /// # Costs
 ///
-/// A lookup is the key's hash and one cache line, in which a vector comparison finds the point: it neither searches nor,
-/// nearly always, branches on the data. Memory is 15 to 16 bytes a point. Building hashes each point once, deals them into
-/// lines of nine on average, and orders each line by itself. An update hashes the points that come and go, copies the lines, and
-/// changes those of these points. Where that would leave too many or too few lines, as mostly with fewer than some 30 nodes, it merges
-/// the points into other lines, in order. It builds anew only when more than half of the points change, or when
-/// it would keep more places of nodes that left than of members. With more than 65,536 nodes, a lookup needs a second cache line.
+/// A lookup hashes the key and searches one cache line with SIMD, or two above 65,536 nodes. A virtual node uses 15 to
+/// 16 bytes. An update copies the table and hashes only the changed virtual nodes. It rebuilds the ring if more than
+/// half of them change, or to reclaim the entries of many removed nodes.
+#[doc(alias("consistent hashing", "hash ring", "HashRing"))]
 #[derive(Clone)]
 pub struct Ring {
     snapshot: Arc<Snapshot>,
     epoch: u64,
 }
 
-/// How a ring is built. All rings that are to agree need the same.
+/// The virtual node count and hash version of a [`Ring`]. All processes must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RingConfig {
-    /// Points for each unit of weight, 1 to 65,536; 160 by default. More points level the nodes' shares
-    /// (their deviation is about one over the root of a node's points: 8 % with 160, 3 % with 1,024, 1.25 % with
-    /// [`EVEN`](Self::EVEN)) for more memory and a slower build. With finely graded weights, such as 87 and 100,
-    /// take few.
+    /// Virtual nodes per unit of weight, from 1 to 65,536. Default: 160.
+    ///
+    /// More virtual nodes improve balance but cost memory and build time. With `n` of them, a node's share has a
+    /// relative standard deviation of about `1 / √n`: 8% for 160, 3% for 1,024 and 1.25% for [`EVEN`](Self::EVEN). Use
+    /// a small value with large weights, such as 87 and 100.
+    #[doc(alias("virtual node", "virtual nodes", "vnode", "num_tokens"))]
     pub points_per_weight: u32,
-    /// How keys and points are hashed.
+    /// The version of the hash functions.
     pub placement: PlacementId,
 }
 
 impl RingConfig {
-    /// 6,400 points for each unit of weight, with which a node's share, and so what moves when it joins or leaves, is within 5 % of
-    /// the ideal. That is four deviations: one node in 15,000 lies beyond.
+    /// 6,400 virtual nodes per unit of weight, for shares within 5% of the ideal. That is four standard deviations,
+    /// which about one node in 15,000 exceeds.
     ///
-    /// A unit of weight takes 100 kB, and the weights may sum to 5,242. From a sum of 656 on, the ring has more points than
-    /// [`Ring::decode`] accepts: take [`Ring::decode_within`].
+    /// A unit of weight uses 100 kB, and the total weight is limited to 5,242. From a total of 656, use
+    /// [`Ring::decode_within`] instead of [`Ring::decode`].
     ///
     /// ```
     /// use quorate_ring::{Ring, RingConfig, diff};
@@ -117,22 +115,21 @@ pub(crate) struct Member {
 }
 
 impl Ring {
-    /// A ring of these nodes, at epoch 0, with the default configuration. The order of the nodes makes no
-    /// difference.
+    /// Creates a ring at epoch 0 with the default configuration. The order of `nodes` does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`], [`Error::TooManyNodes`] above [`NODES_MAX`](crate::NODES_MAX), and
+    /// [`Error::DuplicateNode`], [`Error::TooManyNodes`] above [`NODES_MAX`](crate::NODES_MAX), or
     /// [`Error::TooManyPoints`] above [`POINTS_MAX`](crate::POINTS_MAX).
     pub fn new<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         Self::with_config(RingConfig::default(), nodes)
     }
 
-    /// A ring of these nodes, at epoch 0.
+    /// Creates a ring at epoch 0 with `config`.
     ///
     /// # Errors
     ///
-    /// As [`Ring::new`], and [`Error::Config`] for a field outside its range.
+    /// [`Error::Config`] if a field is out of range, or the errors of [`new`](Self::new).
     pub fn with_config<N: Into<Node>>(
         config: RingConfig,
         nodes: impl IntoIterator<Item = N>,
@@ -140,13 +137,13 @@ impl Ring {
         Ok(Self::at(0, Snapshot::build(config, sorted(nodes)?)?))
     }
 
-    /// The node that owns the key; `None` if no node has a weight above 0.
+    /// Returns the key's node, or `None` if no node has a positive weight.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The node that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
         self.snapshot.ids.get(self.slot_of(hash)?).copied()
@@ -158,30 +155,52 @@ impl Ring {
         self.snapshot.slot(hash.get())
     }
 
-    /// The first `count` distinct nodes from the key's place on, the owner first. Fewer if there are fewer.
+    /// Returns the key's preference list: up to `count` distinct nodes in ring order, primary first.
+    #[doc(alias("preference list"))]
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         owners.extend(self.walk(hash).take(count));
     }
 
-    /// The distinct nodes from the hash's place on, in the order of their first points: where to go next if the
-    /// owner can't be reached. The whole list costs about `n ln n` steps for `n` nodes of one weight, and never
-    /// more than there are points.
+    /// Iterates over the distinct nodes in ring order, starting at `hash`. Use it to fail over when the owner is down.
+    ///
+    /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual node.
+    ///
+    /// ```
+    /// use quorate_ring::{KeyHash, Ring};
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// let owners = ring.owners(b"key", 2);
+    /// let down = owners[0];
+    /// assert_eq!(ring.walk(KeyHash::of(b"key")).find(|node| *node != down), Some(owners[1]));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn walk(&self, hash: KeyHash) -> Walk<'_> {
         Walk::new(&self.snapshot, hash)
     }
 
-    /// This ring after `changes`, one epoch later. Only the points of changed nodes are hashed and sorted, and the others are
-    /// copied, unless [so much changes](Ring#costs) that it is built anew. An update that changes nothing shares the points.
+    /// Returns a ring at the next epoch with `changes` applied in order. The table is [copied](Ring#costs) once, or
+    /// shared if nothing changes.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`] for a removal of a node that isn't there at that step; otherwise as
-    /// [`Ring::new`].
+    /// [`Error::UnknownNode`] if a change removes a non-member, or the errors of [`new`](Self::new).
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use quorate_ring::{Change, Node, NodeId, Ring};
+    ///
+    /// let changes = [Change::Remove(NodeId::new(1)), Change::Set(Node::new(NodeId::new(3), 2))];
+    /// let ring = Ring::new([1, 2])?.update(&changes)?;
+    /// assert_eq!(ring, Ring::new([(2, 1), (3, 2)])?);
+    /// assert_eq!(ring.epoch(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn update(&self, changes: &[Change]) -> Result<Self, Error> {
         let epoch = self.epoch.saturating_add(1);
         let before: Vec<Node> = self.nodes().collect();
@@ -192,72 +211,75 @@ impl Ring {
         Ok(Self::at(epoch, self.snapshot.update(&before, after)?))
     }
 
-    /// This ring with one more node, or with the node's weight changed, one epoch later.
+    /// Returns a ring at the next epoch with `node` added or reweighted.
     ///
     /// # Errors
     ///
-    /// As [`Ring::update`].
+    /// The errors of [`update`](Self::update).
+    #[doc(alias("add_node"))]
     pub fn with(&self, node: impl Into<Node>) -> Result<Self, Error> {
         self.update(&[Change::Set(node.into())])
     }
 
-    /// This ring without one of its nodes, one epoch later.
+    /// Returns a ring at the next epoch without `node`.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`].
+    /// [`Error::UnknownNode`] if it is not a member.
+    #[doc(alias("remove_node"))]
     pub fn without(&self, node: NodeId) -> Result<Self, Error> {
         self.update(&[Change::Remove(node)])
     }
 
-    /// The same ring under another epoch, for those who number their configurations elsewhere. Both share the points.
+    /// Returns a clone with the given epoch, for callers that version their configuration themselves.
     pub fn at_epoch(&self, epoch: u64) -> Self {
         Self { snapshot: Arc::clone(&self.snapshot), epoch }
     }
 
-    /// How many updates led here, unless the epoch was set. Of two rings of one cluster the later epoch is valid.
+    /// The ring's version number. Each update increments it, and [`at_epoch`](Self::at_epoch) sets it.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// How it was built.
+    /// The ring's configuration.
     pub fn config(&self) -> RingConfig {
         self.snapshot.config
     }
 
-    /// What processes compare to know that they agree: see [`PlacementId`]. The epoch and nodes of weight 0 do not count.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores the epoch and
+    /// nodes of weight 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Ring, self.config().placement, self.config().points_per_weight, self.nodes())
     }
 
-    /// All members in the order of their ids, those of weight 0 too.
+    /// The members in ID order, including those of weight 0.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = Node> + '_ {
         self.snapshot.members.iter().map(|member| member.node)
     }
 
-    /// How many nodes own something: members with a weight above 0.
+    /// The number of members with a positive weight.
     pub fn len(&self) -> usize {
         self.snapshot.live
     }
 
-    /// Whether nobody owns anything.
+    /// Whether no member has a positive weight.
     pub fn is_empty(&self) -> bool {
         self.snapshot.live == 0
     }
 
-    /// The points in order: the last key hash of each arc, and whose arc it is. After the last point the first
-    /// one's arc begins again.
+    /// Iterates over the virtual nodes in ring order, as the last hash of each range and its owner. Hashes after the
+    /// last one belong to the first.
     pub fn points(&self) -> impl ExactSizeIterator<Item = (KeyHash, NodeId)> + '_ {
         self.snapshot.lines.iter().map(|point| (KeyHash::new(point | SLOT), self.snapshot.id(point)))
     }
 
-    /// Each member's share of the keyspace, in 2⁻⁶⁴, in the order of ids. Exact: the shares of a ring that
-    /// isn't empty sum to 2⁶⁴. Costs one pass over the points.
+    /// Each member's exact number of key hashes, in ID order. They sum to 2⁶⁴ unless the ring is empty. Linear in the
+    /// virtual nodes.
     pub fn shares(&self) -> Vec<(NodeId, u128)> {
         self.snapshot.shares()
     }
 
-    /// The bytes that the ring takes on the heap.
+    /// The ring's heap usage in bytes.
     pub fn memory(&self) -> usize {
         self.snapshot.memory()
     }
@@ -288,7 +310,7 @@ impl Placement for Ring {
     }
 }
 
-/// Tells the members, not the points.
+/// Shows the epoch, configuration and members, but not the virtual nodes.
 impl std::fmt::Debug for Ring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ring")
@@ -299,8 +321,7 @@ impl std::fmt::Debug for Ring {
     }
 }
 
-/// Rings are equal if every key has the same owner in both by the same rule: the same members with the same
-/// weights under the same configuration. The epoch does not count.
+/// Compares the configuration, members and weights, but not the epoch.
 impl PartialEq for Ring {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.snapshot, &other.snapshot)

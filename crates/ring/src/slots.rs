@@ -15,18 +15,10 @@ mod spread;
 
 pub use plan::{SlotMove, SlotPlan};
 
-/// A fixed number of slots, each held by nodes that a table names: the way of Redis Cluster's 16,384 and
-/// Couchbase's 1,024, with a planner that balances exactly and moves the fewest slots there can be.
+/// A table of fixed hash slots with a rebalancing planner, like Redis Cluster's slots or Couchbase's vBuckets.
 ///
-/// Take it for stateful data: the share of every node is exact to one slot, and a move is a list of slots that can be
-/// carried out at leisure. With [`Slots::with_copies`] the table names the replicas too: they are balanced and planned as
-/// the owners are, so that no node is ever named for data that it wasn't sent.
-///
-/// Data that takes a while to move is followed step by step. [`Slots::begin`] gives the table another aim, and moves
-/// nothing; [`Slots::moved`] hands over one slot whose data has arrived. The aim is part of the table: whoever has the table,
-/// or has [`decode`](Slots::decode)d it after the planner died, finds what is left to do by [`plan`](Slots::plan)ning no
-/// change. The table is state, which depends on the changes that led to it: one node plans and the others are sent the
-/// [`encode`](Slots::encode)d result, whose [`epoch`](Slots::epoch) tells which is later.
+/// Use it for stateful data. Each node's share is exact to one slot, and a plan changes the fewest owners possible.
+/// With [`with_copies`](Self::with_copies), replicas are stored in the table and move only through plans.
 ///
 /// ```
 /// use quorate_ring::{NodeId, Slots};
@@ -42,11 +34,21 @@ pub use plan::{SlotMove, SlotPlan};
 /// # }
 /// ```
 ///
-/// # The frozen rule
+/// # Rebalancing
 ///
-/// With the functions of [`PlacementId`](crate::PlacementId), a key with hash `h` is in slot `below(h, slots)`, and the table says
-/// who holds it. Behind these, [`Slots::owners`] ranks the other nodes as [`Rendezvous`](crate::Rendezvous) does for the hash
-/// `mix(slot)`. What the planner chooses is not frozen: its result is sent.
+/// [`apply`](Self::apply) performs a whole plan at once. To migrate gradually, call [`begin`](Self::begin), then
+/// [`moved`](Self::moved) after copying each slot. The table stores its target membership, so after a coordinator crash
+/// any node can get the remaining moves from `plan(&[])`.
+///
+/// The table depends on its history. Let one node plan and distribute the result with [`encode`](Self::encode); the
+/// higher [`epoch`](Self::epoch) is newer.
+///
+/// # Placement specification
+///
+/// A key hash `h` maps to slot `below(h, slots)` (see [`PlacementId`](crate::PlacementId)). After the slot's replicas,
+/// [`owners`](Self::owners) ranks the other nodes as [`Rendezvous`](crate::Rendezvous) does for the hash `mix(slot)`.
+/// The planner's choices may change between releases.
+#[doc(alias("hash slots", "vbucket", "partition table", "sharding"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Slots {
     /// The members that the table aims at, in the order of ids.
@@ -66,24 +68,21 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// A table of `count` slots, exactly balanced over these nodes in runs, at epoch 0. The order of the nodes
-    /// makes no difference.
+    /// Creates a balanced table of `count` slots at epoch 0, with one contiguous run per node. The order of `nodes`
+    /// does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a count outside 1 to 1,048,576, [`Error::DuplicateNode`],
-    /// [`Error::TooManyNodes`].
+    /// [`Error::Config`] if `count` is outside 1 to 1,048,576, [`Error::DuplicateNode`] or [`Error::TooManyNodes`].
     pub fn new<N: Into<Node>>(count: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         Self::with_copies(count, 1, nodes)
     }
 
-    /// A table in which `copies` distinct nodes hold each slot, the owner among them: fewer only while fewer nodes have a
-    /// weight. Owners are exactly balanced, and so are the others, but that no node holds a slot twice. They may share a zone:
-    /// [`Slots::in_zones`] keeps them apart.
+    /// Creates a table with the replication factor `copies`, including the primary.
     ///
-    /// # Errors
-    ///
-    /// As [`Slots::new`], and [`Error::Config`] for copies outside 1 to 16.
+    /// A slot has fewer replicas only if fewer nodes have a positive weight. Primaries are balanced exactly. So are the
+    /// other replicas, except that no node holds a slot twice. Replicas may share a zone unless you call
+    /// [`in_zones`](Self::in_zones).
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -97,6 +96,11 @@ impl Slots {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] if `copies` is outside 1 to 16, or the errors of [`new`](Self::new).
+    #[doc(alias("replication factor"))]
     pub fn with_copies<N: Into<Node>>(
         count: u32,
         copies: u32,
@@ -123,20 +127,18 @@ impl Slots {
         Ok(slots)
     }
 
-    /// This table, one epoch later, whose plans from now on keep the copies of a slot in different zones: no zone holds two more than
-    /// another, unless that one has no more nodes. Nothing has moved yet: [`plan`](Slots::plan) no change to see what has to.
+    /// Returns a table at the next epoch whose future plans spread each slot's replicas over zones.
     ///
-    /// Name as a zone what fails together: a datacenter, or a rack where there is only one. Zones of nodes that are yet to join may be
-    /// told too. They replace those told before, and none at all means that all nodes are alike. The table remembers them, also when
-    /// encoded, by numbers in the order of their names.
+    /// No slot moves yet: call `plan(&[])` to get the moves. Per slot, the zones' replica counts will differ by at most
+    /// one unless a zone runs out of nodes.
     ///
-    /// Owners stay exactly balanced. What else nodes hold is by weight within a zone, and between zones as far as the copies can stand
-    /// apart: a small zone holds a copy of every slot if there are no more zones than copies. Where there are hardly more nodes than
-    /// copies, some nodes may hold a few slots more than others of their zone.
+    /// A zone is a failure domain, such as a datacenter or rack. `zones` replaces the previous assignment and may
+    /// include future members. An empty list turns zone awareness off. The table and its encoding store zones as
+    /// numbers, in name order.
     ///
-    /// # Errors
-    ///
-    /// [`Error::DuplicateNode`]; [`Error::NoZone`] for a member without one, unless none are told.
+    /// Primaries stay exactly balanced. Other replicas follow the weights as far as the spread allows. With no more
+    /// zones than copies, even a small zone holds each slot. With barely more nodes than copies, nodes in one zone can
+    /// differ by a few slots.
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -153,6 +155,10 @@ impl Slots {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::DuplicateNode`], or [`Error::NoZone`] if a non-empty list omits a member.
     pub fn in_zones<Z: AsRef<str>>(
         &self,
         zones: impl IntoIterator<Item = (NodeId, Z)>,
@@ -180,38 +186,39 @@ impl Slots {
         at.map(|at| self.zones[at].1 as usize).map_err(|_| Error::NoZone(node))
     }
 
-    /// The slot of a key: the upper bits of its hash, scaled to the number of slots.
+    /// Returns the key's slot: its hash scaled to the number of slots.
     #[inline]
     pub fn slot(&self, key: &[u8]) -> u32 {
         self.slot_of(KeyHash::of(key))
     }
 
-    /// The slot of a hash.
+    /// Like [`slot`](Self::slot), for a precomputed hash.
     #[inline]
     pub fn slot_of(&self, hash: KeyHash) -> u32 {
         below(hash.get(), self.owners.len() as u32)
     }
 
-    /// The node that owns the key; `None` if its slot is nobody's.
+    /// Returns the owner of the key's slot, or `None` if the slot is unassigned.
     #[inline]
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(KeyHash::of(key))
     }
 
-    /// The node that owns the key with this hash.
+    /// Like [`owner`](Self::owner), for a precomputed hash.
     #[inline]
     pub fn owner_of(&self, hash: KeyHash) -> Option<NodeId> {
         self.owner_of_slot(self.slot_of(hash))
     }
 
-    /// The node that owns the slot; `None` if nobody does or there is no such slot.
+    /// Returns the slot's owner, or `None` if the slot is unassigned or out of range.
     #[inline]
     pub fn owner_of_slot(&self, slot: u32) -> Option<NodeId> {
         let owner = *self.owners.get(slot as usize)?;
         self.ids.get(owner as usize).copied()
     }
 
-    /// The nodes that hold the slot, the owner first: at most [`Slots::copies`]. None if there is no such slot.
+    /// Iterates over the slot's replicas, primary first, up to [`copies`](Self::copies). Empty if the slot is out of
+    /// range.
     pub fn holders(&self, slot: u32) -> impl Iterator<Item = NodeId> + '_ {
         let slot = slot as usize;
         let places = self.copies as usize - 1;
@@ -223,16 +230,15 @@ impl Slots {
             .map_while(|number| self.ids.get(*number as usize).copied())
     }
 
-    /// The first `count` distinct nodes: those that hold the key's slot, the owner first, and then others in the order in
-    /// which rendezvous hashing ranks them. These hold nothing by this table, and their order changes as soon as
-    /// nodes join or leave: where data has to be there, ask for no more than [`Slots::copies`].
+    /// Returns up to `count` distinct nodes: the replicas of the key's slot, primary first, then fallback nodes.
     ///
-    /// Costs one load for each holder, and a look at every node if more are asked for.
+    /// Fallbacks are ranked by rendezvous hashing, which scores all nodes. They hold no data and change with the
+    /// membership, so ask for at most [`copies`](Self::copies) nodes when the data must be present.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
 
-    /// Appends to `owners` the first `count` nodes for the key with this hash, the owner first.
+    /// Like [`owners`](Self::owners), but takes a precomputed hash and appends to `owners`.
     pub fn owners_of_into(&self, hash: KeyHash, count: usize, owners: &mut Vec<NodeId>) {
         let slot = self.slot_of(hash);
         let from = owners.len();
@@ -246,41 +252,42 @@ impl Slots {
         rank(others, KeyHash::new(mix(u64::from(slot))), count - held, owners);
     }
 
-    /// The plan to the table after `changes`, and from no changes to what the table aims at already: what is left of a
-    /// plan that was [begun](Slots::begin). Costs the slots, a sort of the nodes, and with copies a sort of the slots.
+    /// Plans the moves for `changes`. With no changes, returns what remains of a migration in progress.
+    ///
+    /// Takes a pass over the slots and a sort of the nodes. With replicas, it also sorts the slots.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`] for a removal of a node that isn't there at that step; [`Error::NoZone`] for a member whose zone
-    /// isn't told where there are [zones](Slots::in_zones); [`Error::TooManyNodes`].
+    /// [`Error::UnknownNode`] if a change removes a non-member, [`Error::NoZone`] if the table has
+    /// [zones](Self::in_zones) and a member lacks one, or [`Error::TooManyNodes`].
+    #[doc(alias("rebalance"))]
     pub fn plan(&self, changes: &[Change]) -> Result<SlotPlan, Error> {
         SlotPlan::new(self, changed(&self.nodes, changes)?)
     }
 
-    /// The plan for one more node, or for another weight of one.
+    /// Plans adding or reweighting one node.
     ///
     /// # Errors
     ///
-    /// As [`Slots::plan`].
+    /// The errors of [`plan`](Self::plan).
     pub fn plan_with(&self, node: impl Into<Node>) -> Result<SlotPlan, Error> {
         self.plan(&[Change::Set(node.into())])
     }
 
-    /// The plan for one node less.
+    /// Plans removing one node.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownNode`].
+    /// [`Error::UnknownNode`] if it is not a member.
     pub fn plan_without(&self, node: NodeId) -> Result<SlotPlan, Error> {
         self.plan(&[Change::Remove(node)])
     }
 
-    /// This table after the whole plan, one epoch later.
+    /// Returns a table at the next epoch with the whole plan applied.
     ///
     /// # Errors
     ///
-    /// [`Error::StalePlan`] for a plan that was made for another table: another epoch, other nodes, or a slot that
-    /// belonged to another node.
+    /// [`Error::StalePlan`] if the plan was made for a different table state.
     pub fn apply(&self, plan: &SlotPlan) -> Result<Self, Error> {
         let mut after = self.begin(plan)?;
         for step in plan.moves() {
@@ -290,15 +297,10 @@ impl Slots {
         Ok(after)
     }
 
-    /// This table, one epoch later, when the plan is about to be carried out slot by slot: it aims at the plan's nodes, and
-    /// no slot has moved. Nodes that leave, and those whose weight becomes 0, own their slots until these have.
+    /// Starts a gradual migration: returns a table at the next epoch with the plan's membership and no slots moved.
     ///
-    /// Report each slot by [`Slots::moved`]. The table remembers its aim, also when encoded: planning no change tells
-    /// what is left, and planning another change starts from where the data is.
-    ///
-    /// # Errors
-    ///
-    /// As [`Slots::apply`].
+    /// Removed and drained nodes keep each slot until you report it with [`moved`](Self::moved). Later plans start from
+    /// the data's current location, also after [`decode`](Self::decode).
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -306,7 +308,7 @@ impl Slots {
     /// let slots = Slots::new(12, [1, 2, 3])?;
     /// let plan = slots.plan_without(NodeId::new(3))?;
     /// let mut table = slots.begin(&plan)?;
-    /// // Copy the slot's data to those who gained it, and then:
+    /// // Copy the slot's data to the nodes in `gained()`, then record the move.
     /// table = table.moved(&plan.moves()[0])?;
     /// // Another node takes over.
     /// let mut table = Slots::decode(&table.encode())?;
@@ -318,6 +320,10 @@ impl Slots {
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`apply`](Self::apply).
     pub fn begin(&self, plan: &SlotPlan) -> Result<Self, Error> {
         if plan.epoch() != self.epoch || plan.table != self.digest() {
             return Err(Error::StalePlan { planned: plan.epoch(), epoch: self.epoch });
@@ -328,14 +334,16 @@ impl Slots {
         Ok(after)
     }
 
-    /// This table after one slot has changed hands, one epoch later. Costs a copy of the table.
+    /// Records one completed move and returns a copy of the table at the next epoch.
     ///
     /// # Errors
     ///
-    /// [`Error::SlotElsewhere`] if others hold the slot than those that it moves from, [`Error::UnknownNode`] for a
-    /// receiver that is no member with a weight above 0, and [`Error::Config`] for a slot that there isn't, for a receiver that is
-    /// named twice, and for more or fewer receivers than [`copies`](Slots::copies), or than members with a weight if these are fewer.
-    /// The last can befall a move of an earlier plan: plan no change to see what to do with that slot.
+    /// - [`Error::SlotElsewhere`] if the slot's replicas differ from `step.before`.
+    /// - [`Error::UnknownNode`] if a node in `step.after` is not a member with a positive weight.
+    /// - [`Error::Config`] if the slot is out of range, or `step.after` has duplicates or the wrong length. It needs
+    ///   [`copies`](Self::copies) nodes, or all members with a positive weight if there are fewer.
+    ///
+    /// A move from a superseded plan can fail. Call `plan(&[])` for the current moves.
     pub fn moved(&self, step: &SlotMove) -> Result<Self, Error> {
         let mut after = self.clone();
         after.hand_over(step)?;
@@ -404,41 +412,42 @@ impl Slots {
         xxh3_64(&self.encode())
     }
 
-    /// The members that the table aims at, in the order of their ids, those of weight 0 too.
+    /// The target membership in ID order, including nodes of weight 0.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// The nodes that are no members any more, in the order of their ids, and hold slots that have not moved yet.
+    /// The removed nodes that still hold slots, in ID order.
     pub fn leaving(&self) -> &[NodeId] {
         &self.ids[self.nodes.len()..]
     }
 
-    /// How many slots there are.
+    /// The number of slots.
     pub fn slots(&self) -> u32 {
         self.owners.len() as u32
     }
 
-    /// How many nodes are to hold each slot, the owner among them.
+    /// The replication factor, including the primary.
     pub fn copies(&self) -> u32 {
         self.copies
     }
 
-    /// How many slots the node owns. One pass over the table.
+    /// The number of slots for which `node` is the primary. Scans the table.
     pub fn count(&self, node: NodeId) -> u32 {
         let Some(at) = self.ids.iter().position(|id| *id == node) else { return 0 };
         self.owners.iter().filter(|owner| **owner as usize == at).count() as u32
     }
 
-    /// How many plans were applied to it or begun, and how many slots were moved one by one.
+    /// The table's version number. [`apply`](Self::apply), [`begin`](Self::begin), [`moved`](Self::moved) and
+    /// [`in_zones`](Self::in_zones) each increment it.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The most slots a table has.
+    /// The maximum number of slots.
     pub const COUNT_MAX: u32 = 1 << 20;
 
-    /// The most nodes that hold one slot.
+    /// The maximum replication factor.
     pub const COPIES_MAX: u32 = 16;
 }
 

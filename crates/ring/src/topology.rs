@@ -5,23 +5,24 @@ use quorate_core::NodeId;
 
 use crate::Error;
 
-/// Where a node stands: a zone (a datacenter, a region) and a rack within it.
+/// A node's failure domains: a zone and a rack within it.
+#[doc(alias("failure domain"))]
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub struct Location {
-    /// What fails together on the large scale.
+    /// The datacenter, region or availability zone.
     pub zone: String,
-    /// What fails together within the zone. Racks of one name in two zones are two racks.
+    /// The rack. Rack names are local to their zone.
     pub rack: String,
 }
 
 impl Location {
-    /// A rack in a zone.
+    /// Creates a location.
     pub fn new(zone: impl Into<String>, rack: impl Into<String>) -> Self {
         Self { zone: zone.into(), rack: rack.into() }
     }
 }
 
-/// Where the nodes of a ring stand. It picks replicas from any walk round a ring that tells nodes by their numbers there.
+/// The zones and racks of a ring's nodes. Picks replicas from a ring walk that yields node indices.
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
     /// By the nodes' numbers.

@@ -6,11 +6,10 @@ use super::points::{Points, placement};
 use crate::topology::Topology;
 use crate::{Error, Location, POINTS_MAX};
 
-/// The token of a partition key under Cassandra's and ScyllaDB's Murmur3Partitioner.
+/// Returns a partition key's token under the Murmur3Partitioner of Cassandra and ScyllaDB.
 ///
-/// It is the first half of MurmurHash3 x64 128 with seed 0, as Cassandra computes it: the bytes after the last whole
-/// block of 16 are taken as signed. The lowest token, `i64::MIN`, is that of the empty key alone; where another key hashes to
-/// it, the highest stands for it.
+/// The token is the first half of MurmurHash3 x64 128 with seed 0. As in Cassandra, bytes after the last full 16-byte
+/// block are sign-extended. `i64::MIN` is reserved for the empty key; another key with that hash gets `i64::MAX`.
 pub fn cassandra_token(key: &[u8]) -> i64 {
     if key.is_empty() {
         return i64::MIN;
@@ -62,19 +61,18 @@ fn finish(word: u64) -> u64 {
     word ^ word >> 33
 }
 
-/// The token ring of a Cassandra cluster: each node owns the tokens up to each of its own.
+/// A Cassandra token ring: each node owns the ranges that end at its tokens.
 ///
-/// The walk of [`Placement::owners`](crate::Placement::owners) is SimpleStrategy's.
+/// [`Placement::owners`](crate::Placement::owners) follows SimpleStrategy.
 #[derive(Clone, Debug)]
 pub struct CassandraRing(Points<i64>);
 
 impl CassandraRing {
-    /// A ring of nodes and their tokens, as `nodetool ring` tells them. A node without tokens owns nothing and does not
-    /// count.
+    /// Creates a ring from the tokens that `nodetool ring` lists. Nodes without tokens are ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a token that two nodes have, [`Error::DuplicateNode`], [`Error::TooManyPoints`].
+    /// [`Error::Config`] if two nodes share a token, [`Error::DuplicateNode`] or [`Error::TooManyPoints`].
     pub fn new(nodes: impl IntoIterator<Item = (NodeId, Vec<i64>)>) -> Result<Self, Error> {
         let mut tokens = Vec::new();
         let mut ids = Vec::new();
@@ -104,8 +102,7 @@ impl CassandraRing {
 
 placement!(CassandraRing);
 
-/// Where a Cassandra cluster keeps a key under NetworkTopologyStrategy: as many replicas in each datacenter as the keyspace
-/// says, on distinct racks while there are some.
+/// Cassandra's NetworkTopologyStrategy: a replication factor per datacenter, on distinct racks where possible.
 ///
 /// ```
 /// use quorate_ring::compat::{CassandraReplicas, CassandraRing};
@@ -125,11 +122,11 @@ pub struct CassandraReplicas {
 }
 
 impl CassandraReplicas {
-    /// Replicas over a token ring, with the datacenter (as zone) and the rack of each node that has tokens.
+    /// Creates the strategy from each node's datacenter (as the zone) and rack.
     ///
     /// # Errors
     ///
-    /// [`Error::NoZone`] for a node with tokens and without a place; [`Error::DuplicateNode`] for one with two places.
+    /// [`Error::NoZone`] if a node with tokens has no location, or [`Error::DuplicateNode`] if it has two.
     pub fn new(
         ring: CassandraRing,
         places: impl IntoIterator<Item = (NodeId, Location)>,
@@ -138,26 +135,28 @@ impl CassandraReplicas {
         Ok(Self { ring, topology })
     }
 
-    /// The replicas of a partition key for a number in each datacenter, in the order of the datacenters given. Within one they are
-    /// Cassandra's set; its order is by the snitch. No more than there are nodes.
+    /// Returns a partition key's replicas for `(datacenter, replication factor)` pairs, grouped in that order.
+    ///
+    /// Each group is the set that Cassandra picks, limited by the datacenter's size. Cassandra's snitch may order it
+    /// differently.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a datacenter without nodes, or one that is named twice.
+    /// [`Error::Config`] if a datacenter is listed twice or has no nodes. Cassandra itself tolerates an empty one.
     pub fn owners(&self, key: &[u8], counts: &[(&str, usize)]) -> Result<Vec<NodeId>, Error> {
         self.owners_of(cassandra_token(key), counts)
     }
 
-    /// The same for a token.
+    /// Like [`owners`](Self::owners), for a token.
     ///
     /// # Errors
     ///
-    /// As [`CassandraReplicas::owners`].
+    /// The errors of [`owners`](Self::owners).
     pub fn owners_of(&self, token: i64, counts: &[(&str, usize)]) -> Result<Vec<NodeId>, Error> {
         self.topology.within(self.ring.0.walk(token), counts)
     }
 
-    /// The token ring beneath.
+    /// The underlying ring.
     pub fn ring(&self) -> &CassandraRing {
         &self.ring
     }

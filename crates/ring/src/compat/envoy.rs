@@ -9,34 +9,32 @@ use super::{Server, check_points, servers, total};
 use crate::maglev::is_prime;
 use crate::{Error, Placement};
 
-/// Envoy's `ring_hash` load balancer.
+/// A ring compatible with Envoy's `ring_hash` load balancer.
 ///
-/// Hosts are taken in the order given, as Envoy takes them: with weights or bounds that leave fractions of points,
-/// the order decides who gets the odd one. A host that Envoy hashes by its name (`use_hostname_for_hashing`) or by the
-/// `hash_key` of its metadata is a [`Server::portless`] one with that text as its host.
+/// List hosts in Envoy's order, which decides how fractional virtual node counts are rounded. If Envoy hashes a host by
+/// name (`use_hostname_for_hashing`) or by its `hash_key` metadata, pass that text to [`Server::portless`].
 ///
-/// Keys are hashed as Envoy hashes a header's value; for a policy that combines several, pass your hash to
-/// [`EnvoyRing::owner_of`].
+/// Keys are hashed like a single header value. For a policy that combines several, pass the hash to
+/// [`owner_of`](Self::owner_of).
 #[derive(Clone, Debug)]
 pub struct EnvoyRing(Points<u64>);
 
 impl EnvoyRing {
-    /// A ring of these servers with Envoy's default bounds, 1,024 and 8,388,608 points.
+    /// Creates a ring with Envoy's default size limits, 1,024 and 8,388,608 virtual nodes.
     ///
     /// # Errors
     ///
-    /// As [`EnvoyRing::with_bounds`].
+    /// The errors of [`with_bounds`](Self::with_bounds).
     pub fn new(list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         Self::with_bounds(1024, 8 << 20, list)
     }
 
-    /// A ring of these servers with other values for `minimum_ring_size` and `maximum_ring_size`, 1 to 8,388,608. With
-    /// more servers than points, some own nothing.
+    /// Creates a ring with the given `minimum_ring_size` and `maximum_ring_size`, from 1 to 8,388,608. If servers
+    /// outnumber virtual nodes, some get no keys.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for bounds out of order or range and for a weight of 0, [`Error::DuplicateNode`],
-    /// [`Error::TooManyPoints`] for more servers than a ring holds points.
+    /// [`Error::Config`] for invalid limits or a weight of 0, [`Error::DuplicateNode`] or [`Error::TooManyPoints`].
     pub fn with_bounds(
         size_min: u32,
         size_max: u32,
@@ -45,11 +43,12 @@ impl EnvoyRing {
         Self::build(|label| xxh64(label, 0), size_min, size_max, list)
     }
 
-    /// The same with the `hash_function` set to `MURMUR_HASH_2`, by which Envoy places hosts. Keys stay hashed as before.
+    /// Like [`with_bounds`](Self::with_bounds), for `hash_function: MURMUR_HASH_2`. This changes how hosts are hashed,
+    /// but not keys.
     ///
     /// # Errors
     ///
-    /// As [`EnvoyRing::with_bounds`].
+    /// The errors of [`with_bounds`](Self::with_bounds).
     pub fn murmur2(
         size_min: u32,
         size_max: u32,
@@ -93,7 +92,7 @@ impl EnvoyRing {
         Ok(Self(Points::new(points, ids, |key| xxh64(key, 0))))
     }
 
-    /// The node that owns a key which Envoy hashed to this.
+    /// Returns the node for a request hash computed as Envoy does.
     pub fn owner_of(&self, hash: u64) -> Option<NodeId> {
         self.0.owner(hash)
     }
@@ -118,9 +117,9 @@ fn murmur2(bytes: &[u8]) -> u64 {
     shift(shift(hash).wrapping_mul(FACTOR))
 }
 
-/// Envoy's `maglev` load balancer.
+/// A table compatible with Envoy's `maglev` load balancer.
 ///
-/// It serves the servers in the order of their addresses as text, so the order given makes no difference.
+/// Servers are sorted by their address text, so the input order does not matter.
 #[derive(Clone, Debug)]
 pub struct EnvoyMaglev {
     table: Vec<u32>,
@@ -128,21 +127,21 @@ pub struct EnvoyMaglev {
 }
 
 impl EnvoyMaglev {
-    /// A table of Envoy's default size, 65,537.
+    /// Creates a table of Envoy's default size, 65,537.
     ///
     /// # Errors
     ///
-    /// As [`EnvoyMaglev::with_table`].
+    /// The errors of [`with_table`](Self::with_table).
     pub fn new(list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         Self::with_table(65_537, list)
     }
 
-    /// A table of another size, a prime of 3 to 5,000,011, which is Envoy's range.
+    /// Creates a table of `size` entries, a prime from 3 to 5,000,011.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for another size and for a weight of 0, [`Error::DuplicateNode`],
-    /// [`Error::TooManyNodes`] for more servers than entries.
+    /// [`Error::Config`] for an invalid size or a weight of 0, [`Error::DuplicateNode`], or [`Error::TooManyNodes`] if
+    /// servers outnumber entries.
     pub fn with_table(size: u32, list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         if !(3..=5_000_011).contains(&size) || !is_prime(size) {
             return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 5,000,011" });
@@ -157,12 +156,12 @@ impl EnvoyMaglev {
         Ok(Self { table, ids: list.into_iter().map(|(_, server)| server.id).collect() })
     }
 
-    /// The node that owns the key; `None` if there is none.
+    /// Returns the key's node, or `None` if there are no nodes.
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owner_of(xxh64(key, 0))
     }
 
-    /// The node that owns a key which Envoy hashed to this.
+    /// Returns the node for a request hash computed as Envoy does.
     pub fn owner_of(&self, hash: u64) -> Option<NodeId> {
         let entry = self.table.get(self.entry(hash)?)?;
         self.ids.get(*entry as usize).copied()
@@ -178,7 +177,7 @@ impl Placement for EnvoyMaglev {
         EnvoyMaglev::owner(self, key)
     }
 
-    /// Envoy has no replicas; these follow in the table behind the owner.
+    /// Envoy has no replicas. This returns the owner, then the nodes of the following table entries.
     fn owners_into(&self, key: &[u8], count: usize, owners: &mut Vec<NodeId>) {
         let Some(entry) = self.entry(xxh64(key, 0)) else { return };
         let mut met = vec![false; self.ids.len()];

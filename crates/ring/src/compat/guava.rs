@@ -1,9 +1,9 @@
 use crate::jump::{FACTOR, round_to_53};
 
-/// The bucket, from 0 to `buckets - 1`, that Guava's `Hashing.consistentHash(hash, buckets)` gives; 0 for no bucket.
+/// Returns the bucket in `0..buckets` that Guava's `Hashing.consistentHash` picks, or 0 if `buckets` is 0.
 ///
-/// It is jump hashing with the division made in another order than in the paper, so that it rounds once, and with a 32-bit
-/// addition that overflows once in two thousand million steps: both agree but for extremely rare hashes.
+/// It differs from the published jump hash for very rare hashes. Guava rounds once instead of twice, and has a 32-bit
+/// addition that overflows about once in two billion steps.
 pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
     let mut state = hash;
     let mut candidate = 0;

@@ -3,15 +3,16 @@ use super::points::{Points, placement};
 use super::{Server, check_points, servers, total};
 use crate::Error;
 
-/// The ring of memcached clients. Of equal points the server given first counts, so give them in the order in which the
-/// other clients have them.
+/// The ketama ring used by memcached clients.
 ///
-/// With weights, a server's points are its share of `40 · servers` digests of four points each, so that they change for
-/// all servers whenever one comes or goes.
+/// List servers in the same order as the other clients, because the first server wins a hash collision. In the weighted
+/// variants, a server gets its share of `40 · servers` digests with four virtual nodes each, so a membership change can
+/// affect all servers.
+#[doc(alias("memcached"))]
 #[derive(Clone, Debug)]
 pub struct KetamaRing(Points<u32>);
 
-/// What libmemcached hashes keys and points by where it has no weights.
+/// The hash that unweighted libmemcached uses for keys and virtual nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum KetamaHash {
     /// MD5, as with `MEMCACHED_BEHAVIOR_HASH` set to `MEMCACHED_HASH_MD5`.
@@ -22,11 +23,12 @@ pub enum KetamaHash {
 }
 
 impl KetamaRing {
-    /// As libketama places: points by `host:port-number`, and the share computed in its mix of `float` and `double`.
+    /// Creates a ring compatible with libketama. It hashes `host:port-number` and reproduces libketama's floating-point
+    /// rounding.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`], [`Error::Config`] for a weight of 0, [`Error::TooManyPoints`].
+    /// [`Error::DuplicateNode`], [`Error::TooManyPoints`], or [`Error::Config`] for a weight of 0.
     pub fn libketama(servers: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         // floorf(pct * 40.0 * (float)numservers): the constant is a double, the result a float again.
         let digests = |share: f32, count: f32| (f64::from(share) * 40.0 * f64::from(count)) as f32;
@@ -36,22 +38,24 @@ impl KetamaRing {
         })
     }
 
-    /// As libmemcached places with `MEMCACHED_BEHAVIOR_KETAMA_WEIGHTED`, which it also turns on by itself for a
-    /// consistent distribution once a server has a weight above 1: points by `host-number` on the default port 11211 and
-    /// by `host:port-number` on others. A weight that is left out, or 0, is 1 there.
+    /// Creates a ring compatible with libmemcached's `MEMCACHED_BEHAVIOR_KETAMA_WEIGHTED`.
+    ///
+    /// libmemcached also enables that mode for a consistent distribution when any weight exceeds 1. It hashes
+    /// `host-number` on port 11211 and `host:port-number` on others. Pass 1 for a weight that is omitted or 0 there.
     ///
     /// # Errors
     ///
-    /// As [`KetamaRing::libketama`].
+    /// The errors of [`libketama`](Self::libketama).
     pub fn libmemcached(servers: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         Self::weighted(servers, share_of_digests, memcached_label)
     }
 
-    /// As libmemcached places with `MEMCACHED_BEHAVIOR_KETAMA` alone: 100 points a server, each a hash of its own.
+    /// Creates a ring compatible with libmemcached's plain `MEMCACHED_BEHAVIOR_KETAMA`, with 100 separately hashed
+    /// virtual nodes per server.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`], [`Error::TooManyPoints`], and [`Error::Config`] for a weight other than 1.
+    /// [`Error::DuplicateNode`], [`Error::TooManyPoints`], or [`Error::Config`] for a weight other than 1.
     pub fn libmemcached_unweighted(
         hash: KetamaHash,
         list: impl IntoIterator<Item = Server>,
@@ -73,12 +77,12 @@ impl KetamaRing {
         Ok(Self(Points::new(points, list.iter().map(|server| server.id).collect(), hash)))
     }
 
-    /// As libmemcached places with `MEMCACHED_DISTRIBUTION_CONSISTENT_KETAMA_SPY` and weights: like
-    /// [`KetamaRing::libmemcached`], with points by `/host:port-number` on every port.
+    /// Creates a ring compatible with libmemcached's weighted `MEMCACHED_DISTRIBUTION_CONSISTENT_KETAMA_SPY`. It is
+    /// like [`libmemcached`](Self::libmemcached), but hashes `/host:port-number` on all ports.
     ///
     /// # Errors
     ///
-    /// As [`KetamaRing::libketama`].
+    /// The errors of [`libketama`](Self::libketama).
     pub fn libmemcached_spy(servers: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         Self::weighted(servers, share_of_digests, |server| {
             format!("/{}:{}-", server.host, server.port.unwrap_or(MEMCACHED_PORT))

@@ -1,4 +1,4 @@
-//! MD5 (RFC 1321), for ketama alone: it protects nothing.
+//! MD5 (RFC 1321), for ketama compatibility only. It provides no security.
 
 /// The digest as four words, each of four bytes little-endian, which is how ketama reads it.
 pub(super) fn md5(message: &[u8]) -> [u32; 4] {

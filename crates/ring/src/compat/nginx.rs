@@ -2,27 +2,26 @@ use super::points::{Points, placement};
 use super::{Server, check_points, servers, total};
 use crate::Error;
 
-/// The ring of nginx's `hash … consistent` and of pingora-ketama: 160 points for each unit of weight, each the CRC-32
-/// of host, port and the point before.
+/// A ring compatible with nginx's `hash … consistent` and with pingora-ketama.
 ///
-/// Hosts are hashed as text: give them as they stand in nginx's configuration, IPv6 addresses without brackets for
-/// pingora's. A server that stands there without a port is a [`Server::portless`] one, since nginx hashes an empty port
-/// then and not `80`; so is a Unix socket, whose host is its path without `unix:`.
+/// Each unit of weight has 160 virtual nodes, each the CRC-32 of the host, the port and the previous one.
 ///
-/// nginx serves requests with an empty key in turn; here that key has an owner, as in pingora's.
-///
-/// In the rare case of equal points the server given first counts. That is nginx's answer, where `qsort` is stable as
-/// glibc's, if they come in the order of its configuration, and that of pingora's second version if they come in the order
-/// of their addresses.
+/// - Write hosts as in the nginx configuration. For pingora, omit the brackets of IPv6 addresses.
+/// - Use [`Server::portless`] for a server without a port, because nginx then hashes an empty port, not `80`. Also use
+///   it for a Unix socket, with the path and no `unix:` prefix.
+/// - nginx sends requests with an empty key round robin. Here, as in pingora, the empty key has an owner.
+/// - The first server listed wins a hash collision. Use configuration order to match nginx (given a stable `qsort`,
+///   such as glibc's), or address order to match pingora's v2 ring.
+#[doc(alias("pingora"))]
 #[derive(Clone, Debug)]
 pub struct NginxRing(Points<u32>);
 
 impl NginxRing {
-    /// A ring of these servers.
+    /// Creates a ring of the listed servers.
     ///
     /// # Errors
     ///
-    /// [`Error::DuplicateNode`], [`Error::Config`] for a weight of 0, [`Error::TooManyPoints`].
+    /// [`Error::DuplicateNode`], [`Error::TooManyPoints`], or [`Error::Config`] for a weight of 0.
     pub fn new(list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         let list = servers(list)?;
         let count = total(&list).saturating_mul(160);

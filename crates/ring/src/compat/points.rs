@@ -76,7 +76,7 @@ macro_rules! placement {
         }
 
         impl $ring {
-            /// The node that owns the key; `None` if there is none.
+            /// Returns the key's node, or `None` if there are no nodes.
             pub fn owner(&self, key: &[u8]) -> Option<quorate_core::NodeId> {
                 self.0.owner_of_key(key)
             }

@@ -4,10 +4,10 @@ use quorate_core::NodeId;
 
 use crate::{Error, Placement};
 
-/// The slot, 0 to 16,383, of a key in Redis Cluster: the CRC-16 of the key, or of its hash tag if it has one.
+/// Returns a key's Redis Cluster hash slot, from 0 to 16,383, using the CRC-16 of the key or its hash tag.
 ///
-/// A hash tag is what lies between the first `{` and the first `}` after it, unless that is nothing. Keys with the same
-/// tag share a slot.
+/// The hash tag is the text between the first `{` and the next `}`, if it is not empty. Keys with the same tag share a
+/// slot.
 ///
 /// ```
 /// use quorate_ring::compat::redis_slot;
@@ -27,7 +27,7 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// The slots of a Redis Cluster and who has them, as `CLUSTER SLOTS` tells.
+/// A Redis Cluster slot map, as reported by `CLUSTER SLOTS`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RedisCluster {
     owners: Vec<Option<NodeId>>,
@@ -35,11 +35,11 @@ pub struct RedisCluster {
 }
 
 impl RedisCluster {
-    /// A table of ranges of slots. Slots in no range are nobody's; a node may have several ranges.
+    /// Creates a map from slot ranges. A node may have several ranges, and unlisted slots are unassigned.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a slot beyond 16,383 or in two ranges.
+    /// [`Error::Config`] if ranges overlap or a slot exceeds 16,383.
     pub fn new(ranges: impl IntoIterator<Item = (NodeId, RangeInclusive<u16>)>) -> Result<Self, Error> {
         let mut owners = vec![None; usize::from(SLOTS)];
         let mut nodes = Vec::new();
@@ -61,7 +61,7 @@ impl RedisCluster {
         Ok(Self { owners, nodes })
     }
 
-    /// The node that has the key's slot; `None` if nobody has.
+    /// Returns the owner of the key's slot, or `None` if the slot is unassigned.
     pub fn owner(&self, key: &[u8]) -> Option<NodeId> {
         self.owners.get(usize::from(redis_slot(key))).copied().flatten()
     }
@@ -72,7 +72,7 @@ impl Placement for RedisCluster {
         RedisCluster::owner(self, key)
     }
 
-    /// Redis names replicas by hand; these are the owner and then the other masters by rising id, wrapping.
+    /// Returns the owner, then the other masters in ID order, wrapping around. These are not Redis replicas.
     fn owners_into(&self, key: &[u8], count: usize, owners: &mut Vec<NodeId>) {
         let Some(owner) = RedisCluster::owner(self, key) else { return };
         let at = self.nodes.partition_point(|node| *node < owner);

@@ -6,13 +6,22 @@ use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, NODES_MAX, Node, PlacementId};
 
 impl Ring {
-    /// The ring as bytes: what it is made of, without the points, which follow from that. About 2 to 4 bytes a
-    /// node with consecutive ids, and 20 more.
+    /// Encodes the epoch, configuration and members, in about 20 bytes plus 2 to 4 per node with consecutive IDs.
     ///
-    /// The layout is frozen, and its version stands in the head: the kind `QR` and format version, the
-    /// placement's code, then as LEB128 numbers the epoch, the points for a unit of weight, the number of nodes
-    /// and for each node, in the order of ids, its distance from the id before and its weight; last the
-    /// xxh3-64 of all that, little-endian.
+    /// The format is stable:
+    ///
+    /// 1. A header: the magic `QR`, a version byte and the little-endian [`PlacementId::code`].
+    /// 2. A body of LEB128 numbers: the epoch, `points_per_weight`, the node count, then each node's ID delta and
+    ///    weight in ID order.
+    /// 3. The little-endian xxh3-64 of the preceding bytes.
+    ///
+    /// ```
+    /// use quorate_ring::Ring;
+    ///
+    /// let ring = Ring::new([1, 2, 3])?;
+    /// assert_eq!(Ring::decode(&ring.encode())?, ring);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(Kind::Ring, self.config().placement);
         writer.number(self.epoch());
@@ -21,26 +30,25 @@ impl Ring {
         writer.finish()
     }
 
-    /// Reads what [`Ring::encode`] wrote and builds the ring, of at most [`Ring::DECODED_POINTS_MAX`] points. Bytes
-    /// from strangers are safe to try: a few bytes can ask for many points, and these are at most 64 MiB when done, and
-    /// twice that while they are sorted.
+    /// Decodes the output of [`encode`](Self::encode), with at most [`DECODED_POINTS_MAX`](Self::DECODED_POINTS_MAX)
+    /// virtual nodes.
+    ///
+    /// A short input can describe a large ring. The limit bounds the table at 64 MiB, and twice that while it is built.
     ///
     /// # Errors
     ///
-    /// As [`Ring::decode_within`].
+    /// The errors of [`decode_within`](Self::decode_within).
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         Self::decode_within(bytes, Self::DECODED_POINTS_MAX)
     }
 
-    /// Reads what [`Ring::encode`] wrote, unless its nodes ask for more than `points_max` points, which cost 16 bytes
-    /// each when done and as much again while they are sorted. For larger rings than [`Ring::decode`] accepts, up to
-    /// [`POINTS_MAX`](crate::POINTS_MAX), or for tighter memory.
+    /// Like [`decode`](Self::decode), with a limit of `points_max` virtual nodes, up to
+    /// [`POINTS_MAX`](crate::POINTS_MAX). Each uses 16 bytes, and twice that while the ring is built.
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`] for bytes that are damaged, cut, too long or of a later version,
-    /// [`Error::TooManyPoints`] above `points_max`, before anything is built, and the errors of
-    /// [`Ring::with_config`].
+    /// [`Error::Encoding`] for corrupt input or an unknown version, [`Error::TooManyPoints`] above `points_max`
+    /// (checked before building), or the errors of [`with_config`](Self::with_config).
     pub fn decode_within(bytes: &[u8], points_max: u64) -> Result<Self, Error> {
         let (mut reader, placement) = Reader::open(bytes, Kind::Ring)?;
         let epoch = reader.number()?;
@@ -55,7 +63,7 @@ impl Ring {
         Ok(Self::at(epoch, Snapshot::build(config, nodes)?))
     }
 
-    /// The most points of a ring that [`Ring::decode`] accepts: 2²², which are 26,000 nodes of 160.
+    /// The virtual node limit of [`decode`](Self::decode): 2²², or about 26,000 nodes with the default configuration.
     pub const DECODED_POINTS_MAX: u64 = 1 << 22;
 }
 

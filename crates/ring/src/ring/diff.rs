@@ -5,28 +5,28 @@ use crate::KeyHash;
 
 mod codec;
 
-/// What moves between two rings: see [`diff`].
+/// The hash ranges that change owner between two rings. See [`diff`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Diff {
-    /// The epoch of the ring before.
+    /// The old ring's epoch.
     pub from_epoch: u64,
-    /// The epoch of the ring after.
+    /// The new ring's epoch.
     pub to_epoch: u64,
-    /// The ranges that change hands, in order, disjoint. Neighbours that move alike are one range; only a range
-    /// that runs over the end of the hashes comes as two.
+    /// The moved ranges, sorted and disjoint. Adjacent ranges with the same source and destination are merged, except
+    /// across the wrap-around.
     pub moves: Vec<Moved>,
 }
 
-/// A range of key hashes that changes hands.
+/// A range of key hashes that changes owner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moved {
     /// The first hash.
     pub start: KeyHash,
-    /// The last hash, which belongs to the range.
+    /// The last hash, inclusive. It must not be below `start`.
     pub end: KeyHash,
-    /// Who owned it; `None` if the ring before was empty.
+    /// The old owner, or `None` if the old ring is empty.
     pub from: Option<NodeId>,
-    /// Who owns it; `None` if the ring after is empty.
+    /// The new owner, or `None` if the new ring is empty.
     pub to: Option<NodeId>,
 }
 
@@ -35,33 +35,33 @@ pub struct Moved {
 pub struct ReplicaMove {
     /// The first hash.
     pub start: KeyHash,
-    /// The last hash, which belongs to the range.
+    /// The last hash, inclusive. It must not be below `start`.
     pub end: KeyHash,
-    /// Who holds it before, the owner first.
+    /// The old replicas, primary first.
     pub before: Vec<NodeId>,
-    /// Who holds it after, the owner first.
+    /// The new replicas, primary first.
     pub after: Vec<NodeId>,
 }
 
 impl Diff {
-    /// How many of the 2⁶⁴ hashes change hands. Exact.
+    /// The exact number of hashes that change owner, out of 2⁶⁴.
     pub fn width(&self) -> u128 {
         self.moves.iter().map(Moved::width).sum()
     }
 
-    /// The share of the keyspace that changes hands, from 0 to 1.
+    /// The fraction of the keyspace that changes owner, from 0 to 1.
     pub fn share(&self) -> f64 {
         share(self.width())
     }
 }
 
 impl Moved {
-    /// How many hashes the range has.
+    /// The number of hashes in the range.
     pub fn width(&self) -> u128 {
         width(self.start, self.end)
     }
 
-    /// Its share of the keyspace, from 0 to 1.
+    /// The range's fraction of the keyspace, from 0 to 1.
     pub fn share(&self) -> f64 {
         share(self.width())
     }
@@ -73,28 +73,28 @@ impl Moved {
 }
 
 impl ReplicaMove {
-    /// Who has to be sent the range.
+    /// The nodes that must receive the range's data.
     pub fn gained(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.after.iter().copied().filter(|node| !self.before.contains(node))
     }
 
-    /// Who may drop the range, once those who gained it have it.
+    /// The nodes that may delete the range's data after the new replicas have it.
     pub fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.before.iter().copied().filter(|node| !self.after.contains(node))
     }
 
-    /// How many hashes the range has.
+    /// The number of hashes in the range.
     pub fn width(&self) -> u128 {
         width(self.start, self.end)
     }
 
-    /// Its share of the keyspace, from 0 to 1.
+    /// The range's fraction of the keyspace, from 0 to 1.
     pub fn share(&self) -> f64 {
         share(self.width())
     }
 }
 
-/// The exact ranges that change hands between two rings, from whom to whom. One pass over the points of both.
+/// Returns the exact hash ranges that change owner between two rings. Linear in their virtual nodes.
 ///
 /// ```
 /// use quorate_ring::{NodeId, Ring, diff};
@@ -107,8 +107,8 @@ impl ReplicaMove {
 /// # }
 /// ```
 ///
-/// Four nodes with 12 points each, before and after a fifth joins, beside what `hash % n` would have moved. Black marks
-/// what changed hands (drawn by the example `ring_picture`):
+/// The picture, from the `ring_picture` example, shows a fifth node joining a ring with 12 virtual nodes per node,
+/// compared with `hash % n`. Black marks the keys that move.
 ///
 #[doc = include_str!("../../docs/ring_picture.svg")]
 pub fn diff(before: &Ring, after: &Ring) -> Diff {
@@ -127,8 +127,22 @@ pub fn diff(before: &Ring, after: &Ring) -> Diff {
     Diff { from_epoch: before.epoch(), to_epoch: after.epoch(), moves }
 }
 
-/// The exact ranges whose first `count` owners are another set after than before, whatever their order: what a
-/// store that keeps `count` replicas has to copy and may drop. Two walks for each point of either ring.
+/// Returns the exact hash ranges whose set of `count` replicas changes, ignoring order.
+///
+/// Use it to decide what a replicated store must copy and may delete. Costs two ring walks per virtual node of either
+/// ring.
+///
+/// ```
+/// use quorate_ring::{NodeId, Ring, diff_owners};
+///
+/// let before = Ring::new([1, 2, 3])?;
+/// for range in diff_owners(&before, &before.with(4)?, 2) {
+///     assert!(range.gained().eq([NodeId::new(4)]));
+///     assert_eq!(range.lost().count(), 1);
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("rebalance"))]
 pub fn diff_owners(before: &Ring, after: &Ring, count: usize) -> Vec<ReplicaMove> {
     let owners = |ring: &Ring, hash| ring.walk(hash).take(count).collect();
     replica_moves(before, after, |hash| owners(before, hash), |hash| owners(after, hash))

@@ -12,12 +12,10 @@ mod tests;
 pub(super) use edit::{Act, Edit};
 use grid::Grid;
 
-/// The points of a ring, dealt into lines. Each line covers one of as many equal parts of the positions, and its first half
-/// is one cache line that holds what a lookup there needs: a lookup waits for memory once, and nearly never branches on what
-/// it finds.
+/// A ring's virtual nodes (points), bucketed into lines that each cover an equal range of positions.
 ///
-/// A point's 40 bits within its line and its slot make an [`Entry`] of four words of 16 bits. First halves hold the outer
-/// words, which decide all but one lookup in some eight thousand; second halves hold the inner ones.
+/// An [`Entry`] has four 16-bit words. A line's first half is one cache line with the outer words, which decide all but
+/// about one lookup in 8,000. Its second half holds the inner words.
 pub(crate) struct Lines {
     grid: Grid,
     /// The first halves of [`BLOCK`] lines, their second halves, the first halves of the next ones, and so on.

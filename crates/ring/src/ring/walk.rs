@@ -4,7 +4,7 @@ use super::Snapshot;
 use super::lines::Place;
 use crate::KeyHash;
 
-/// The distinct nodes from a place on the ring on: see [`Ring::walk`](crate::Ring::walk).
+/// An iterator over distinct nodes in ring order. See [`Ring::walk`](crate::Ring::walk).
 pub struct Walk<'a> {
     snapshot: &'a Snapshot,
     /// Which point comes next; none in a ring without points.

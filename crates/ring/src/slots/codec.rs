@@ -7,11 +7,17 @@ use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, PlacementId};
 
 impl Slots {
-    /// Nodes and table as bytes. The layout is that of [`Ring::encode`](crate::Ring::encode), with the kind `QS`
-    /// and after the epoch: the members; the ids of the nodes that leave, as distances; the number of slots, and of copies;
-    /// runs of slots with one owner, each as its length and its owner's number; and, slot by slot, the numbers of who else
-    /// holds it. Numbers count from 1, members first and then nodes that leave; 0 is nobody. Where there are zones, they come last: nodes
-    /// as the members are, with the numbers of their zones.
+    /// Encodes the table, including any migration in progress.
+    ///
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QS`. The body holds:
+    ///
+    /// 1. The epoch, the members and the delta-coded IDs of leaving nodes.
+    /// 2. The slot count and the replication factor.
+    /// 3. The primaries, as runs of length and node index.
+    /// 4. The indices of each slot's other replicas.
+    /// 5. If zones are set, each node's ID delta and zone number.
+    ///
+    /// Indices start at 1, with members before leaving nodes. Zero means unassigned.
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(Kind::Slots, PlacementId::V1);
         writer.number(self.epoch);
@@ -31,12 +37,11 @@ impl Slots {
         writer.finish()
     }
 
-    /// Reads what [`Slots::encode`] wrote. Bytes from strangers are safe to try: the owners take 4 MiB at most, and besides
-    /// them every byte makes at most 20. One table has one encoding, and no other is read.
+    /// Decodes the output of [`encode`](Self::encode). Memory is bounded by 4 MiB plus 20 bytes per input byte.
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`].
+    /// [`Error::Encoding`] for corrupt or non-canonical input, or an unknown version.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Slots)?;
         let epoch = reader.number()?;

@@ -6,9 +6,8 @@ use super::spread::{Shares, Spread};
 use crate::Node;
 use crate::hash::mix;
 
-/// Who is to hold each slot beside its new owner, in how many places a slot. Copies stand apart as far as there are zones, the nodes
-/// are level but where one of them would hold a slot twice or a zone too many copies, and those who hold a slot now keep it where
-/// they can.
+/// Assigns the non-primary replicas, and returns their number per slot and their nodes. Prefers zone spread, then
+/// balance, then keeping existing replicas.
 pub(super) fn level(
     nodes: &[Node],
     zones: Vec<usize>,
@@ -22,8 +21,8 @@ pub(super) fn level(
     }
     let spread = Spread::new(nodes, zones, places + 1);
     let mut dealt = deal(nodes, &spread, now, owners, places);
-    // Zones can keep nodes from their shares, and whose share is rounded up depends on who holds what. So what is reached is dealt
-    // again until that betters nothing, or a plan that was carried out would leave another.
+    // Rounding and zone limits depend on the current assignment. Repeat until nothing improves, or applying a plan
+    // would leave another one to apply.
     for _ in 0..DEALS_MAX {
         if !dealt.better {
             break;

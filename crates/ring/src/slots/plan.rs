@@ -5,31 +5,30 @@ use quorate_core::NodeId;
 use super::{NOBODY, Slots, copies};
 use crate::{Error, Node};
 
-/// A slot that changes hands.
+/// A change to one slot's replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotMove {
-    /// Which slot.
+    /// The slot number.
     pub slot: u32,
-    /// Who holds it, the owner first; empty if nobody does.
+    /// The current replicas, primary first. Empty if the slot is unassigned.
     pub before: Vec<NodeId>,
-    /// Who is to hold it, the owner first; empty if no node with a weight is left.
+    /// The new replicas, primary first. Empty if no node has a positive weight.
     pub after: Vec<NodeId>,
 }
 
 impl SlotMove {
-    /// Who has to be sent the slot before it moves. None if one who holds it already becomes its owner.
+    /// The nodes that must receive the slot's data before the move. Empty if existing replicas only change roles.
     pub fn gained(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.after.iter().copied().filter(|node| !self.before.contains(node))
     }
 
-    /// Who may drop the slot once it has moved.
+    /// The nodes that may delete the slot's data after the move.
     pub fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.before.iter().copied().filter(|node| !self.after.contains(node))
     }
 }
 
-/// The moves that make a [`Slots`] exactly balanced on other nodes: as few changes of owners as there can be, and hardly more
-/// copies of data than have to be made.
+/// A rebalancing plan for [`Slots`], with the fewest changes of primary and close to the least data copied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SlotPlan {
     nodes: Vec<Node>,
@@ -40,12 +39,12 @@ pub struct SlotPlan {
 }
 
 impl SlotPlan {
-    /// The slots that move, in their order.
+    /// The moves, in slot order.
     pub fn moves(&self) -> &[SlotMove] {
         &self.moves
     }
 
-    /// The nodes it balances, in the order of ids.
+    /// The target membership, in ID order.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
@@ -106,8 +105,8 @@ impl Holders {
     }
 }
 
-/// The owners after the fewest changes that level them exactly. A slot that has to go goes to one who holds it, if there is one
-/// that is short; the others leave a node from its lowest on, and arrive at the nodes in the order of ids.
+/// Balances the primaries with the fewest changes. Promotes an existing replica that is below its target where
+/// possible. Other slots move lowest first, to nodes in ID order.
 fn level(nodes: &[Node], now: &Holders) -> Vec<u32> {
     let mut owners = now.owners.clone();
     let mut held = vec![0u32; nodes.len()];
@@ -147,9 +146,8 @@ pub(super) fn less(from: &[u32], take: &[u32]) -> Vec<u32> {
     from.iter().zip(take).map(|(from, take)| from.saturating_sub(*take)).collect()
 }
 
-/// How many of `total` places each node or zone gets: its exact share by weight rounded down, and one more for as many as places are
-/// left. Those are given first to who holds more than its share already, since each saves a move, then by the largest
-/// fraction cut off, then by the lowest number. Who has no `room` for its share gets what there is, and others the rest.
+/// Apportions `total` by weight, capped by `room`. Shares round down. The remainder goes first to those that already
+/// hold more (which saves a move), then by largest fraction, then by lowest index.
 pub(super) fn targets(weights: &[u64], held: &[u32], mut total: u64, room: &[u32]) -> Vec<u32> {
     let mut targets = vec![0u32; weights.len()];
     let mut open: Vec<usize> = (0..weights.len()).filter(|at| weights[*at] > 0).collect();

@@ -7,13 +7,12 @@ use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, KeyHash, PlacementId};
 
 impl Diff {
-    /// The moves as bytes, for nodes that are to hand over ranges and don't keep rings: some 12 bytes a range. Who has both
-    /// rings needs no diff sent, and [`Ring::encode`](crate::Ring::encode)s them in less.
+    /// Encodes the diff in about 12 bytes per range. Sending both rings is smaller, if the receiver can build them.
     ///
-    /// The layout is that of [`Ring::encode`](crate::Ring::encode), with the kind `QD`: both epochs; the ids of all nodes,
-    /// as distances; the number of ranges; and for each one how far it begins behind the end of the one before, how many
-    /// hashes it has, and the numbers of who owned it and who owns it, from 1, or 0 for nobody. Distance and width are turned
-    /// right by 24 bits, which are zeros between points.
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QD`. The body holds both epochs, the
+    /// delta-coded node IDs and the range count. Each range has its gap from the previous one, its width, and the
+    /// indices of its old and new owners (from 1, with 0 for none). Gap and width are rotated right by 24 bits, which
+    /// are zero at virtual node boundaries.
     pub fn encode(&self) -> Vec<u8> {
         let all = self.moves.iter().flat_map(|moved| [moved.from, moved.to]).flatten();
         let ids: Vec<NodeId> = all.collect::<BTreeSet<_>>().into_iter().collect();
@@ -37,11 +36,11 @@ impl Diff {
         writer.finish()
     }
 
-    /// Reads what [`Diff::encode`] wrote. Bytes from strangers are safe to try: each makes 12 of memory at most.
+    /// Decodes the output of [`encode`](Self::encode), using at most 12 bytes of memory per input byte.
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`], also for ranges that are not in order and disjoint.
+    /// [`Error::Encoding`] for invalid input, including unsorted or overlapping ranges.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Diff)?;
         let (from_epoch, to_epoch) = (reader.number()?, reader.number()?);
@@ -51,7 +50,7 @@ impl Diff {
         let mut next = 0u128;
         for _ in 0..count {
             let start = next + u128::from(reader.number()?.rotate_left(SLOT.count_ones()));
-            // All hashes are one more than 64 bits tell.
+            // Zero encodes the full width of 2⁶⁴.
             let width = match reader.number()?.rotate_left(SLOT.count_ones()) {
                 0 => 1 << 64,
                 width => u128::from(width),

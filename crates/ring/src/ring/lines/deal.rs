@@ -4,10 +4,9 @@ use super::{BLANK, BLOCK, Entry, Grid, Half, LANES, Lines, MORE, NEAR_MAX, Place
 use crate::ring::SLOT;
 
 impl Lines {
-    /// Deals `count` packed points, in any order, of so many slots: first into blocks of lines, and then each block, which
-    /// the innermost cache holds, into its lines, which are put in order by a sorting network, eight at a time. Of equal
-    /// positions the lower slot comes first. Points come in runs, because chained iterators would ask for each one whether
-    /// its run has ended.
+    /// Builds the lines from `count` unsorted packed points. Buckets them into cache-sized blocks, then into lines, and
+    /// sorts eight lines at a time with a sorting network. The lower slot wins ties. Takes runs because a chained
+    /// iterator would check for the end of a run at each point.
     pub(crate) fn deal<R>(count: usize, slots: usize, runs: impl Iterator<Item = R>) -> Self
     where
         R: Iterator<Item = u64>,

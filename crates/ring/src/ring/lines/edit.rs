@@ -3,7 +3,7 @@ use quorate_core::NodeId;
 use super::{Entry, Grid, Half, LANES, Lines, NEAR_MAX, Place, number};
 use crate::ring::SLOT;
 
-/// A packed point that comes or goes.
+/// A packed point to add or remove.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Edit {
     pub(crate) point: u64,
