@@ -11,6 +11,7 @@ mod disk;
 mod error;
 mod format;
 mod log;
+mod names;
 mod prepare;
 mod recover;
 mod rewrite;

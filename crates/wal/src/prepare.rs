@@ -7,7 +7,7 @@ use quorate_core::StoreId;
 
 use crate::error::is_full;
 use crate::format::SegmentHeader;
-use crate::sealed::TEMPORARY;
+use crate::names::{TEMPORARY, segment_name};
 use crate::{Disk, File, Open};
 
 /// A file that is written full, durable under its name, and free to become a segment.
@@ -153,16 +153,5 @@ fn write_zeros<D: Disk>(
     Ok(file)
 }
 
-/// The name of the file in a slot. Slots are never used twice; which segment a file is, its header says.
-pub(crate) fn segment_name(slot: u32) -> String {
-    format!("{slot:08x}{SEGMENT_SUFFIX}")
-}
-
-/// The slot of a segment file by its name.
-pub(crate) fn segment_slot(name: &str) -> Option<u32> {
-    u32::from_str_radix(name.strip_suffix(SEGMENT_SUFFIX)?, 16).ok()
-}
-
-const SEGMENT_SUFFIX: &str = ".segment";
 const CHUNK: usize = 256 << 10;
 const SYNC_STEP: usize = 4 << 20;

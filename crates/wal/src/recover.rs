@@ -9,10 +9,11 @@ use crate::disk::read_full;
 use crate::error::is_full;
 use crate::format::{GROUP_HEADER, HeaderRead, SEGMENT_HEADER, SegmentHeader, salt};
 use crate::log::Segment;
-use crate::prepare::{Preparer, Spare, segment_slot};
+use crate::names::{STORE, TEMPORARY, is_temporary, sealed_name, segment_slot};
+use crate::prepare::{Preparer, Spare};
 use crate::rewrite::write_again;
 use crate::scan::{End, NUMBER_END, Walker, Window, proof_of_damage, records};
-use crate::sealed::{TEMPORARY, seal, unseal};
+use crate::sealed::{seal, unseal};
 use crate::stage::{SLOT, Stage};
 use crate::stream::{Place, Replayed, Stream};
 use crate::{Claim, Config, Disk, Error, File, Log, Open, Sealed, StreamId};
@@ -79,7 +80,7 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
 fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreId, Error> {
     let leftovers: Vec<&String> = names.iter().filter(|name| segment_slot(name).is_some()).collect();
     let empty = leftovers.iter().map(|name| is_empty_segment(disk, name)).collect::<Result<Vec<_>, _>>()?;
-    if empty.contains(&false) || names.iter().any(|name| name.ends_with(".sealed")) {
+    if empty.contains(&false) || names.iter().any(|name| sealed_name(name).is_some()) {
         return Err(Error::StoreMissing);
     }
     let failed = |error: io::Error| match is_full(&error) {
@@ -365,7 +366,7 @@ fn keep_spares<D: Disk>(
         }
         log.spares.push(Spare { name: found.name, file: found.file, length: found.length });
     }
-    for name in names.iter().filter(|name| name.ends_with(TEMPORARY)) {
+    for name in names.iter().filter(|name| is_temporary(name)) {
         let _ = log.disk.remove(name);
     }
     Ok(())
@@ -378,5 +379,3 @@ fn next_slot(names: &[String]) -> u32 {
 
 /// The longest segment that any [`Config`] makes.
 const SEGMENT_LENGTH_MAX: u32 = 1 << 30;
-/// The file that says which store the directory is.
-const STORE: &str = "store";

@@ -6,6 +6,7 @@ use crate::claim::Ended;
 use crate::disk::read_full;
 use crate::error::is_full;
 use crate::format::{VERSION, u32_at, u64_at};
+use crate::names::{TEMPORARY, sealed_file, sealed_name};
 use crate::{Disk, Error, File, Open};
 
 /// Checksummed files beside the log, each replaced as a whole: a snapshot, a checkpoint.
@@ -86,7 +87,7 @@ impl<D: Disk> Sealed<D> {
     pub fn list(&self) -> Result<Vec<String>, Error> {
         let names = self.disk.list().map_err(|error| Error::read("list", "the directory", error))?;
         let mut names: Vec<String> =
-            names.iter().filter_map(|name| name.strip_suffix(SUFFIX)).map(str::to_owned).collect();
+            names.iter().filter_map(|name| sealed_name(name)).map(str::to_owned).collect();
         names.sort();
         Ok(names)
     }
@@ -179,21 +180,13 @@ fn header(store: StoreId, contents: &[u8]) -> [u8; HEADER] {
 }
 
 fn file_name(name: &str) -> Result<String, Error> {
-    let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(&byte);
-    if (1..=100).contains(&name.len()) && name.bytes().all(plain) && !name.starts_with('.') {
-        Ok(format!("{name}{SUFFIX}"))
-    } else {
-        Err(Error::SealedName { name: name.to_owned() })
-    }
+    sealed_file(name).ok_or_else(|| Error::SealedName { name: name.to_owned() })
 }
 
 fn failed(action: &'static str, file: &str, outcome: Outcome, source: io::Error) -> Error {
     Error::Seal { action, file: file.to_owned(), outcome, source }
 }
 
-/// What a file under construction ends with; the next opening removes it.
-pub(crate) const TEMPORARY: &str = ".new";
-const SUFFIX: &str = ".sealed";
 const MAGIC: &[u8; 8] = b"QRTESEAL";
 const HEADER: usize = 48;
 const CHUNK: usize = 1 << 20;
