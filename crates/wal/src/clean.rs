@@ -1,4 +1,4 @@
-use crate::format::{GROUP_HEADER, Kind, SEGMENT_HEADER};
+use crate::format::{GROUP_HEADER, Kind, SEGMENT_HEADER, footprint};
 use crate::scan::{Window, records, verified};
 use crate::stage::SLOT;
 use crate::stream::{Bounds, Place};
@@ -42,11 +42,7 @@ impl<D: Disk> Log<D> {
     /// Moves up to about `budget` bytes, behind the records that are staged. A group must be staged.
     pub(crate) fn clean(&mut self, mut budget: usize) {
         while let Some(segment) = self.oldest() {
-            let (records, slots) = {
-                let oldest = self.segment(segment);
-                (oldest.live_records, oldest.live_slots)
-            };
-            if records == 0 && slots == 0 {
+            if self.segment(segment).live() == 0 {
                 let Some(group) = self.stage.groups.back() else { return };
                 self.retiring.push_back((segment, group.sequence));
                 continue;
@@ -54,22 +50,63 @@ impl<D: Disk> Log<D> {
             if budget == 0 || !self.may_empty(segment) {
                 return;
             }
-            self.cleaner.turn_to(segment);
-            let moved = if records == 0 {
-                self.move_slots(segment, budget)
-            } else {
-                self.move_records(segment, budget)
-            };
-            match moved {
-                // Nothing to move although something counts as live would be a bug: no reason to turn here.
-                Ok(0) => return,
-                Ok(bytes) => budget = budget.saturating_sub(bytes),
-                Err(_) => {
-                    self.cleaner.blocked =
-                        Some((self.segment(segment).name().to_owned(), self.cleaner.offset.into()));
-                }
+            match self.move_live(segment, budget) {
+                0 => return,
+                bytes => budget = budget.saturating_sub(bytes),
             }
         }
+    }
+
+    /// Whether a segment retires once the groups staged for segment `target` are durable.
+    pub(crate) fn retires_in(&self, target: u32) -> bool {
+        let last = self.stage.groups.iter().rfind(|group| group.segment == target);
+        self.retiring.front().zip(last).is_some_and(|((_, since), last)| *since <= last.sequence)
+    }
+
+    /// For a full disk: tries to retire old segments by writing at most `length` bytes of segment `target`, staged
+    /// groups included. All earlier segments must be written. Returns whether at least one retires.
+    pub(crate) fn retire_within(&mut self, target: u32, length: u32) -> bool {
+        if self.segment(target).end > length {
+            return false;
+        }
+        for oldest in self.first_unretired()..target {
+            if self.segment(oldest).live() > 0
+                && self.retiring.is_empty()
+                && self.may_evacuate(oldest, target, length)
+            {
+                self.segment_mut(target).length = length;
+                while self.segment(oldest).live() > 0 && self.move_live(oldest, usize::MAX) > 0 {}
+            }
+            let Some(last) = self.stage.groups.back().filter(|_| self.segment(oldest).live() == 0) else {
+                break;
+            };
+            self.retiring.push_back((oldest, last.sequence));
+        }
+        self.retires_in(target)
+    }
+
+    /// Whether the live data of `oldest` fits in `target`, and copying leads to a segment that is a quarter dead.
+    /// Without the second condition, a full log would copy a whole segment for each record that is removed.
+    fn may_evacuate(&self, oldest: u32, target: u32, length: u32) -> bool {
+        let is_last = self.segments.back().is_some_and(|last| last.sequence == target);
+        let needed = self.segment(target).end as usize + footprint(self.segment(oldest).live() as usize);
+        let mut older = (oldest..target).map(|sequence| self.segment(sequence));
+        let pays = older.any(|segment| 4 * segment.live() <= 3 * u64::from(segment.end - SEGMENT_HEADER));
+        self.cleaner.blocked.is_none() && is_last && needed <= length as usize && pays
+    }
+
+    /// Stages copies of about `budget` live bytes of a segment. Returns the cost, or zero if nothing can be copied.
+    fn move_live(&mut self, segment: u32, budget: usize) -> usize {
+        self.cleaner.turn_to(segment);
+        let moved = match self.segment(segment).live_records {
+            0 => self.move_slots(segment, budget),
+            _ => self.move_records(segment, budget),
+        };
+        moved.unwrap_or_else(|_| {
+            self.cleaner.blocked =
+                Some((self.segment(segment).name().to_owned(), self.cleaner.offset.into()));
+            0
+        })
     }
 
     pub(crate) fn cleaning_is_due(&self) -> bool {
@@ -85,9 +122,11 @@ impl<D: Disk> Log<D> {
 
     /// The oldest segment that is neither written to nor on its way out.
     fn oldest(&self) -> Option<u32> {
-        let first = self.segments.front()?.sequence;
-        let oldest = self.retiring.back().map_or(first, |(segment, _)| segment + 1);
-        (oldest < self.head).then_some(oldest)
+        Some(self.first_unretired()).filter(|oldest| *oldest < self.head)
+    }
+
+    fn first_unretired(&self) -> u32 {
+        self.retiring.back().map_or(self.first_live, |(segment, _)| segment + 1)
     }
 
     fn is_crowded(&self) -> bool {
@@ -163,7 +202,7 @@ impl<D: Disk> Log<D> {
                     cost += record.size();
                 }
             }
-            let taken = crate::format::footprint(group.len());
+            let taken = footprint(group.len());
             self.cleaner.offset += taken as u32;
             cost += taken.div_ceil(16);
         }

@@ -123,4 +123,4 @@ impl Default for Config {
 /// What a record takes of a segment besides its payload, when it is alone there, rounded up.
 const RECORD_OVERHEAD: usize = SEGMENT_HEADER as usize + GROUP_HEADER + RECORD_HEADER + 12;
 
-const FIRST_SEGMENT: u32 = 1 << 20;
+pub(crate) const FIRST_SEGMENT: u32 = 1 << 20;

@@ -18,6 +18,7 @@ mod rewrite;
 mod scan;
 mod sealed;
 mod simulated;
+mod space;
 mod stage;
 mod stream;
 mod write;

@@ -38,6 +38,8 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     /// Oldest first, without a gap. The last may be planned: staged for, but without a file yet.
     pub(crate) segments: VecDeque<Segment<D::File>>,
     pub(crate) spares: Vec<Spare<D::File>>,
+    /// A spare that only a write which retires a segment may use.
+    pub(crate) reserve: Option<Spare<D::File>>,
     pub(crate) preparer: Preparer<D>,
     pub(crate) stage: Stage,
     /// The segment of the last written group.
@@ -132,7 +134,13 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Those of [`Sealed::write`].
     pub fn write_sealed(&mut self, name: &str, contents: &[u8]) -> Result<(), Error> {
-        self.sealed.write(name, contents)
+        match self.sealed.write(name, contents) {
+            Err(Error::Full { .. }) if !self.spares.is_empty() => {
+                self.drop_spares_except(&[]);
+                self.sealed.write(name, contents)
+            }
+            written => written,
+        }
     }
 
     /// The contents of a sealed file: [`Sealed::read`].

@@ -30,25 +30,29 @@ pub(crate) struct Preparer<D: Disk> {
     store: StoreId,
     next_slot: u32,
     stop: Arc<AtomicBool>,
-    running: Option<(u32, Preparing<D::File>)>,
+    running: Option<Preparing<D::File>>,
+    /// Whether the last attempt found the disk full. Background attempts would only fill it again after each sync.
+    full: bool,
     /// Why the last file could not be prepared, if that was not for want of room: it ends the log.
     failure: Option<io::Error>,
 }
 
 impl<D: Disk> Preparer<D> {
     pub(crate) fn new(disk: D, store: StoreId, next_slot: u32) -> Self {
-        Self { disk, store, next_slot, stop: Arc::default(), running: None, failure: None }
+        Self { disk, store, next_slot, stop: Arc::default(), running: None, full: false, failure: None }
     }
 
     /// Prepares a file now.
     pub(crate) fn prepare(&mut self, length: u32) -> io::Result<Spare<D::File>> {
         let slot = self.slot()?;
-        prepare(&self.disk, self.store, slot, length, &self.stop)
+        let prepared = prepare(&self.disk, self.store, slot, length, &self.stop);
+        self.full = prepared.as_ref().is_err_and(is_full);
+        prepared
     }
 
     /// Starts to prepare a file on another thread, unless one is being prepared.
     pub(crate) fn start(&mut self, length: u32) {
-        if self.running.is_some() {
+        if self.running.is_some() || self.full {
             return;
         }
         // Where no name is left, the segment that needs one says so.
@@ -57,13 +61,13 @@ impl<D: Disk> Preparer<D> {
         let work = move || prepare(&disk, store, slot, length, &stop);
         // A thread that can't be started now is no loss: the file is then prepared when it is needed.
         if let Ok(handle) = Builder::new().name("wal-prepare".to_owned()).spawn(work) {
-            self.running = Some((length, handle));
+            self.running = Some(handle);
         }
     }
 
     /// The file that was started, if it is finished.
     pub(crate) fn reap(&mut self) -> Option<Spare<D::File>> {
-        if !self.running.as_ref()?.1.is_finished() {
+        if !self.running.as_ref()?.is_finished() {
             return None;
         }
         self.finish()
@@ -74,18 +78,13 @@ impl<D: Disk> Preparer<D> {
         self.failure.take()
     }
 
-    /// The length of the file that is being prepared.
-    pub(crate) fn running(&self) -> Option<u32> {
-        self.running.as_ref().map(|(length, _)| *length)
-    }
-
     /// The file that was started, waiting for it: it takes as long as writing it does. `None` if there is
     /// none, for want of room or by a [failure](Self::failure).
     pub(crate) fn finish(&mut self) -> Option<Spare<D::File>> {
-        let (_, handle) = self.running.take()?;
+        let handle = self.running.take()?;
         match handle.join() {
             Ok(Ok(spare)) => return Some(spare),
-            Ok(Err(error)) if is_full(&error) => {}
+            Ok(Err(error)) if is_full(&error) => self.full = true,
             Ok(Err(error)) => self.failure = Some(error),
             Err(_) => self.failure = Some(io::Error::other("the preparing thread panicked")),
         }
@@ -115,13 +114,13 @@ fn prepare<D: Disk>(
 ) -> io::Result<Spare<D::File>> {
     let name = segment_name(slot);
     let temporary = format!("{name}{TEMPORARY}");
-    let written = write_zeros(disk, store, &temporary, length, stop);
+    let written = write_zeros(disk, store, &temporary, length, stop)
+        .and_then(|file| disk.rename(&temporary, &name).map(|()| file));
     if written.is_err() {
         // The next opening removes it if this fails.
         let _ = disk.remove(&temporary);
     }
     let file = written?;
-    disk.rename(&temporary, &name)?;
     disk.sync_directory()?;
     Ok(Spare { name, file, length })
 }

@@ -87,7 +87,7 @@ fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreI
         true => Error::Full { bytes: config.segment_length(1, 0).into(), outcome: Outcome::NotDone },
         false => Error::write("prepare", "the first segment", error),
     };
-    for name in leftovers {
+    for name in leftovers.into_iter().chain(names.iter().filter(|name| is_temporary(name))) {
         disk.remove(name).map_err(failed)?;
     }
     let store = match config.store_id {
@@ -171,10 +171,14 @@ fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::Fil
 
 /// Whether a log could have written this header: its checksum holds, but anybody can compute that.
 fn is_possible(header: &SegmentHeader) -> bool {
-    let length = header.length % 512 == 0 && (512..=SEGMENT_LENGTH_MAX).contains(&header.length);
+    let length = is_possible_length(header.length);
     let numbers = (1..NUMBER_END).contains(&header.first_group) && header.epoch < NUMBER_END;
     let live = (1..=header.sequence).contains(&header.first_live);
     length && (header.sequence == 0 || (numbers && live))
+}
+
+fn is_possible_length(length: u32) -> bool {
+    length % 512 == 0 && (512..=SEGMENT_LENGTH_MAX).contains(&length)
 }
 
 fn start(header: &SegmentHeader) -> End {
@@ -310,7 +314,8 @@ fn start_log<D: Disk>(
         streams: replay.streams,
         segments,
         spares: Vec::new(),
-        stage: Stage::default(),
+        reserve: None,
+        stage: Stage { epoch_group: end.next_group, ..Stage::default() },
         chain: end.chain,
         epoch: end.epoch.checked_add(1).ok_or(Error::Failed)?,
         written: end.next_group - 1,
@@ -323,11 +328,13 @@ fn start_log<D: Disk>(
     };
     count_live(&mut log);
     keep_spares(&mut log, surplus, names)?;
+    if log.reserve.is_none() {
+        log.fill_reserve()?;
+    }
     // The cut: a group of a new epoch, durable before anything else is written. Whatever lies behind it
-    // from before is of an older epoch and never parses again.
+    // from before is of an older epoch and never parses again. On a full disk it may stay staged.
     log.stage_group(0)?;
     log.write_groups()?;
-    log.sync_head()?;
     Ok(log)
 }
 
@@ -353,18 +360,14 @@ fn keep_spares<D: Disk>(
     surplus: Vec<Found<D::File>>,
     names: &[String],
 ) -> Result<(), Error> {
-    for found in surplus {
-        let kept = found.length == log.config.segment_bytes && log.spares.len() < log.config.spare_segments;
-        if !kept {
-            let _ = log.disk.remove(&found.name);
-            continue;
-        }
+    // No log made a file of an impossible length, whatever its name.
+    for found in surplus.into_iter().filter(|found| is_possible_length(found.length)) {
         if found.header.is_none() {
             let header = SegmentHeader::spare(log.store, found.length).encode();
             let written = found.file.write_at(&header, 0).and_then(|()| found.file.sync());
             written.map_err(|error| Error::write("write to", &found.name, error))?;
         }
-        log.spares.push(Spare { name: found.name, file: found.file, length: found.length });
+        log.recycle(Spare { name: found.name, file: found.file, length: found.length });
     }
     for name in names.iter().filter(|name| is_temporary(name)) {
         let _ = log.disk.remove(name);

@@ -127,7 +127,10 @@ pub(crate) fn seal<D: Disk>(
         }
         return Err(failed("write", file, Outcome::NotDone, error));
     }
-    disk.rename(&temporary, file).map_err(|error| failed("rename", file, Outcome::Unknown, error))?;
+    disk.rename(&temporary, file).map_err(|error| {
+        let _ = disk.remove(&temporary);
+        failed("rename", file, Outcome::Unknown, error)
+    })?;
     disk.sync_directory().map_err(|error| {
         ended.set();
         failed("sync the name of", file, Outcome::Unknown, error)

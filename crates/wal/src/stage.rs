@@ -16,9 +16,10 @@ pub(crate) struct Stage {
     pub(crate) size: usize,
     /// The buffer of a group that was written, to be used again.
     pub(crate) buffer: Vec<u8>,
-    /// Whether copies from old segments were put behind these groups already: a write that is repeated on a
-    /// full disk must not add to them.
-    pub(crate) cleaned: bool,
+    /// `size` when a write first found the disk full. Retries of that write add no routine compaction.
+    pub(crate) refused_at: Option<usize>,
+    /// The number of the group that starts this epoch. It takes no records, and is synced before the next is written.
+    pub(crate) epoch_group: u64,
 }
 
 /// Records that are written together.
@@ -98,7 +99,7 @@ impl<D: Disk> Log<D> {
     /// [`Error::OutOfRange`] if the stream starts behind `from`, [`Error::UnknownStream`],
     /// [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
     pub fn truncate(&mut self, stream: StreamId, from: u64) -> Result<(), Error> {
-        self.check_room(RECORD_HEADER)?;
+        self.check_room_for_removal()?;
         let range = self.known_range(stream)?;
         if from >= range.end {
             return Ok(());
@@ -122,7 +123,7 @@ impl<D: Disk> Log<D> {
     /// [`Error::OutOfRange`] if the stream ends before `before` ([`reset`](Log::reset) moves it there),
     /// [`Error::UnknownStream`], [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
     pub fn remove_prefix(&mut self, stream: StreamId, before: u64) -> Result<(), Error> {
-        self.check_room(RECORD_HEADER)?;
+        self.check_room_for_removal()?;
         let range = self.known_range(stream)?;
         if before <= range.start {
             return Ok(());
@@ -167,7 +168,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`Error::StageFull`], [`Error::TooManyStreams`], [`Error::Failed`]: nothing is staged then.
     pub fn reset(&mut self, stream: StreamId, next: u64) -> Result<(), Error> {
-        self.check_room(RECORD_HEADER)?;
+        self.check_room_for_removal()?;
         self.check_streams(stream)?;
         let place = self.stage_record(Kind::Reset, stream, next, &[])?;
         let known = self.streams.entry(stream).or_default();
@@ -182,7 +183,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
     pub fn remove_stream(&mut self, stream: StreamId) -> Result<(), Error> {
-        self.check_room(RECORD_HEADER)?;
+        self.check_room_for_removal()?;
         if !self.streams.contains_key(&stream) {
             return Ok(());
         }
@@ -225,7 +226,8 @@ impl<D: Disk> Log<D> {
         let size = RECORD_HEADER + length;
         let fits = self.stage.groups.back().is_some_and(|group| {
             let taken = footprint(group.bytes.len() - GROUP_HEADER + size);
-            group.offset as usize + taken <= self.segment(group.segment).length as usize
+            group.sequence != self.stage.epoch_group
+                && group.offset as usize + taken <= self.segment(group.segment).length as usize
         });
         if !fits {
             self.stage_group(size)?;
@@ -305,6 +307,21 @@ impl<D: Disk> Log<D> {
             Err(Error::StageFull { max })
         } else {
             Ok(())
+        }
+    }
+
+    /// After a write found the disk full, removals may exceed the limit: only they can make the next write succeed.
+    fn check_room_for_removal(&self) -> Result<(), Error> {
+        match self.check_room(RECORD_HEADER) {
+            Err(Error::StageFull { max })
+                if self
+                    .stage
+                    .refused_at
+                    .is_some_and(|size| self.stage.size.saturating_sub(size) / 2 < max) =>
+            {
+                Ok(())
+            }
+            room => room,
         }
     }
 

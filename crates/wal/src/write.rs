@@ -1,8 +1,5 @@
 use std::io;
 
-use quorate_core::Outcome;
-
-use crate::error::is_full;
 use crate::format::{GROUP_HEADER, GroupHeader, SegmentHeader, footprint};
 use crate::prepare::Spare;
 use crate::{Disk, Error, File, Log};
@@ -29,12 +26,11 @@ impl<D: Disk> Log<D> {
     /// [`Error::Failed`], which are final.
     pub fn write(&mut self) -> Result<(), Error> {
         self.alive()?;
-        self.preparer_works()?;
+        self.check_preparer()?;
         if self.stage.groups.is_empty() {
             return Ok(());
         }
-        if !self.stage.cleaned {
-            self.stage.cleaned = true;
+        if self.stage.refused_at.is_none() && self.stage.size > 0 {
             self.clean(CLEAN_BYTES.max(2 * self.stage.size));
         }
         self.write_groups()
@@ -68,18 +64,14 @@ impl<D: Disk> Log<D> {
     /// Those of [`commit`](Log::commit) and of [`health`](Log::health).
     pub fn maintain(&mut self) -> Result<(), Error> {
         self.commit()?;
-        if self.unmarked || self.cleaning_is_due() {
+        if self.stage.groups.is_empty() && (self.unmarked || self.cleaning_is_due()) {
             self.stage_group(0)?;
             self.clean(MAINTAIN_BYTES);
             self.write_groups()?;
             self.sync_head()?;
         }
-        if !self.disk.concurrent() && self.head_is_half_full() {
-            let length = self.next_length();
-            if self.config.spare_segments > self.spares.len() && !self.has_spare(length) {
-                let spare = self.prepare_now(length)?;
-                self.spares.push(spare);
-            }
+        if !self.disk.concurrent() {
+            self.prepare_inline()?;
         }
         self.prepare_ahead();
         self.health()
@@ -127,8 +119,14 @@ impl<D: Disk> Log<D> {
 
     pub(crate) fn write_groups(&mut self) -> Result<(), Error> {
         while let Some(segment) = self.stage.groups.front().map(|group| group.segment) {
-            if segment != self.head {
-                self.enter(segment)?;
+            match self.enter(segment).and_then(|()| self.check_reserve()) {
+                // Groups without records can wait for space: opening and closing must work on a full disk.
+                Err(Error::Full { .. }) if self.stage.size == 0 => break,
+                Err(error) => {
+                    self.stage.refused_at.get_or_insert(self.stage.size);
+                    return Err(error);
+                }
+                Ok(()) => {}
             }
             let Some(mut group) = self.stage.groups.pop_front() else { break };
             let length = group.bytes.len() - GROUP_HEADER;
@@ -157,8 +155,11 @@ impl<D: Disk> Log<D> {
             if group.bytes.capacity() <= BUFFER_KEPT {
                 self.stage.buffer = group.bytes;
             }
+            if group.sequence == self.stage.epoch_group {
+                self.sync_head()?;
+            }
         }
-        self.stage.cleaned = false;
+        self.stage.refused_at = None;
         Ok(())
     }
 
@@ -176,7 +177,9 @@ impl<D: Disk> Log<D> {
             self.retiring.pop_front();
             if let Some(segment) = self.segments.pop_front() {
                 self.first_live = segment.sequence + 1;
-                self.recycle(segment.file, segment.length);
+                if let Some((name, file)) = segment.file {
+                    self.recycle(Spare { name, file, length: segment.length });
+                }
             }
         }
         Ok(())
@@ -185,9 +188,13 @@ impl<D: Disk> Log<D> {
     /// Goes over to a segment that has been planned. All groups before are made durable first: the header
     /// says so, which lets the next opening take any gap before it for damage.
     fn enter(&mut self, sequence: u32) -> Result<(), Error> {
+        if sequence == self.head {
+            return Ok(());
+        }
         self.sync_head()?;
-        let length = self.segment(sequence).length;
-        let spare = self.take_spare(length)?;
+        let spare = self.file_for(sequence)?;
+        let length = spare.length;
+        self.segment_mut(sequence).length = length;
         let header = SegmentHeader {
             store: self.store,
             sequence,
@@ -202,92 +209,10 @@ impl<D: Disk> Log<D> {
         self.finally("write to", sequence, written)?;
         self.head = sequence;
         self.drop_useless_spares();
+        if !self.disk.concurrent() && self.reserve.is_some() {
+            self.fill_reserve()?;
+        }
         Ok(())
-    }
-
-    fn take_spare(&mut self, length: u32) -> Result<Spare<D::File>, Error> {
-        if let Some(at) = self.spares.iter().position(|spare| spare.length == length) {
-            return Ok(self.spares.swap_remove(at));
-        }
-        if self.preparer.running() == Some(length) {
-            let prepared = self.preparer.finish();
-            self.preparer_works()?;
-            if let Some(spare) = prepared {
-                return Ok(spare);
-            }
-        }
-        self.prepare_now(length)
-    }
-
-    fn prepare_now(&mut self, length: u32) -> Result<Spare<D::File>, Error> {
-        self.preparer.prepare(length).map_err(|error| {
-            if is_full(&error) {
-                return Error::Full { bytes: length.into(), outcome: Outcome::Unknown };
-            }
-            self.ended.set();
-            Error::write("prepare", "a segment", error)
-        })
-    }
-
-    /// Has the next segment written on another thread once half of this one is used, where that is allowed.
-    fn prepare_ahead(&mut self) {
-        if let Some(spare) = self.preparer.reap() {
-            self.spares.push(spare);
-            self.drop_useless_spares();
-        }
-        let length = self.next_length();
-        if self.disk.concurrent() && self.head_is_half_full() && !self.has_spare(length) {
-            self.preparer.start(length);
-        }
-    }
-
-    /// Ends the log if a file could not be prepared on the other thread: its disk can't be trusted either.
-    fn preparer_works(&mut self) -> Result<(), Error> {
-        match self.preparer.failure() {
-            Some(error) => {
-                self.ended.set();
-                Err(Error::write("prepare", "a segment", error))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Removes spares of a length that no segment will have: one record that needs a segment of its own
-    /// changes which length comes next.
-    fn drop_useless_spares(&mut self) {
-        let (next, standard) = (self.next_length(), self.config.segment_bytes);
-        let disk = &self.disk;
-        self.spares.retain(|spare| {
-            let useful = spare.length == next || spare.length == standard;
-            if !useful {
-                // A file that stays is removed or kept by the next opening.
-                let _ = disk.remove(&spare.name);
-            }
-            useful
-        });
-    }
-
-    fn head_is_half_full(&self) -> bool {
-        let head = self.segment(self.head);
-        head.end > head.length / 2
-    }
-
-    fn next_length(&self) -> u32 {
-        self.config.segment_length(self.head.saturating_add(1), 0)
-    }
-
-    fn has_spare(&self, length: u32) -> bool {
-        self.spares.iter().any(|spare| spare.length == length)
-    }
-
-    fn recycle(&mut self, file: Option<(String, D::File)>, length: u32) {
-        let Some((name, file)) = file else { return };
-        if length == self.config.segment_bytes && self.spares.len() < self.config.spare_segments {
-            self.spares.push(Spare { name, file, length });
-        } else {
-            // A file that stays is recognised as no longer needed by its number at the next opening.
-            let _ = self.disk.remove(&name);
-        }
     }
 
     /// Ends the log if a write or sync failed.

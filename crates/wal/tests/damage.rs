@@ -152,7 +152,7 @@ fn missing_double_and_foreign_files_are_refused() {
 fn another_version_is_named() {
     let disk = SimulatedDisk::new(1);
     drop(open(&disk).unwrap());
-    let name = segments(&disk).pop().unwrap();
+    let name = segments(&disk).remove(0);
     let mut bytes = disk.contents(&name).unwrap();
     bytes[12] = 9;
     let crc = crc32c::crc32c(&bytes[12..64]).to_le_bytes();
@@ -279,7 +279,7 @@ proptest! {
     fn arbitrary_bytes_in_a_segment_never_panic(
         at in 0usize..4096,
         patch in proptest::collection::vec(any::<u8>(), 1..600),
-        victim in 0usize..3,
+        victim in 0usize..4,
     ) {
         let (disk, log, _) = filled(5, 60);
         log.close().unwrap();

@@ -34,8 +34,7 @@ fn filled() -> (SimulatedDisk, Vec<String>) {
 fn untouched() -> (SimulatedDisk, Vec<String>) {
     let disk = SimulatedDisk::new(1);
     drop(open(&disk).unwrap());
-    let names = disk.names().into_iter().filter(|name| name.ends_with(".segment")).collect();
-    (disk, names)
+    (disk, vec!["00000001.segment".to_owned()])
 }
 
 fn word(bytes: &[u8], at: usize) -> u32 {

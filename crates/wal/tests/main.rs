@@ -5,6 +5,7 @@ mod oracle;
 mod crash;
 mod damage;
 mod directory;
+mod full_disk;
 mod hostile;
 mod laws;
 mod log;

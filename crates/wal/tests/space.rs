@@ -118,7 +118,7 @@ fn a_commit_repeated_on_a_full_disk_adds_nothing_to_what_is_staged() {
 
 /// A simulated disk on which the log prepares its segments on another thread.
 #[derive(Clone)]
-struct Concurrent(SimulatedDisk);
+pub(crate) struct Concurrent(pub(crate) SimulatedDisk);
 
 impl Disk for Concurrent {
     type File = SimulatedFile;
@@ -172,6 +172,7 @@ fn segments_mib(disk: &SimulatedDisk) -> Option<u64> {
 
 #[test]
 fn preparing_goes_on_after_a_record_with_a_segment_of_its_own() {
+    const RESERVE: u64 = 16;
     let disk = SimulatedDisk::new(1);
     let config = Config { segment_bytes: 16 << 20, record_bytes_max: 10 << 20, ..Config::default() };
     let mut log = Log::with_disk(Concurrent(disk.clone()), config).unwrap();
@@ -180,10 +181,10 @@ fn preparing_goes_on_after_a_record_with_a_segment_of_its_own() {
     log.commit().unwrap();
     log.append(A, 2, &vec![2; 5 << 20]).unwrap();
     log.commit().unwrap();
-    sync_until(&mut log, || segments_mib(&disk) == Some(1 + 16));
+    sync_until(&mut log, || segments_mib(&disk) == Some(1 + 16 + RESERVE));
     log.append(A, 3, &vec![3; 5 << 20]).unwrap();
     log.commit().unwrap();
-    sync_until(&mut log, || segments_mib(&disk) == Some(1 + 16 + 16));
+    sync_until(&mut log, || segments_mib(&disk) == Some(1 + 16 + RESERVE + 16));
     let before = disk.names();
     log.append(A, 4, &vec![4; 10 << 20]).unwrap();
     log.commit().unwrap();

@@ -1,0 +1,184 @@
+//! Where segment files come from and go to: spares, new files, and the reserve for a full disk.
+//!
+//! Removing records is itself a write. One file, the reserve, is therefore kept for writes that retire a segment, and
+//! that segment's file becomes the next reserve. While there is no such file, the second half of the current segment
+//! serves as the reserve.
+
+use quorate_core::Outcome;
+
+use crate::config::FIRST_SEGMENT;
+use crate::error::is_full;
+use crate::prepare::Spare;
+use crate::{Disk, Error, Log};
+
+impl<D: Disk> Log<D> {
+    /// Finds a file for a planned segment. On a full disk it may not have the planned length.
+    pub(crate) fn file_for(&mut self, sequence: u32) -> Result<Spare<D::File>, Error> {
+        let (planned, end) = (self.segment(sequence).length, self.segment(sequence).end);
+        if !self.has_spare(planned) {
+            self.await_preparer()?;
+        }
+        let mut length = planned;
+        while length >= end.max(FIRST_SEGMENT).min(planned) {
+            if let Some(spare) = self.take_or_prepare(length)? {
+                return Ok(spare);
+            }
+            length = (length / 2).next_multiple_of(512);
+        }
+        if let Some(at) = self.spares.iter().position(|spare| spare.length >= end) {
+            return Ok(self.spares.swap_remove(at));
+        }
+        let allowed = self.retire_within(sequence, self.reserve_length());
+        self.reserve.take_if(|_| allowed).ok_or(full(planned))
+    }
+
+    /// Fails if writing what is staged for the current segment would leave no room to remove records later.
+    pub(crate) fn check_reserve(&mut self) -> Result<(), Error> {
+        if self.reserve.is_some() || !self.head_is_half_full() || self.retires_in(self.head) {
+            return Ok(());
+        }
+        self.await_preparer()?;
+        self.fill_reserve()?;
+        let length = self.segment(self.head).length;
+        // A log with a single file has nothing to retire, so holding space back would gain nothing.
+        let allowed =
+            self.reserve.is_some() || self.first_live == self.head || self.retire_within(self.head, length);
+        if allowed { Ok(()) } else { Err(full(length)) }
+    }
+
+    /// Makes the reserve as long as the current segment, if the disk has room.
+    pub(crate) fn fill_reserve(&mut self) -> Result<(), Error> {
+        let length = self.segment(self.head).length;
+        if self.reserve_length() < length {
+            if let Some(spare) = self.take_or_prepare(length)? {
+                self.recycle(spare);
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares the next segment once this one is half full, for disks that allow no background thread.
+    pub(crate) fn prepare_inline(&mut self) -> Result<(), Error> {
+        let length = self.next_length();
+        if self.head_is_half_full()
+            && self.spares.len() < self.config.spare_segments
+            && !self.has_spare(length)
+        {
+            let spare = self.take_or_prepare(length)?.ok_or(full(length))?;
+            self.keep(spare);
+        }
+        Ok(())
+    }
+
+    /// Has the background thread prepare the next segment once this one is half full, or else a longer reserve.
+    pub(crate) fn prepare_ahead(&mut self) {
+        if !self.disk.concurrent() {
+            return;
+        }
+        if let Some(spare) = self.preparer.reap() {
+            self.keep(spare);
+        }
+        let (current, next) = (self.segment(self.head).length, self.next_length());
+        if self.head_is_half_full() && !self.has_spare(next) {
+            self.preparer.start(next);
+        } else if self.reserve_length() < current {
+            self.preparer.start(current);
+        }
+    }
+
+    /// Stops the log if the background thread hit an I/O error.
+    pub(crate) fn check_preparer(&mut self) -> Result<(), Error> {
+        self.preparer.failure().map_or(Ok(()), |error| Err(self.preparation_failed(error)))
+    }
+
+    /// Keeps an unused file as the reserve or as a spare, or deletes it.
+    pub(crate) fn recycle(&mut self, spare: Spare<D::File>) {
+        let Some(spare) = self.offer_as_reserve(spare) else { return };
+        if spare.length == self.config.segment_bytes && self.spares.len() < self.config.spare_segments {
+            self.spares.push(spare);
+        } else {
+            // If this fails, the next open finds the file again.
+            let _ = self.disk.remove(&spare.name);
+        }
+    }
+
+    /// Deletes spares of a length that no segment will have. A large record can change which length comes next.
+    pub(crate) fn drop_useless_spares(&mut self) {
+        let useful = [self.next_length(), self.config.segment_bytes];
+        self.drop_spares_except(&useful);
+    }
+
+    /// Deletes the spares that have none of these lengths.
+    pub(crate) fn drop_spares_except(&mut self, lengths: &[u32]) {
+        self.spares.retain(|spare| {
+            let kept = lengths.contains(&spare.length);
+            if !kept {
+                // If this fails, the next open finds the file again.
+                let _ = self.disk.remove(&spare.name);
+            }
+            kept
+        });
+    }
+
+    /// Keeps a newly prepared file.
+    fn keep(&mut self, spare: Spare<D::File>) {
+        let spare = self.offer_as_reserve(spare);
+        self.spares.extend(spare);
+        self.drop_useless_spares();
+    }
+
+    /// Replaces a missing or short reserve with a longer file. Returns the file that is left over.
+    fn offer_as_reserve(&mut self, spare: Spare<D::File>) -> Option<Spare<D::File>> {
+        let wanted = self.segment(self.head).length;
+        let oversized = spare.length > wanted.max(self.config.segment_bytes);
+        if !oversized && self.reserve_length() < wanted.min(spare.length) {
+            return self.reserve.replace(spare);
+        }
+        Some(spare)
+    }
+
+    fn await_preparer(&mut self) -> Result<(), Error> {
+        if let Some(spare) = self.preparer.finish() {
+            self.keep(spare);
+        }
+        self.check_preparer()
+    }
+
+    /// A spare or a new file of this length, or `None` if the disk is full.
+    fn take_or_prepare(&mut self, length: u32) -> Result<Option<Spare<D::File>>, Error> {
+        if let Some(at) = self.spares.iter().position(|spare| spare.length == length) {
+            return Ok(Some(self.spares.swap_remove(at)));
+        }
+        match self.preparer.prepare(length) {
+            Ok(spare) => Ok(Some(spare)),
+            Err(error) if is_full(&error) => Ok(None),
+            Err(error) => Err(self.preparation_failed(error)),
+        }
+    }
+
+    fn preparation_failed(&self, error: std::io::Error) -> Error {
+        self.ended.set();
+        Error::write("prepare", "a segment", error)
+    }
+
+    fn reserve_length(&self) -> u32 {
+        self.reserve.as_ref().map_or(0, |reserve| reserve.length)
+    }
+
+    fn head_is_half_full(&self) -> bool {
+        let head = self.segment(self.head);
+        head.end > head.length / 2
+    }
+
+    fn next_length(&self) -> u32 {
+        self.config.segment_length(self.head.saturating_add(1), 0)
+    }
+
+    fn has_spare(&self, length: u32) -> bool {
+        self.spares.iter().any(|spare| spare.length == length)
+    }
+}
+
+fn full(bytes: u32) -> Error {
+    Error::Full { bytes: bytes.into(), outcome: Outcome::Unknown }
+}
