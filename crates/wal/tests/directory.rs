@@ -81,3 +81,45 @@ fn two_logs_on_one_directory_are_refused() {
     drop(sealed);
     Log::open(parent.path()).unwrap();
 }
+
+#[test]
+fn only_the_logs_own_files_are_touched() {
+    let foreign = [
+        "settings.toml.new",
+        ".new",
+        "lock.new",
+        "cafe.segment",
+        "cafe.segment.new",
+        "0000ABCD.segment",
+        "+0000001.segment",
+        "My Notes.sealed",
+        "My Notes.sealed.new",
+    ];
+    let own = ["store.new", "000000ff.segment.new", "snapshot.sealed.new"];
+    let parent = tempfile::tempdir().unwrap();
+    let at = |name| parent.path().join(name);
+    // The first round creates the log, and the second opens it.
+    for _ in 0..2 {
+        foreign.iter().chain(&own).for_each(|name| fs::write(at(name), [0; 4096]).unwrap());
+        let log = Log::open_with(parent.path(), Config::with_segment_bytes(4096)).unwrap();
+        assert!(log.list_sealed().unwrap().is_empty());
+        foreign.iter().for_each(|name| assert_eq!(fs::read(at(name)).expect(name), [0; 4096], "{name}"));
+        own.iter().for_each(|name| assert!(!at(name).exists(), "{name}"));
+    }
+}
+
+#[test]
+fn a_directory_reopens_while_another_thread_spawns_processes() {
+    let parent = tempfile::tempdir().unwrap();
+    let spawner = std::thread::spawn(|| {
+        for _ in 0..100 {
+            std::process::Command::new(std::env::current_exe().unwrap()).arg("--list").output().unwrap();
+        }
+    });
+    while !spawner.is_finished() {
+        let directory = Directory::open(parent.path()).expect("the previous holder was dropped");
+        std::thread::yield_now();
+        drop(directory);
+    }
+    spawner.join().unwrap();
+}
