@@ -2,17 +2,18 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The right of one log to a disk, given back when it drops.
+/// An in-process lock guard: one log's exclusive use of a disk, released on drop.
 ///
-/// Two logs on clones of one disk would write over each other. [`Disk::claim`](crate::Disk::claim) hands out
-/// one of these at a time.
+/// Two logs on clones of one disk would overwrite each other, so [`Disk::claim`](crate::Disk::claim) grants one claim
+/// at a time.
 #[derive(Debug, Default)]
+#[doc(alias = "lock")]
 pub struct Claim {
     taken: Option<Arc<AtomicBool>>,
 }
 
 impl Claim {
-    /// A claim that excludes nobody, for a disk which is never cloned to a second log.
+    /// A claim that locks nothing, for a disk that is not shared with a second log.
     pub fn unguarded() -> Self {
         Self::default()
     }
@@ -37,8 +38,8 @@ impl Drop for Claim {
     }
 }
 
-/// Whether a log has ended, known to all that write to its disk: after a failed sync nobody can say what the
-/// next one would cover.
+/// Whether the log has stopped after an I/O error. Shared by its writers: after a failed sync, no later sync can be
+/// trusted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ended(Arc<AtomicBool>);
 

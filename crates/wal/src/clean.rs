@@ -21,7 +21,7 @@ impl Cleaner {
             Some((file, offset)) => Err(Error::damaged(
                 file.as_str(),
                 *offset,
-                "live records can't be read, so space does not return",
+                "compaction cannot read live records, so no space is freed",
             )),
             None => Ok(()),
         }
@@ -34,10 +34,7 @@ impl Cleaner {
     }
 }
 
-/// Space returns from the oldest segment on, so that a record which undoes another never goes before it. A
-/// segment without live bytes goes at once. One that holds only states and bounds, and these in less than
-/// half of it, goes as soon as they are written again. Any other goes when more than half of what is on disk
-/// is dead. So what is copied always gives back at least as much, and a laggard stream holds up nobody.
+/// Compaction. `docs/design.md` gives the rules and their reasons.
 impl<D: Disk> Log<D> {
     /// Moves up to about `budget` bytes, behind the records that are staged. A group must be staged.
     pub(crate) fn clean(&mut self, mut budget: usize) {
@@ -138,7 +135,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes states and bounds that lie in `segment` again, from the stream where it stopped the last time:
-    /// no stream comes to lie in an old segment later. Answers how many bytes.
+    /// no stream comes to lie in an old segment later. Returns the cost.
     ///
     /// Looking at a stream counts for [`LOOK`] bytes, so that a million of them are not gone through at once.
     fn move_slots(&mut self, segment: u32, budget: usize) -> Result<usize, Error> {
@@ -173,7 +170,7 @@ impl<D: Disk> Log<D> {
         Ok(cost)
     }
 
-    /// Copies the live records of `segment`, from where it stopped the last time. Answers how many bytes.
+    /// Copies the live records of `segment`, from where it stopped the last time. Returns the cost.
     ///
     /// Reading counts for a sixteenth, so that a segment with a few live records is not read in one go.
     fn move_records(&mut self, segment: u32, budget: usize) -> Result<usize, Error> {
@@ -187,7 +184,7 @@ impl<D: Disk> Log<D> {
                 let group = verified(&mut window, self.cleaner.offset, source.length, source.salt);
                 let Some((_, body)) = group.map_err(read)? else {
                     let at = self.cleaner.offset.into();
-                    return Err(Error::damaged(name.as_str(), at, "a group does not hold"));
+                    return Err(Error::damaged(name.as_str(), at, "a group failed verification"));
                 };
                 (bytes::Bytes::copy_from_slice(body), source.salt)
             };

@@ -3,48 +3,52 @@ use quorate_core::StoreId;
 use crate::Error;
 use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 
-/// The limits of a log. The default suits a disk of some gigabytes and records of up to 16 MiB.
+/// Sizes and limits of a [`Log`](crate::Log). The defaults suit a disk of several gigabytes and records of up to 16
+/// MiB.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Bytes of a segment file; a multiple of 512 from 4 KiB to 1 GiB. 64 MiB by default.
+    /// Size of a segment file: a multiple of 512, from 4 KiB to 1 GiB. Default: 64 MiB.
     ///
-    /// Space returns a segment at a time, and each segment end costs a second sync: larger is faster and
-    /// holds on to more. A new log starts with a small segment and grows to this in a few steps. It may
-    /// differ from one opening to the next.
+    /// Space is freed one segment at a time, and each segment switch costs an extra sync, so larger segments are faster
+    /// but hold more disk. A new log starts with at most 1 MiB and quadruples up to this size. The value may change
+    /// between opens.
     pub segment_bytes: u32,
 
-    /// Emptied segments that are kept to be written again; 0 to 64. 2 by default.
+    /// Number of emptied segment files kept for reuse: 0 to 64. Default: 2.
     ///
-    /// Each holds `segment_bytes` of disk, and saves writing a new segment's zeros. With none, that is done for
-    /// every segment: on a [`Directory`](crate::Directory) ahead of time, on a thread of its own, whatever
-    /// this is; on a [`Disk`](crate::Disk) that does not allow a thread, while the commit at the end of a
-    /// segment waits.
+    /// Each takes `segment_bytes` of disk and saves zero-filling a new file. A [`Directory`](crate::Directory)
+    /// zero-fills ahead of time on a background thread. On a disk that is not [`concurrent`](crate::Disk::concurrent),
+    /// the commit that switches segments waits for it. The reserve for a full disk is one more file, whatever this
+    /// value is.
     pub spare_segments: usize,
 
-    /// Bytes of a record's payload; 1 to `segment_bytes` less 604. 16 MiB by default.
+    /// Largest record payload in bytes: 1 to `segment_bytes - 604`. Default: 16 MiB.
     pub record_bytes_max: usize,
 
-    /// Bytes of a stream's state; 0 to 1 MiB, and not over `record_bytes_max`. 4 KiB by default.
+    /// Largest stream state in bytes: 0 to 1 MiB, and at most `record_bytes_max`. Default: 4 KiB.
     ///
-    /// States are held in memory, and rewritten whenever their segment is recycled: keep them small.
+    /// Keep states small: they stay in memory and are rewritten whenever their segment is recycled.
     pub state_bytes_max: usize,
 
-    /// Bytes that may be staged before they are written; at least `record_bytes_max` and 1 KiB. 64 MiB by
-    /// default. This much memory a careless caller can make the log take.
+    /// Size limit of the write buffer in bytes: at least `record_bytes_max + 1024`. Default: 64 MiB.
+    ///
+    /// Compaction adds its copies on top. After [`Error::Full`], removals may add up to twice the limit.
     pub stage_bytes_max: usize,
 
-    /// Streams in the log; at least 1. 1,048,576 by default. Each takes some 150 bytes of memory.
+    /// Maximum number of streams: at least 1. Default: 1,048,576. Each takes about 150 bytes of memory.
     pub streams_max: usize,
 
-    /// Bytes of a sealed file; at least 1. 1 GiB by default. Reading one takes this much memory.
+    /// Largest [sealed file](crate::Sealed) in bytes: at least 1. Default: 1 GiB. A read loads the whole file into
+    /// memory.
     pub sealed_bytes_max: u64,
 
-    /// The identity of a log that is made new; drawn at random if `None`. Ignored for one that is there.
+    /// The ID to give a new log; an existing log keeps its own. Default: `None`, which picks a random ID.
     pub store_id: Option<StoreId>,
 }
 
 impl Config {
-    /// The default for a segment size, with the limits on records, state and staging fitted to it.
+    /// The defaults with another segment size. Records are limited to a quarter of a segment and states to a sixteenth,
+    /// where that is below their default.
     ///
     /// ```
     /// use quorate_wal::{Config, Log, SimulatedDisk};
@@ -72,24 +76,28 @@ impl Config {
             "segment_bytes",
             format!("{segment} is not a multiple of 512 from 4096 to {}", 1 << 30),
         )?;
-        check(self.spare_segments <= 64, "spare_segments", format!("{} is over 64", self.spare_segments))?;
+        check(
+            self.spare_segments <= 64,
+            "spare_segments",
+            format!("{} exceeds the maximum of 64", self.spare_segments),
+        )?;
         let record_max = segment as usize - RECORD_OVERHEAD;
         check(
             (1..=record_max).contains(&self.record_bytes_max),
             "record_bytes_max",
-            format!("{} is not from 1 to {record_max}", self.record_bytes_max),
+            format!("{} is outside 1..={record_max}", self.record_bytes_max),
         )?;
         let state_max = self.record_bytes_max.min(1 << 20);
         check(
             self.state_bytes_max <= state_max,
             "state_bytes_max",
-            format!("{} is over {state_max}", self.state_bytes_max),
+            format!("{} exceeds the maximum of {state_max}", self.state_bytes_max),
         )?;
         let stage_min = self.record_bytes_max + 1024;
         check(
             self.stage_bytes_max >= stage_min,
             "stage_bytes_max",
-            format!("{} is below {stage_min}", self.stage_bytes_max),
+            format!("{} is below the minimum of {stage_min}", self.stage_bytes_max),
         )?;
         check(self.streams_max >= 1, "streams_max", "must be at least 1".to_owned())?;
         check(self.sealed_bytes_max >= 1, "sealed_bytes_max", "must be at least 1".to_owned())

@@ -37,11 +37,11 @@ struct Inner {
 }
 
 impl Directory {
-    /// Opens the directory, created with its parents if it is missing, and locks it.
+    /// Opens and locks a directory, creating it and its parents if needed.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if another process, or another `Directory` of this one, holds the lock;
-    /// otherwise what the system says.
+    /// [`io::ErrorKind::WouldBlock`] if another process or another `Directory` holds the lock; otherwise the operating
+    /// system's error.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
         create_durably(&path)?;
@@ -50,7 +50,7 @@ impl Directory {
         Ok(Self { inner: Arc::new(Inner { path, directory, _lock: lock, claimed: Arc::default() }) })
     }
 
-    /// The path it was opened by.
+    /// The path that was passed to [`open`](Self::open).
     pub fn path(&self) -> &Path {
         &self.inner.path
     }
@@ -122,9 +122,8 @@ impl File for fs::File {
     }
 }
 
-/// Creates each missing directory on the way and syncs its parent: a log whose directory vanishes with a
-/// crash has kept no promise. One that is there may have been made by a process that was killed before it
-/// came to the sync, so its parent is synced, too.
+/// Creates each missing directory and syncs its parent, so that the log's directory survives a crash. The parent of an
+/// existing directory is synced too: its creator may have been killed before that sync.
 fn create_durably(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return sync_name(path);

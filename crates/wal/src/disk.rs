@@ -2,19 +2,17 @@ use std::io;
 
 use crate::Claim;
 
-/// Where a log keeps its files: one flat directory of named files.
+/// The storage backend of a log: one flat directory of named files. Clones are handles to the same directory.
 ///
-/// [`Directory`](crate::Directory) is the file system, [`SimulatedDisk`](crate::SimulatedDisk) a seeded one
-/// that loses, tears and reorders what was not synced. Clones are handles to the same directory.
+/// [`Directory`](crate::Directory) uses the file system, and [`SimulatedDisk`](crate::SimulatedDisk) injects faults in
+/// memory. An implementation must guarantee:
 ///
-/// What an implementation promises, and the log relies on:
-///
-/// 1. Once [`File::sync`] returns `Ok`, every earlier write to that file survives a crash.
-/// 2. Once [`sync_directory`](Disk::sync_directory) returns `Ok`, every earlier creation, renaming and
-///    removal survives a crash.
-/// 3. [`rename`](Disk::rename) replaces the target, and after a crash the target is the old file or the new
-///    one.
-/// 4. A full disk answers with [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`].
+/// 1. Once [`File::sync`] returns `Ok`, all earlier writes to that file survive a crash.
+/// 2. Once [`sync_directory`](Disk::sync_directory) returns `Ok`, all earlier creations, renames and removals survive a
+///    crash.
+/// 3. [`rename`](Disk::rename) is atomic: after a crash, the target is the old file or the new one.
+/// 4. A full disk is reported as [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`].
+#[doc(alias("vfs", "storage backend"))]
 pub trait Disk: Clone + Send + 'static {
     /// An open file.
     type File: File;
@@ -29,17 +27,18 @@ pub trait Disk: Clone + Send + 'static {
     /// missing file is created and an existing one is emptied.
     fn open(&self, name: &str, open: Open) -> io::Result<Self::File>;
 
-    /// Renames a file and replaces the one that had the name.
+    /// Renames a file, replacing `to` if it exists.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes creations, renamings and removals durable.
+    /// Makes creations, renames and removals durable.
     fn sync_directory(&self) -> io::Result<()>;
 
-    /// Claims the directory for one log, which holds the claim for as long as it lives. Excludes nobody unless
-    /// overridden; [`Claim::take`] on a flag that all clones share is enough.
+    /// Locks the disk for one log, which holds the claim until it is dropped.
+    ///
+    /// The default locks nothing. To override it, call [`Claim::take`] on a flag that all clones share.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] while another log holds the claim.
@@ -47,13 +46,13 @@ pub trait Disk: Clone + Send + 'static {
         Ok(Claim::unguarded())
     }
 
-    /// Whether the log may prepare its next segment on a thread of its own. `false` unless overridden, so
-    /// that a simulated disk sees one order of operations only.
+    /// Whether the log may preallocate segments on a background thread. The default is `false`, which keeps the order
+    /// of operations deterministic.
     fn concurrent(&self) -> bool {
         false
     }
 
-    /// 128 random bits, for the identity of a new log. Drawn from the operating system unless overridden.
+    /// 128 random bits for the ID of a new log. By default they come from the operating system.
     fn random(&self) -> io::Result<u128> {
         let mut bytes = [0; 16];
         getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
@@ -63,11 +62,10 @@ pub trait Disk: Clone + Send + 'static {
 
 /// An open file of a [`Disk`].
 pub trait File: Send + 'static {
-    /// Reads into `buffer` from `offset` and answers how many bytes; zero at the end of the file.
+    /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes all of `bytes` at `offset` and lengthens the file if they end behind it. Not durable before
-    /// [`sync`](File::sync).
+    /// Writes all of `bytes` at `offset`, extending the file if needed. Not durable until [`sync`](File::sync).
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes the writes to this file durable, its length included (`fdatasync`).
@@ -82,12 +80,12 @@ pub trait File: Send + 'static {
     }
 }
 
-/// How [`Disk::open`] opens.
+/// The mode of [`Disk::open`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Open {
-    /// A file that is there.
+    /// Opens an existing file.
     Existing,
-    /// A file without bytes: created, or emptied.
+    /// Creates the file, or truncates it to zero length.
     Empty,
 }
 

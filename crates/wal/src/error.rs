@@ -3,69 +3,105 @@ use std::io;
 use quorate_core::{Outcome, StoreId};
 
 use crate::StreamId;
+use crate::format::VERSION;
 
-/// What can go wrong with a log. [`outcome`](Error::outcome) says whether the refused call took effect.
+const RESTORE: &str = "nothing was changed; restore the directory from a backup or rebuild it from a replica";
+
+/// An error from a log or its sealed files. [`outcome`](Error::outcome) says whether the call took effect.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Another process, or another log of this one, holds the directory. Nothing was touched.
-    #[error("the log directory is in use by another log")]
+    /// Another process, or another log in this process, has the directory open.
+    #[error(
+        "cannot open the log: its directory is in use by another log; close that log or use another directory"
+    )]
     Locked,
 
-    /// A field of [`Config`](crate::Config) is out of its range. Nothing was touched.
-    #[error("config field `{field}`: {reason}")]
+    /// A field of [`Config`](crate::Config) is out of range. The log was not opened.
+    #[error("invalid log config field `{field}`: {reason}")]
     Config {
         /// The field.
         field: &'static str,
-        /// The range it must lie in.
+        /// The value and its allowed range.
         reason: String,
     },
 
-    /// Reading, listing or opening failed. The log is unchanged and the call may be repeated.
-    #[error("cannot {action} {file}: {source}")]
+    /// An I/O error while reading, listing or opening. The log is unchanged and the call can be repeated.
+    #[error("cannot {action} {file}: {source}; no data was changed")]
     Read {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory.
         file: String,
-        /// What the disk said.
+        /// The I/O error.
         source: io::Error,
     },
 
-    /// A write or a sync failed. The log has ended: the operating system may have dropped the unsynced
-    /// bytes, so that a second sync would lie. Drop the log and open it again to see what survived: opening
-    /// writes whatever it finds that may not be durable once more, before it syncs.
-    #[error("cannot {action} {file}, and the log has ended: {source}")]
+    /// A write or sync failed, and the log has stopped. Drop it and open it again to see what survived.
+    ///
+    /// The operating system may have dropped the unsynced pages, so a second sync could report success falsely. Opening
+    /// rewrites and syncs whatever may not be durable.
+    #[error(
+        "cannot {action} {file}: {source}; the log has stopped and unsynced changes may be lost; check the disk and \
+         reopen the log"
+    )]
     Write {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory.
         file: String,
-        /// What the disk said.
+        /// The I/O error.
         source: io::Error,
     },
 
-    /// An earlier write or sync failed, see [`Error::Write`]; nothing is tried any more.
-    #[error("the log has ended: an earlier write or sync failed")]
+    /// The log stopped after an earlier [`Error::Write`] or a failed sync of a sealed file.
+    #[error("the log stopped after a failed write or sync; check the disk and reopen the log")]
     Failed,
 
-    /// The disk, or a quota on it, has no room for another segment or a sealed file.
+    /// The disk or quota has no room for a segment or sealed file. The log stays usable.
     ///
-    /// From [`Log::write`](crate::Log::write) and what calls it: nothing staged is lost and nothing of it was
-    /// acknowledged. It stays readable, and a later commit writes it once there is room, so its outcome is
-    /// [`Outcome::Unknown`]: staging the same records again would be a mistake. From a sealed file, and from
-    /// opening: nothing was done.
-    #[error("the disk is full: no room for {bytes} bytes")]
+    /// From [`Log::write`](crate::Log::write) and its callers, the outcome is [`Outcome::Unknown`]. The unwritten
+    /// changes stay staged and a later commit writes them, so do not stage them again. From a sealed file or from
+    /// creating a log, the outcome is [`Outcome::NotDone`].
+    ///
+    /// To recover, stop appending, remove old records and commit again. The log keeps one segment in reserve for this.
+    /// The staged changes and the oldest segment's remaining records must fit in it, and some segment must be at least
+    /// a quarter dead. If the commit still fails, reopen the log, which discards the staged changes, and remove more of
+    /// the oldest records.
+    ///
+    /// ```
+    /// use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
+    /// let disk = SimulatedDisk::new(1);
+    /// disk.set_capacity(Some(32 << 10));
+    /// let mut log = Log::with_disk(disk, Config::with_segment_bytes(4096))?;
+    /// let stream = StreamId::new(1);
+    /// for index in 1..1000 {
+    ///     log.append(stream, index, &[0; 500])?;
+    ///     match log.commit() {
+    ///         Err(Error::Full { .. }) => {
+    ///             log.remove_prefix(stream, index - 10)?;
+    ///             log.commit()?;
+    ///         }
+    ///         other => other?,
+    ///     }
+    /// }
+    /// # Ok::<(), Error>(())
+    /// ```
+    #[error(
+        "the disk is full: no room for {bytes} bytes, so the write is incomplete; free space or remove old records, \
+         then retry"
+    )]
+    #[doc(alias = "ENOSPC")]
     Full {
-        /// The room that was asked for.
+        /// The number of bytes needed.
         bytes: u64,
-        /// What is known of the call.
+        /// Whether the call can still take effect.
         outcome: Outcome,
     },
 
-    /// Bytes that were durable are damaged. Nothing was changed or deleted; restore the file, or have the
-    /// node rebuilt by its peers.
-    #[error("{file} is damaged at byte {offset}: {reason}")]
+    /// Durable data is corrupt. Nothing was changed or deleted.
+    #[error("{file} is damaged at byte {offset}: {reason}; {RESTORE}")]
+    #[doc(alias = "corruption")]
     Damaged {
         /// The file.
         file: String,
@@ -75,26 +111,29 @@ pub enum Error {
         reason: &'static str,
     },
 
-    /// A segment is not as long as it was made. Nothing was changed.
-    #[error("{file} has {found} bytes instead of {expected}")]
+    /// A segment file was truncated or extended. Nothing was changed.
+    #[error("{file} has {found} bytes instead of {expected}; {RESTORE}")]
     SegmentLength {
         /// The file.
         file: String,
         /// Its length in bytes.
         found: u64,
-        /// The length it was made with; at least that, if its header can't be read any more.
+        /// Its original length, or a lower bound if its header is unreadable.
         expected: u64,
     },
 
-    /// A segment that holds live records is not there. Nothing was changed.
-    #[error("segment {sequence} is missing")]
+    /// A live segment's file is missing. Nothing was changed.
+    #[error("log segment {sequence} is missing; {RESTORE}")]
     SegmentMissing {
         /// Its number; the first is 1.
         sequence: u64,
     },
 
-    /// Two files claim to be the same segment. Nothing was changed.
-    #[error("{file} is a second segment {sequence}")]
+    /// Two files have the same segment number. Nothing was changed.
+    #[error(
+        "{file} and another file are both segment {sequence}; nothing was changed; move the copy out of the \
+         directory"
+    )]
     SegmentTwice {
         /// One of the two.
         file: String,
@@ -103,7 +142,10 @@ pub enum Error {
     },
 
     /// A file belongs to another log. Nothing was changed.
-    #[error("{file} belongs to store {found}, this is store {expected}")]
+    #[error(
+        "{file} belongs to store {found}, but this log is store {expected}; nothing was changed; move the file out \
+         of the directory"
+    )]
     Foreign {
         /// The file.
         file: String,
@@ -113,12 +155,15 @@ pub enum Error {
         expected: StoreId,
     },
 
-    /// The directory has segments with records, but not the file that names its store. Nothing was changed.
-    #[error("the file `store` is missing beside segments that hold records")]
+    /// The directory has records or sealed files, but no `store` file with the log's ID. Nothing was changed.
+    #[error("the directory has log data but its file `store` is missing; {RESTORE}")]
     StoreMissing,
 
-    /// A file was made by another version of the format. Nothing was changed.
-    #[error("{file} has format version {found}")]
+    /// A file has an unsupported format version. Nothing was changed.
+    #[error(
+        "{file} has format version {found}, but this build reads version {VERSION}; nothing was changed; use the \
+         release that wrote it"
+    )]
     Version {
         /// The file.
         file: String,
@@ -126,41 +171,47 @@ pub enum Error {
         found: u32,
     },
 
-    /// The index is not the one behind the stream's last. Nothing was staged.
-    #[error("{stream} continues with index {expected}, not {given}")]
+    /// The appended index is not the stream's next index. Nothing was staged.
+    #[error(
+        "cannot append index {given} to {stream}: its next index is {expected}; use that, or call `truncate` or \
+         `reset` first"
+    )]
     NotContiguous {
         /// The stream.
         stream: StreamId,
-        /// What it continues with.
+        /// The stream's next index.
         expected: u64,
-        /// What the call gave.
+        /// The index that was passed.
         given: u64,
     },
 
-    /// The index lies outside of the stream. Nothing was staged.
-    #[error("index {index} is outside of {stream}, which holds {first}..{next}")]
+    /// The index is outside the stream's range. Nothing was staged.
+    #[error("index {index} is out of range for {stream}, which holds {first}..{next}; nothing was changed")]
     OutOfRange {
         /// The stream.
         stream: StreamId,
-        /// What the call gave.
+        /// The index that was passed.
         index: u64,
         /// The stream's first index.
         first: u64,
-        /// The index behind its last.
+        /// The stream's next index.
         next: u64,
     },
 
-    /// The log knows no such stream. Nothing was staged.
-    #[error("{stream} is unknown")]
+    /// The stream does not exist or has only a state. Nothing was staged.
+    #[error("{stream} has no index range; nothing was changed; start it with `append` or `reset`")]
     UnknownStream {
         /// The stream.
         stream: StreamId,
     },
 
-    /// A payload, state or sealed file is over its limit. Nothing was staged or written.
-    #[error("{what} of {bytes} bytes is over the limit of {max}")]
+    /// A payload, state or sealed file exceeds its limit. Nothing was staged or written.
+    #[error(
+        "{what} of {bytes} bytes was rejected: the limit is {max} bytes; make it smaller or raise the limit in the \
+         log's `Config`"
+    )]
     TooLarge {
-        /// What it is.
+        /// The kind of value.
         what: &'static str,
         /// Its size.
         bytes: u64,
@@ -168,48 +219,57 @@ pub enum Error {
         max: u64,
     },
 
-    /// As much is staged as [`Config::stage_bytes_max`](crate::Config::stage_bytes_max) allows. Nothing of
-    /// this call was staged: commit, then repeat it.
-    #[error("{max} bytes are staged already: commit first")]
+    /// The change would exceed [`Config::stage_bytes_max`](crate::Config::stage_bytes_max) and was not staged. Commit,
+    /// then retry.
+    #[error(
+        "change rejected: the write buffer would exceed `stage_bytes_max` ({max} bytes); commit, then retry"
+    )]
     StageFull {
         /// The limit in bytes.
         max: usize,
     },
 
-    /// The log holds [`Config::streams_max`](crate::Config::streams_max) streams. Nothing was staged.
-    #[error("the log holds {max} streams already")]
+    /// The log already has [`Config::streams_max`](crate::Config::streams_max) streams. Nothing was staged.
+    #[error("cannot create a stream: the limit of {max} is reached; remove a stream or raise `streams_max`")]
     TooManyStreams {
         /// The limit.
         max: usize,
     },
 
-    /// Not a name for a sealed file: 1 to 100 of `a-z`, `0-9`, `-`, `_` and `.`, not with a dot first.
-    #[error("`{name}` can't name a sealed file")]
+    /// The name of a sealed file is invalid: see [`Sealed::write`](crate::Sealed::write).
+    #[error(
+        "invalid sealed file name `{name}`: use 1 to 100 of a-z, 0-9, `-`, `_` and `.`, with no leading dot"
+    )]
     SealedName {
-        /// What was given.
+        /// The rejected name.
         name: String,
     },
 
-    /// A sealed file could not be written. The earlier contents stand, unless the failure came behind the
-    /// renaming: then either may be found after a crash. The log itself goes on, unless it was a sync that
-    /// failed: that ends the log and its sealed files, as under [`Error::Write`].
-    #[error("cannot {action} sealed file {file}: {source}")]
+    /// An I/O error while replacing or removing a sealed file.
+    ///
+    /// If the outcome is unknown, either version may be found after a crash. A failed sync also stops the log, as
+    /// [`Error::Write`] does.
+    #[error(
+        "cannot {action} sealed file {file}: {source} (outcome: {outcome}); check the disk, reopen the log and \
+         retry"
+    )]
     Seal {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file.
+        /// The file or directory.
         file: String,
-        /// What is known of the replacement.
+        /// Whether the file may have changed.
         outcome: Outcome,
-        /// What the disk said.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
 impl Error {
-    /// Whether the call took effect: [`Outcome::Unknown`] after a failed write or sync, since what reached
-    /// the disk shows only when the log is opened again, and for [`Error::Full`] if a later commit writes
-    /// what is staged; [`Outcome::NotDone`] for everything else.
+    /// Whether the call took effect.
+    ///
+    /// [`Error::Write`] and [`Error::Failed`] give [`Outcome::Unknown`]: only reopening shows what reached the disk.
+    /// [`Error::Full`] and [`Error::Seal`] carry their outcome. The others give [`Outcome::NotDone`].
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Write { .. } | Self::Failed => Outcome::Unknown,

@@ -1,4 +1,4 @@
-//! The bytes on disk; FORMAT.md tells them to people. All numbers are little-endian.
+//! The on-disk format, specified in FORMAT.md. All numbers are little-endian.
 
 use quorate_core::StoreId;
 

@@ -1,4 +1,28 @@
-#![doc = include_str!("../README.md")]
+//! A checksummed write-ahead log with group commit. Many streams of records share one set of files and one sync.
+//!
+//! - [`Log`] appends, reads and removes records. Its calls block.
+//! - [`Sealed`] stores atomically replaced files, such as snapshots.
+//! - [`SimulatedDisk`] injects power failures and disk faults in tests.
+//!
+//! ```
+//! use quorate_wal::{Log, StreamId};
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path();
+//!
+//! let queue = StreamId::new(1);
+//! let mut log = Log::open(path)?;
+//! log.append(queue, 1, b"first")?;
+//! log.append(queue, 2, b"second")?;
+//! log.commit()?; // One write and one sync make both records durable.
+//! log.close()?;
+//!
+//! let log = Log::open(path)?;
+//! assert_eq!(log.read(queue, 1, 3, 1 << 20)?, [(1, "first".into()), (2, "second".into())]);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! The crate has no features. Its `README.md` lists guarantees and limits; see also `docs/operations.md`,
+//! `docs/design.md` and `FORMAT.md`.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -36,3 +60,7 @@ pub use quorate_core::{Outcome, StoreId};
 pub use sealed::Sealed;
 pub use simulated::{Chances, CrashFates, SimulatedDisk, SimulatedFile, Tear};
 pub use stream::StreamId;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -16,19 +16,31 @@ use crate::stage::Stage;
 use crate::stream::{Place, Stream};
 use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
 
-/// A log of many streams, durable on demand.
+/// A write-ahead log that holds many streams of records.
 ///
-/// One owner uses it from one thread at a time; its calls block for as long as the disk takes. Changes are
-/// *staged* in memory, where they can be read at once; [`write`](Log::write) brings what is staged to the
-/// file, [`sync`](Log::sync) makes what is written durable, and [`commit`](Log::commit) does both: one write
-/// and one `fdatasync` for everything staged since the last, whatever number of streams it touches.
+/// Changes are first *staged* in a memory buffer, where reads already see them. [`write`](Log::write) writes the buffer
+/// to the file, [`sync`](Log::sync) makes what was written durable, and [`commit`](Log::commit) does both. These calls
+/// block.
 ///
-/// After a crash the log is as it was behind some group of changes: at least the last one synced, and
-/// possibly later ones that were written. What was staged between two writes is one group, found again whole
-/// or not at all, unless it ran over the end of a segment; then its parts are groups of their own.
+/// The changes staged between two writes form a *group*, which a crash keeps or loses as a whole. A batch that crosses
+/// a segment boundary is split into several groups, so **a commit is not a transaction**. Recovery yields a prefix of
+/// the groups that includes the synced ones.
 ///
-/// A write or sync that fails ends the log: see [`Error::Write`].
+/// A failed write or sync stops the log: see [`Error::Write`]. A full disk does not: see [`Error::Full`].
+///
+/// ```
+/// # use quorate_wal::{Config, Log, SimulatedDisk};
+/// # let mut log = Log::with_disk(SimulatedDisk::new(1), Config::default())?;
+/// let stream = quorate_wal::StreamId::new(1);
+/// log.append(stream, 1, b"entry")?;
+/// log.set_state(stream, b"term 3")?;
+/// log.commit()?;
+/// assert_eq!(log.range(stream), 1..2);
+/// assert_eq!(log.state(stream), Some("term 3".into()));
+/// # Ok::<(), quorate_wal::Error>(())
+/// ```
 #[derive(Debug)]
+#[doc(alias("wal", "write-ahead log", "journal"))]
 pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(unix, windows)))] D: Disk> {
     pub(crate) disk: D,
     pub(crate) config: Config,
@@ -77,18 +89,18 @@ pub(crate) struct Segment<F> {
 
 #[cfg(any(unix, windows))]
 impl Log<Directory> {
-    /// Opens the log in a directory, made new if it is missing, with the default [`Config`].
+    /// Opens or creates the log in a directory, with the default [`Config`].
     ///
     /// # Errors
-    /// [`Error::Locked`] if another process has it open; and those of [`with_disk`](Log::with_disk).
+    /// As [`with_disk`](Log::with_disk).
     pub fn open(path: impl AsRef<std::path::Path>) -> Result<Self, Error> {
         Self::open_with(path, Config::default())
     }
 
-    /// Opens the log in a directory, made new if it is missing.
+    /// Opens or creates the log in a directory.
     ///
     /// # Errors
-    /// [`Error::Locked`] if another process has it open; and those of [`with_disk`](Log::with_disk).
+    /// As [`with_disk`](Log::with_disk).
     pub fn open_with(path: impl AsRef<std::path::Path>, config: Config) -> Result<Self, Error> {
         config.validate()?;
         let path = path.as_ref();
@@ -101,38 +113,39 @@ impl Log<Directory> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log on a disk, made new if the disk has none.
+    /// Opens or creates the log on any [`Disk`].
     ///
-    /// Reads every live segment once. A torn tail, the remains of writes that were never synced, is cut; the
-    /// cut is durable before this returns.
+    /// Recovery reads the live segments, discards a torn tail (the remains of unsynced writes) and makes the recovered
+    /// records durable. An existing log opens even if the disk is full.
     ///
     /// # Errors
-    /// [`Error::Config`]; [`Error::Locked`] if another log on a clone of the disk is open; [`Error::Damaged`],
-    /// [`Error::SegmentLength`], [`Error::SegmentMissing`],
-    /// [`Error::SegmentTwice`], [`Error::Foreign`], [`Error::StoreMissing`] and [`Error::Version`] for a
-    /// directory that can't be trusted, and [`Error::Read`]: all of these before anything is changed.
-    /// [`Error::Full`], [`Error::Write`] and [`Error::Seal`] if the disk fails later.
+    /// - [`Error::Config`], [`Error::Locked`] or [`Error::Read`]; no data was changed.
+    /// - [`Error::Damaged`], [`Error::SegmentLength`], [`Error::SegmentMissing`], [`Error::SegmentTwice`],
+    ///   [`Error::Foreign`], [`Error::StoreMissing`] or [`Error::Version`] for an invalid directory; no data was
+    ///   changed.
+    /// - [`Error::Full`] if there is no room to create a log.
+    /// - [`Error::Write`] or [`Error::Seal`] if a write or sync fails.
     pub fn with_disk(disk: D, config: Config) -> Result<Self, Error> {
         crate::recover::open(disk, config)
     }
 
-    /// The identity of this log's durable state: drawn when it was made, gone only with its files.
+    /// The ID that the log got when it was created. It lasts as long as the log's files.
     pub fn store_id(&self) -> StoreId {
         self.store
     }
 
-    /// The sealed files beside the log, usable from another thread.
+    /// A handle to the log's atomically replaced files, usable from another thread.
     ///
-    /// The handle may outlive the log, and holds on to the disk then: a [`Directory`](crate::Directory) stays
-    /// locked for other processes until the last handle has gone.
+    /// The handle may outlive the log. A [`Directory`] stays locked until the last handle is dropped.
     pub fn sealed(&self) -> Sealed<D> {
         self.sealed.clone()
     }
 
-    /// Replaces a sealed file, durably: [`Sealed::write`].
+    /// Atomically replaces a file, as [`Sealed::write`] does. On a full disk, it deletes spare segments and tries
+    /// again.
     ///
     /// # Errors
-    /// Those of [`Sealed::write`].
+    /// As [`Sealed::write`].
     pub fn write_sealed(&mut self, name: &str, contents: &[u8]) -> Result<(), Error> {
         match self.sealed.write(name, contents) {
             Err(Error::Full { .. }) if !self.spares.is_empty() => {
@@ -146,7 +159,7 @@ impl<D: Disk> Log<D> {
     /// The contents of a sealed file: [`Sealed::read`].
     ///
     /// # Errors
-    /// Those of [`Sealed::read`].
+    /// As [`Sealed::read`].
     pub fn read_sealed(&self, name: &str) -> Result<Option<Bytes>, Error> {
         self.sealed.read(name)
     }
@@ -154,7 +167,7 @@ impl<D: Disk> Log<D> {
     /// Removes a sealed file, durably: [`Sealed::remove`].
     ///
     /// # Errors
-    /// Those of [`Sealed::remove`].
+    /// As [`Sealed::remove`].
     pub fn remove_sealed(&mut self, name: &str) -> Result<bool, Error> {
         self.sealed.remove(name)
     }
@@ -162,7 +175,7 @@ impl<D: Disk> Log<D> {
     /// The names of all sealed files: [`Sealed::list`].
     ///
     /// # Errors
-    /// Those of [`Sealed::list`].
+    /// As [`Sealed::list`].
     pub fn list_sealed(&self) -> Result<Vec<String>, Error> {
         self.sealed.list()
     }
@@ -172,8 +185,8 @@ impl<D: Disk> Log<D> {
         self.streams.keys().copied()
     }
 
-    /// The indices that a stream holds, staged ones included; `0..0` for one that is unknown or has a state
-    /// only.
+    /// The indices that a stream holds, including staged changes. `0..0` for an unknown stream or one with only a
+    /// state.
     pub fn range(&self, stream: StreamId) -> Range<u64> {
         self.streams.get(&stream).map_or(0..0, Stream::range)
     }
@@ -193,20 +206,28 @@ impl<D: Disk> Log<D> {
         self.durable
     }
 
-    /// Bytes that the log's segments take of the disk, without spares.
+    /// The size of the live segment files in bytes, excluding spares, the reserve and sealed files.
     pub fn disk_bytes(&self) -> u64 {
         self.segments.iter().filter(|segment| segment.file.is_some()).map(|s| u64::from(s.length)).sum()
     }
 
-    /// The records of a stream from index `from` up to, not including, `to`, as far as their payloads fit
-    /// `bytes_max`; at least one, if the stream holds any in between.
+    /// Returns the index and payload of a stream's records in `from..to`, up to `bytes_max` bytes of payload. The first
+    /// record is returned even if it is larger.
     ///
-    /// Staged and unsynced records are read like others. Records that lie side by side cost one read
-    /// together, and share one buffer.
+    /// Staged and unsynced records are included. Adjacent records are fetched with one read and share one buffer.
+    ///
+    /// ```
+    /// # use quorate_wal::{Config, Log, SimulatedDisk};
+    /// # let mut log = Log::with_disk(SimulatedDisk::new(1), Config::default())?;
+    /// let stream = quorate_wal::StreamId::new(1);
+    /// log.append(stream, 1, b"one")?;
+    /// log.append(stream, 2, b"two")?;
+    /// assert_eq!(log.read(stream, 2, u64::MAX, 1 << 20)?, [(2, "two".into())]);
+    /// # Ok::<(), quorate_wal::Error>(())
+    /// ```
     ///
     /// # Errors
-    /// [`Error::Damaged`] if a record's checksum does not hold, [`Error::Read`] if the disk fails. The log
-    /// goes on.
+    /// [`Error::Damaged`] for a checksum mismatch, or [`Error::Read`] for an I/O error. The log stays usable.
     pub fn read(
         &self,
         stream: StreamId,
@@ -271,7 +292,11 @@ impl<D: Disk> Log<D> {
                     && record.payload.len() == place.length as usize
             });
             let Some(record) = record else {
-                return Err(Error::damaged(segment.name(), place.offset.into(), "a record does not hold"));
+                return Err(Error::damaged(
+                    segment.name(),
+                    place.offset.into(),
+                    "a record failed verification",
+                ));
             };
             found.push((*index, bytes.slice_ref(record.payload)));
         }
@@ -308,7 +333,11 @@ impl<F: crate::File> Segment<F> {
         let count = read_full(file, &mut bytes, offset.into())
             .map_err(|error| Error::read("read", name.as_str(), error))?;
         if count < length {
-            return Err(Error::damaged(name.as_str(), u64::from(offset) + count as u64, "the file ends"));
+            return Err(Error::damaged(
+                name.as_str(),
+                u64::from(offset) + count as u64,
+                "unexpected end of file",
+            ));
         }
         Ok(bytes.into())
     }

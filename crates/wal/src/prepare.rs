@@ -86,14 +86,15 @@ impl<D: Disk> Preparer<D> {
             Ok(Ok(spare)) => return Some(spare),
             Ok(Err(error)) if is_full(&error) => self.full = true,
             Ok(Err(error)) => self.failure = Some(error),
-            Err(_) => self.failure = Some(io::Error::other("the preparing thread panicked")),
+            Err(_) => self.failure = Some(io::Error::other("the preallocation thread panicked")),
         }
         None
     }
 
     fn slot(&mut self) -> io::Result<u32> {
         let slot = self.next_slot;
-        self.next_slot = slot.checked_add(1).ok_or_else(|| io::Error::other("no file name is left"))?;
+        self.next_slot =
+            slot.checked_add(1).ok_or_else(|| io::Error::other("segment file numbers are exhausted"))?;
         Ok(slot)
     }
 }

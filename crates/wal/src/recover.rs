@@ -23,7 +23,7 @@ struct Found<F> {
     name: String,
     file: F,
     length: u32,
-    /// `None` if it does not hold.
+    /// `None` if it is invalid.
     header: Option<SegmentHeader>,
 }
 
@@ -92,7 +92,7 @@ fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreI
     }
     let store = match config.store_id {
         Some(store) => store,
-        None => StoreId::new(disk.random().map_err(|error| Error::read("draw", "an identity", error))?),
+        None => StoreId::new(disk.random().map_err(|error| Error::read("generate", "a store ID", error))?),
     };
     let length = config.segment_length(1, 0);
     let spare = Preparer::new(disk.clone(), store, next_slot(names)).prepare(length).map_err(failed)?;
@@ -127,7 +127,7 @@ fn is_empty_segment<D: Disk>(disk: &D, name: &str) -> Result<bool, Error> {
 type Live<F> = BTreeMap<u32, Found<F>>;
 type Surveyed<F> = (Live<F>, Vec<Found<F>>);
 
-/// Reads all headers: the segments by number, and the spares with those whose header does not hold.
+/// Reads all headers: the segments by number, and the spares with those whose header is invalid.
 fn survey<D: Disk>(disk: &D, store: StoreId, names: &[String]) -> Result<Surveyed<D::File>, Error> {
     let (mut live, mut others) = (BTreeMap::new(), Vec::new());
     for name in names.iter().filter(|name| segment_slot(name).is_some()) {
@@ -210,7 +210,7 @@ fn walk<F: File>(
 }
 
 /// Refuses if the place where the newest segment ends was durable once: that is damage, not a torn tail.
-/// Files whose header does not hold are searched too, since one of them may have been the segment after.
+/// Files whose header is invalid are searched too, since one of them may have been the segment after.
 fn prove_tail<F: File>(
     top: &Found<F>,
     others: &[Found<F>],
@@ -223,12 +223,12 @@ fn prove_tail<F: File>(
             .map_err(|error| Error::read("read", &found.name, error))
     };
     if search(top, end.offset, header.sequence)? {
-        return Err(Error::damaged(&top.name, end.offset.into(), "groups behind it were durable"));
+        return Err(Error::damaged(&top.name, end.offset.into(), "a group that was synced is invalid"));
     }
     let Some(next) = header.sequence.checked_add(1) else { return Ok(()) };
     for found in others.iter().filter(|found| found.header.is_none()) {
         if search(found, SEGMENT_HEADER, next)? {
-            return Err(Error::damaged(&found.name, 0, "the header does not hold, but groups behind it do"));
+            return Err(Error::damaged(&found.name, 0, "invalid segment header before valid groups"));
         }
     }
     Ok(())
@@ -243,7 +243,7 @@ fn replay<F: File>(needed: &Live<F>, store: StoreId) -> Result<Replay, Error> {
         if let Some(end) = ends.last() {
             let epoch = header.epoch == end.epoch || Some(header.epoch) == end.epoch.checked_add(1);
             if !epoch || (header.first_group, header.chain) != (end.next_group, end.chain) {
-                let reason = "groups are missing between this place and the next segment";
+                let reason = "groups are missing between this offset and the next segment";
                 return Err(Error::damaged(last_name, end.offset.into(), reason));
             }
         }

@@ -9,15 +9,24 @@ use crate::format::{VERSION, u32_at, u64_at};
 use crate::names::{TEMPORARY, sealed_file, sealed_name};
 use crate::{Disk, Error, File, Open};
 
-/// Checksummed files beside the log, each replaced as a whole: a snapshot, a checkpoint.
+/// Atomically replaced, checksummed files in the log's directory, for snapshots and checkpoints.
 ///
-/// [`Log::sealed`](crate::Log::sealed) hands it out. It can be used on another thread than the log, so that
-/// a large snapshot does not hold up appends; two writers of one name at the same time are the caller's
-/// mistake.
+/// Get this handle from [`Log::sealed`](crate::Log::sealed). It can be used on another thread, so that a large snapshot
+/// does not delay appends. Do not write one name from two threads at once.
 ///
-/// A write goes to a temporary name, is synced, renamed, and the directory synced: after a crash the file
-/// has the old contents or the new, never a mixture.
+/// A write syncs a temporary file, renames it and syncs the directory. After a crash the file has either the old or the
+/// new contents.
+///
+/// ```
+/// # use quorate_wal::{Config, Log, SimulatedDisk};
+/// # let log = Log::with_disk(SimulatedDisk::new(1), Config::default())?;
+/// let files = log.sealed();
+/// std::thread::spawn(move || files.write("snapshot", b"state")).join().expect("no panic")?;
+/// assert_eq!(log.read_sealed("snapshot")?, Some("state".into()));
+/// # Ok::<(), quorate_wal::Error>(())
+/// ```
 #[derive(Clone, Debug)]
+#[doc(alias("atomic file", "snapshot", "checkpoint"))]
 pub struct Sealed<D: Disk> {
     disk: D,
     store: StoreId,
@@ -30,12 +39,13 @@ impl<D: Disk> Sealed<D> {
         Self { disk, store, bytes_max, ended }
     }
 
-    /// Replaces the file, or makes it, and returns once that is durable. Costs two syncs.
+    /// Creates or replaces a file and returns once that is durable. Costs two syncs.
+    ///
+    /// A name has 1 to 100 characters from `a-z`, `0-9`, `-`, `_` and `.`, and does not start with a dot.
     ///
     /// # Errors
-    /// [`Error::SealedName`], [`Error::TooLarge`], [`Error::Full`] and [`Error::Failed`] before anything is
-    /// replaced; [`Error::Seal`] says by its outcome whether the file may have been replaced. A sync that
-    /// fails here ends the log, and a log that has ended writes no sealed files.
+    /// After [`Error::SealedName`], [`Error::TooLarge`], [`Error::Full`] and [`Error::Failed`], the file is unchanged.
+    /// The outcome in [`Error::Seal`] says whether it may have been replaced. A failed sync also stops the log.
     pub fn write(&self, name: &str, contents: &[u8]) -> Result<(), Error> {
         let file = file_name(name)?;
         let size = contents.len() as u64;
@@ -46,11 +56,11 @@ impl<D: Disk> Sealed<D> {
         seal(&self.disk, &file, self.store, contents, &self.ended)
     }
 
-    /// The contents of the file; `None` if there is none.
+    /// Returns the contents of a file, or `None` if it does not exist.
     ///
     /// # Errors
-    /// [`Error::Damaged`], [`Error::Foreign`] or [`Error::Version`] for a file that can't be trusted,
-    /// [`Error::TooLarge`] for one over the limit, [`Error::Read`] if the disk fails.
+    /// [`Error::SealedName`]; [`Error::Damaged`], [`Error::Foreign`] or [`Error::Version`] for an invalid file;
+    /// [`Error::TooLarge`] for one over the limit; [`Error::Read`] for an I/O error.
     pub fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let file = file_name(name)?;
         let Some((store, contents)) = unseal(&self.disk, &file, self.bytes_max)? else { return Ok(None) };
@@ -60,11 +70,10 @@ impl<D: Disk> Sealed<D> {
         Ok(Some(contents))
     }
 
-    /// Removes the file, durably; `false` if there was none.
+    /// Durably removes a file. Returns `false` if it did not exist.
     ///
     /// # Errors
-    /// [`Error::SealedName`] and [`Error::Failed`], or [`Error::Seal`] if the disk fails; if it was the sync
-    /// that failed, the log has ended.
+    /// [`Error::SealedName`], [`Error::Failed`], or [`Error::Seal`] for an I/O error. A failed sync also stops the log.
     pub fn remove(&self, name: &str) -> Result<bool, Error> {
         let file = file_name(name)?;
         self.alive()?;
@@ -149,7 +158,7 @@ pub(crate) fn unseal<D: Disk>(disk: &D, file: &str, max: u64) -> Result<Option<(
     let mut header = [0; HEADER];
     let count = read_full(&source, &mut header, 0).map_err(read)?;
     if count < HEADER || &header[..8] != MAGIC || crc32c::crc32c(&header[12..]) != u32_at(&header, 8) {
-        return Err(Error::damaged(file, 0, "the header of a sealed file does not hold"));
+        return Err(Error::damaged(file, 0, "invalid sealed file header"));
     }
     if u32_at(&header, 12) != VERSION {
         return Err(Error::Version { file: file.to_owned(), found: u32_at(&header, 12) });
@@ -164,7 +173,7 @@ pub(crate) fn unseal<D: Disk>(disk: &D, file: &str, max: u64) -> Result<Option<(
     let mut contents = vec![0; length as usize];
     let count = read_full(&source, &mut contents, HEADER as u64).map_err(read)?;
     if count < contents.len() || crc32c::crc32c(&contents) != u32_at(&header, 40) {
-        return Err(Error::damaged(file, HEADER as u64, "the contents of a sealed file do not hold"));
+        return Err(Error::damaged(file, HEADER as u64, "checksum mismatch in the contents"));
     }
     let store = u128::from(u64_at(&header, 16)) | (u128::from(u64_at(&header, 24)) << 64);
     Ok(Some((StoreId::new(store), contents.into())))

@@ -8,14 +8,13 @@ use crate::{Claim, Disk, File, Open};
 mod state;
 use state::State;
 
-/// A disk in memory that does to unsynced writes what a real one may do, drawn from a seed.
+/// A deterministic in-memory [`Disk`] with fault injection, for crash tests.
 ///
-/// Killing a process keeps the page cache, so it can never show a missing sync. [`crash`](Self::crash) can:
-/// each write that was not synced is kept, lost or torn on its own, so that a later one may survive an
-/// earlier one; each creation, renaming and removal behind the last directory sync may be undone. The same
-/// seed and the same operations give the same disk.
+/// Killing a process keeps the page cache, so it cannot reveal a missing sync. [`crash`](Self::crash) can. It keeps,
+/// loses or tears each unsynced write independently, and may undo each creation, rename and removal since the last
+/// directory sync. The same seed and operations give the same result.
 ///
-/// Clones are handles to the same disk, to be kept by the test while a log owns another.
+/// Clones share the disk: a test keeps one while the log owns another.
 ///
 /// ```
 /// use quorate_wal::{Config, CrashFates, Log, SimulatedDisk, StreamId};
@@ -32,32 +31,33 @@ use state::State;
 /// # Ok::<(), quorate_wal::Error>(())
 /// ```
 #[derive(Clone, Debug)]
+#[doc(alias = "fault injection")]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// What a crash does to that which was not synced.
+/// What a simulated power failure does to unsynced changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CrashFates {
-    /// Each write and each change of a name has a fate of its own.
+    /// Each write and directory change is decided independently, at random.
     Random,
-    /// Nothing of it survives.
+    /// All are lost.
     LoseAll,
-    /// All of it survives, as when only the process dies.
+    /// All survive.
     KeepAll,
 }
 
-/// Of which pieces a torn write is made; each survives or not on its own.
+/// The granularity of torn writes. Each piece survives or is lost independently.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(alias = "torn write")]
 pub enum Tear {
     /// Sectors of 512 bytes, as on devices.
     Sector,
-    /// Runs of 1 to 64 bytes, as on memory and worse than on devices.
+    /// Runs of 1 to 64 bytes, which is harsher than a block device.
     Byte,
 }
 
-/// How likely an operation of a [`SimulatedDisk`] goes wrong by itself, in millionths: 10,000 is one in a hundred. Each
-/// operation draws for itself.
+/// Fault probabilities per operation of a [`SimulatedDisk`], in parts per million: 10,000 is 1%.
 ///
 /// ```
 /// use quorate_wal::{Chances, Config, Log, SimulatedDisk, StreamId};
@@ -68,10 +68,10 @@ pub enum Tear {
 /// # Ok::<(), quorate_wal::Error>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[doc(alias = "fault rate")]
 pub struct Chances {
-    /// A write fails, with its effect or without; a sync of a file fails as by
-    /// [`fail_next_sync`](SimulatedDisk::fail_next_sync); a creation, renaming, removal or directory sync fails without
-    /// effect.
+    /// An I/O error. A failed write may still take effect, a file sync fails as in
+    /// [`fail_next_sync`](SimulatedDisk::fail_next_sync), and other operations have no effect.
     pub failures: u32,
     /// A write that makes its file longer finds no space.
     pub full: u32,
@@ -82,37 +82,36 @@ pub struct Chances {
 }
 
 impl Chances {
-    /// Nothing goes wrong by itself.
+    /// No random faults.
     pub const fn none() -> Self {
         Self { failures: 0, full: 0, misdirected_writes: 0, lying_syncs: 0 }
     }
 
-    /// Whether an operation may report an error that nothing else explains.
+    /// Whether these probabilities can make an operation return an error.
     pub const fn may_fail(&self) -> bool {
         self.failures > 0 || self.full > 0
     }
 }
 
 impl SimulatedDisk {
-    /// An empty disk without a limit, whose fates and random numbers `seed` determines.
+    /// An empty disk of unlimited capacity. `seed` determines its random choices.
     pub fn new(seed: u64) -> Self {
         Self { state: Arc::new(Mutex::new(State::new(seed))) }
     }
 
-    /// The power fails and returns. Every open file is closed; its operations fail from now on, so that the
-    /// log which owned it can only be dropped. Ends [`stop_after`](Self::stop_after).
+    /// Simulates a power failure. Open files fail from now on, so the log must be reopened. Cancels
+    /// [`stop_after`](Self::stop_after).
     pub fn crash(&self, fates: CrashFates) {
         self.state().crash(fates);
     }
 
-    /// The process is killed and started again: every open file is closed, as in a [`crash`](Self::crash), but
-    /// nothing is lost. What was not synced can be read, and is still at risk. Ends
-    /// [`stop_after`](Self::stop_after).
+    /// Simulates a killed process. Open files fail from now on. Unsynced changes stay readable, but a later
+    /// [`crash`](Self::crash) can still lose them. Cancels [`stop_after`](Self::stop_after).
     pub fn restart(&self) {
         self.state().restart();
     }
 
-    /// A copy of the disk as it is, with fates of its own: many endings for one beginning.
+    /// An independent copy with a new seed, for trying several crashes from one state.
     pub fn fork(&self, seed: u64) -> Self {
         let mut state = self.state().clone();
         state.rng = Rng::from_seed(seed);
@@ -120,92 +119,87 @@ impl SimulatedDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// How writes tear from now on; [`Tear::Sector`] unless set.
+    /// Sets the granularity of torn writes. Default: [`Tear::Sector`].
     pub fn set_tear(&self, tear: Tear) {
         self.state().tear = tear;
     }
 
-    /// What goes wrong by itself from now on; nothing unless set. Opening a log again after a crash is more of the same
-    /// operations: set [`Chances::none`] for it, where the log is to get that far.
+    /// Sets the fault probabilities. Default: [`Chances::none`]. They also apply while a log is being opened.
     pub fn set_chances(&self, chances: Chances) {
         self.state().chances = chances;
     }
 
-    /// How many operations have changed something or made it durable: writes, syncs, creations, renamings,
-    /// removals, directory syncs.
+    /// The number of writes, syncs, creations, renames, removals and directory syncs so far.
     pub fn operations(&self) -> u64 {
         self.state().operations
     }
 
-    /// Lets that many operations, counted from the beginning, succeed; every later one fails without effect,
-    /// until the disk crashes or restarts. Counting up from zero goes through every moment at which power can fail.
+    /// Once [`operations`](Self::operations) reaches this count, further ones fail without effect until a crash or
+    /// restart. Counting up from zero visits each crash point.
     pub fn stop_after(&self, operations: u64) {
         self.state().stop_after = Some(operations);
     }
 
-    /// How many writes there were.
+    /// The number of writes so far.
     pub fn writes(&self) -> u64 {
         self.state().writes
     }
 
-    /// How many file syncs there were.
+    /// The number of file syncs so far.
     pub fn syncs(&self) -> u64 {
         self.state().syncs
     }
 
-    /// Bytes that all files together may have; a write that would exceed it fails with
-    /// [`io::ErrorKind::StorageFull`]. `None` for no limit.
+    /// Limits the total size of the files in bytes; `None` lifts the limit. A write that would grow them beyond it
+    /// fails with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity = bytes;
     }
 
-    /// Bytes that all files have.
+    /// The total size of the files in bytes.
     pub fn used(&self) -> u64 {
         self.state().used()
     }
 
-    /// Lets the next sync of a file fail, and, as operating systems do, forgets which of the writes before
-    /// it were not on disk: they stay readable, may be lost in a crash, and no later sync saves them unless
-    /// they are written again.
+    /// Makes the next file sync fail. As on Linux, the unsynced writes stay readable but may be lost in a crash, even
+    /// after a later successful sync, unless they are written again.
     pub fn fail_next_sync(&self) {
         self.state().fail_next_sync = true;
     }
 
-    /// Lets the next sync of the directory fail without effect: names stay at risk until one succeeds.
+    /// Makes the next directory sync fail without effect.
     pub fn fail_next_directory_sync(&self) {
         self.state().fail_next_directory_sync = true;
     }
 
-    /// Lets the next renaming fail without effect.
+    /// Makes the next rename fail without effect.
     pub fn fail_next_rename(&self) {
         self.state().fail_next_rename = true;
     }
 
-    /// Lets the next write fail without effect.
+    /// Makes the next write fail without effect.
     pub fn fail_next_write(&self) {
         self.state().fail_next_write = true;
     }
 
-    /// While set, syncs of files and of the directory succeed and do nothing: a log that forgets to sync, or
-    /// hardware that lies. A test of a durability promise must fail under it.
+    /// While set, file and directory syncs report success and do nothing. A durability test should fail in this mode.
     pub fn lie_about_syncs(&self, lie: bool) {
         self.state().lie = lie;
     }
 
-    /// Lets the next sync of a file succeed and do nothing, once: see [`lie_about_syncs`](Self::lie_about_syncs).
+    /// Makes the next file sync report success and do nothing.
     pub fn lie_about_next_sync(&self) {
         self.state().lie_once = true;
     }
 
-    /// Lets the next write land in the wrong place of its file, whole sectors away and within the file's
-    /// length, and succeed. A file of less than two sectors has no such place, and the write lands where it
-    /// should.
+    /// Makes the next write succeed at a wrong sector within its file. The write is unaffected if the file is too short
+    /// to hold it elsewhere.
     pub fn misdirect_next_write(&self) {
         self.state().misdirect_next_write = true;
     }
 
-    /// Flips a bit, drawn from the seed, in one of the files that `among` names, durably. Answers which bit of
-    /// which file, or `None` if none of them has any.
+    /// Simulates bit rot: durably flips a random bit in a file whose name `among` accepts. Returns the name and bit
+    /// position, or `None` if there is no such data.
     pub fn rot(&self, among: impl Fn(&str) -> bool) -> Option<(String, u64)> {
         self.state().rot(among)
     }
@@ -239,7 +233,7 @@ impl SimulatedDisk {
         })
     }
 
-    /// Damages a file: replaces what it holds, durably; made if there is none.
+    /// Durably creates or replaces a file.
     pub fn put(&self, name: &str, contents: &[u8]) {
         self.state().put(name, contents);
     }
@@ -296,7 +290,11 @@ pub struct SimulatedFile {
 impl SimulatedFile {
     fn state(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
-        if state.boot == self.boot { Ok(state) } else { Err(io::Error::other("the disk has crashed")) }
+        if state.boot == self.boot {
+            Ok(state)
+        } else {
+            Err(io::Error::other("the file was closed by a simulated crash or restart; open it again"))
+        }
     }
 }
 

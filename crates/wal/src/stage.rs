@@ -59,7 +59,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`Error::NotContiguous`], [`Error::OutOfRange`] for the index `u64::MAX`, [`Error::TooLarge`],
-    /// [`Error::StageFull`], [`Error::TooManyStreams`], [`Error::Failed`]: nothing is staged then.
+    /// [`Error::StageFull`], [`Error::TooManyStreams`], [`Error::Failed`]. Nothing is staged.
     pub fn append(&mut self, stream: StreamId, index: u64, payload: &[u8]) -> Result<(), Error> {
         self.append_parts(stream, index, &[payload])
     }
@@ -68,7 +68,7 @@ impl<D: Disk> Log<D> {
     /// body need not copy them together.
     ///
     /// # Errors
-    /// Those of [`append`](Log::append).
+    /// As [`append`](Log::append).
     pub fn append_parts(&mut self, stream: StreamId, index: u64, parts: &[&[u8]]) -> Result<(), Error> {
         let length: usize = parts.iter().map(|part| part.len()).sum();
         self.check_size("a record", length, self.config.record_bytes_max)?;
@@ -93,11 +93,11 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages the removal of everything from index `from` on. No effect if the stream ends there or before.
+    /// Stages the removal of the records at index `from` and later. Does nothing if there are none.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if the stream starts behind `from`, [`Error::UnknownStream`],
-    /// [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
+    /// [`Error::OutOfRange`] if `from` is below the first index, [`Error::UnknownStream`], [`Error::StageFull`] or
+    /// [`Error::Failed`]. Nothing is staged.
     pub fn truncate(&mut self, stream: StreamId, from: u64) -> Result<(), Error> {
         self.check_room_for_removal()?;
         let range = self.known_range(stream)?;
@@ -116,12 +116,26 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages the removal of everything before index `before`. No effect if the stream starts there or
-    /// behind. Space returns once a whole segment is no longer needed.
+    /// Stages the removal of the records below index `before`. Does nothing if there are none.
+    ///
+    /// Disk space is freed one segment at a time, after the removal is committed.
+    ///
+    /// ```
+    /// # use quorate_wal::{Config, Log, SimulatedDisk};
+    /// # let mut log = Log::with_disk(SimulatedDisk::new(1), Config::default())?;
+    /// let stream = quorate_wal::StreamId::new(1);
+    /// log.append(stream, 1, b"applied")?;
+    /// log.append(stream, 2, b"pending")?;
+    /// log.remove_prefix(stream, 2)?;
+    /// log.commit()?;
+    /// assert_eq!(log.range(stream), 2..3);
+    /// # Ok::<(), quorate_wal::Error>(())
+    /// ```
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if the stream ends before `before` ([`reset`](Log::reset) moves it there),
-    /// [`Error::UnknownStream`], [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
+    /// [`Error::OutOfRange`] if `before` is past the next index (use [`reset`](Log::reset) to skip ahead),
+    /// [`Error::UnknownStream`], [`Error::StageFull`] or [`Error::Failed`]. Nothing is staged.
+    #[doc(alias("purge", "trim"))]
     pub fn remove_prefix(&mut self, stream: StreamId, before: u64) -> Result<(), Error> {
         self.check_room_for_removal()?;
         let range = self.known_range(stream)?;
@@ -143,12 +157,11 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages the stream's state, which replaces the one before: raft's term and vote, say. The stream need
-    /// not have records.
+    /// Stages a new value for the stream's state: small metadata such as Raft's term and vote. The stream need not have
+    /// records.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::StageFull`], [`Error::TooManyStreams`], [`Error::Failed`]: nothing is
-    /// staged then.
+    /// [`Error::TooLarge`], [`Error::StageFull`], [`Error::TooManyStreams`] or [`Error::Failed`]. Nothing is staged.
     pub fn set_state(&mut self, stream: StreamId, state: &[u8]) -> Result<(), Error> {
         self.check_size("a state", state.len(), self.config.state_bytes_max)?;
         self.check_room(state.len() + RECORD_HEADER)?;
@@ -162,11 +175,11 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages that the stream is empty and continues with index `next`, whatever it held: after a snapshot
-    /// was installed. Its state stays.
+    /// Stages the removal of all the stream's records and sets its next index, for example after installing a snapshot.
+    /// The state is kept.
     ///
     /// # Errors
-    /// [`Error::StageFull`], [`Error::TooManyStreams`], [`Error::Failed`]: nothing is staged then.
+    /// [`Error::StageFull`], [`Error::TooManyStreams`] or [`Error::Failed`]. Nothing is staged.
     pub fn reset(&mut self, stream: StreamId, next: u64) -> Result<(), Error> {
         self.check_room_for_removal()?;
         self.check_streams(stream)?;
@@ -181,7 +194,7 @@ impl<D: Disk> Log<D> {
     /// Stages the removal of the stream, its state included. No effect if it is unknown.
     ///
     /// # Errors
-    /// [`Error::StageFull`], [`Error::Failed`]: nothing is staged then.
+    /// [`Error::StageFull`], [`Error::Failed`]. Nothing is staged.
     pub fn remove_stream(&mut self, stream: StreamId) -> Result<(), Error> {
         self.check_room_for_removal()?;
         if !self.streams.contains_key(&stream) {
@@ -200,7 +213,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Bytes that are staged.
+    /// The size of the staged changes in bytes, including record headers.
     pub fn staged_bytes(&self) -> usize {
         self.stage.size
     }

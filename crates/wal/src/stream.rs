@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::format::{Kind, RECORD_HEADER, Record, u64_at};
 
-/// One of the many sequences of records in a log: a raft group, a queue, the hints for a peer.
+/// Identifies one sequence of records in a log, such as a Raft group or a queue. The caller chooses the number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StreamId(u64);
 

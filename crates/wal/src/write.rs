@@ -5,25 +5,26 @@ use crate::prepare::Spare;
 use crate::{Disk, Error, File, Log};
 
 impl<D: Disk> Log<D> {
-    /// Makes everything staged durable: one write and one `fdatasync`, or nothing if there is nothing to do.
+    /// Makes all staged changes durable with one write and one sync, however many streams they touch (group commit).
     ///
-    /// At the end of a segment it is a write and a sync more.
+    /// A segment switch adds a sync, the new segment's header and a second group.
     ///
     /// # Errors
-    /// Those of [`write`](Log::write) and [`sync`](Log::sync).
+    /// As [`write`](Log::write) and [`sync`](Log::sync).
+    #[doc(alias("flush", "group commit"))]
     pub fn commit(&mut self) -> Result<(), Error> {
         self.write()?;
         self.sync()
     }
 
-    /// Brings everything staged to the file, without making it durable.
+    /// Writes the staged changes to the file without syncing them.
     ///
-    /// Copies of live records from old segments may ride along, at most twice the bytes staged or 64 KiB and
-    /// one old group.
+    /// It may also compact old segments, copying twice the staged bytes or 64 KiB, whichever is more, plus the rest of
+    /// one old group. On a full disk it may copy a whole segment.
     ///
     /// # Errors
-    /// [`Error::Full`], after which the rest is still staged and may be written again; [`Error::Write`] and
-    /// [`Error::Failed`], which are final.
+    /// After [`Error::Full`], the unwritten changes stay staged and the call can be repeated. After [`Error::Write`] or
+    /// [`Error::Failed`], the log must be reopened.
     pub fn write(&mut self) -> Result<(), Error> {
         self.alive()?;
         self.check_preparer()?;
@@ -36,10 +37,11 @@ impl<D: Disk> Log<D> {
         self.write_groups()
     }
 
-    /// Makes everything written durable.
+    /// Makes all written changes durable.
     ///
     /// # Errors
-    /// [`Error::Write`] and [`Error::Failed`]: final, the sync is never retried.
+    /// [`Error::Write`] or [`Error::Failed`]. A failed sync is not retried: the log must be reopened.
+    #[doc(alias("fsync", "fdatasync"))]
     pub fn sync(&mut self) -> Result<(), Error> {
         self.alive()?;
         self.sync_head()?;
@@ -47,21 +49,23 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Whether records that old segments hold can be copied out of them, so that space returns.
+    /// Checks that compaction still works. Does no I/O.
     ///
     /// # Errors
-    /// [`Error::Damaged`] once a live record could not be read. The log goes on and grows from then on,
-    /// until it is opened again.
+    /// [`Error::Damaged`] once compaction has failed to read a live record. The log stays usable but grows until it is
+    /// reopened.
     pub fn health(&self) -> Result<(), Error> {
         self.cleaner.refusal()
     }
 
-    /// Does what is best done when nobody waits: moves live records out of old segments, notes on disk what
-    /// is durable, prepares the next segment. Leaves everything durable. Costs at most two syncs, and the
-    /// writing of a segment where the disk does not allow a thread for it.
+    /// Commits and does optional idle-time work: compacts about 4 MiB, writes the [durability marker](Log::mark) and
+    /// preallocates the next segment.
+    ///
+    /// Normally costs at most two syncs, plus the preallocation on a disk that is not [`concurrent`](Disk::concurrent).
     ///
     /// # Errors
-    /// Those of [`commit`](Log::commit) and of [`health`](Log::health).
+    /// As [`commit`](Log::commit) and [`health`](Log::health).
+    #[doc(alias = "compaction")]
     pub fn maintain(&mut self) -> Result<(), Error> {
         self.commit()?;
         if self.stage.groups.is_empty() && (self.unmarked || self.cleaning_is_due()) {
@@ -77,14 +81,14 @@ impl<D: Disk> Log<D> {
         self.health()
     }
 
-    /// Notes on disk that all is durable, so that the next opening takes damage anywhere for damage: one
-    /// small write and a sync. Does nothing if it is noted already, if something is staged or unsynced, or if
-    /// the note would need another segment.
+    /// Writes a durability marker, so that recovery reports corruption of the last commit instead of discarding it as a
+    /// torn tail.
     ///
-    /// It is for the end of use, where [`close`](Log::close) can't take the log.
+    /// Use it at shutdown where [`close`](Log::close) cannot consume the log. It costs one small write and a sync. It
+    /// does nothing if the marker exists, if changes are staged or unsynced, or if the segment has no room.
     ///
     /// # Errors
-    /// Those of [`sync`](Log::sync).
+    /// As [`sync`](Log::sync).
     pub fn mark(&mut self) -> Result<(), Error> {
         self.alive()?;
         let head = self.segment(self.head);
@@ -97,12 +101,12 @@ impl<D: Disk> Log<D> {
         self.sync_head()
     }
 
-    /// Commits, and notes on disk that all is durable, so that the next opening takes damage anywhere for
-    /// damage. Dropping a log instead forgets what is staged, and nothing else: damage to what the last sync
-    /// made durable may then pass for a torn tail.
+    /// Commits, writes the [durability marker](Log::mark) if the disk has room for it, and closes the log.
+    ///
+    /// Dropping the log instead discards staged changes and writes no marker.
     ///
     /// # Errors
-    /// Those of [`commit`](Log::commit).
+    /// As [`commit`](Log::commit).
     pub fn close(mut self) -> Result<(), Error> {
         self.commit()?;
         if self.unmarked {
@@ -185,8 +189,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Goes over to a segment that has been planned. All groups before are made durable first: the header
-    /// says so, which lets the next opening take any gap before it for damage.
+    /// Switches to a planned segment. Earlier groups are synced first, so recovery can treat a gap before its header as
+    /// corruption.
     fn enter(&mut self, sequence: u32) -> Result<(), Error> {
         if sequence == self.head {
             return Ok(());

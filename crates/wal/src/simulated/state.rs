@@ -116,7 +116,7 @@ impl State {
         self.operation()?;
         self.may_fail()?;
         if std::mem::take(&mut self.fail_next_rename) {
-            return Err(io::Error::other("a renaming that was told to fail"));
+            return Err(io::Error::other("injected rename failure"));
         }
         self.change(NameChange::Rename(from.to_owned(), to.to_owned()));
         Ok(())
@@ -134,7 +134,7 @@ impl State {
         self.operation()?;
         self.may_fail()?;
         if std::mem::take(&mut self.fail_next_directory_sync) {
-            return Err(io::Error::other("a directory sync that was told to fail"));
+            return Err(io::Error::other("injected directory sync failure"));
         }
         if !self.lie {
             self.pending_names.clear();
@@ -156,7 +156,7 @@ impl State {
         self.operation()?;
         self.writes += 1;
         if std::mem::take(&mut self.fail_next_write) {
-            return Err(io::Error::other("a write that was told to fail"));
+            return Err(io::Error::other("injected write failure"));
         }
         let length = self.length(id)?;
         let growth = (offset + bytes.len() as u64).saturating_sub(length);
@@ -193,7 +193,7 @@ impl State {
             for write in inode.pending.drain(..) {
                 apply(&mut inode.durable, write.offset, &write.bytes);
             }
-            return Err(io::Error::other("a sync that was told to fail"));
+            return Err(io::Error::other("injected sync failure"));
         }
         if !lies {
             for write in inode.pending.drain(..) {
@@ -286,7 +286,7 @@ impl State {
 
     fn operation(&mut self) -> io::Result<()> {
         if self.stop_after.is_some_and(|last| self.operations >= last) {
-            return Err(io::Error::other("the power is off"));
+            return Err(io::Error::other("injected power failure (`stop_after`)"));
         }
         self.operations += 1;
         Ok(())
@@ -364,7 +364,7 @@ fn keep(rng: &mut Rng, fates: CrashFates, tear: Tear, write: &Write) -> Vec<(usi
 }
 
 fn failed_by_chance() -> io::Error {
-    io::Error::other("an operation that failed by chance")
+    io::Error::other("injected random I/O failure")
 }
 
 fn apply(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
