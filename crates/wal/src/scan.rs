@@ -29,7 +29,12 @@ impl<'f, F: File> Window<'f, F> {
     pub(crate) fn bytes(&mut self, offset: u64, length: usize) -> io::Result<&[u8]> {
         let held = self.start..self.start + self.bytes.len() as u64;
         if !held.contains(&offset) || offset + length as u64 > held.end {
-            self.bytes.resize(length.max(self.chunk), 0);
+            let rest = self.file.len()?.saturating_sub(offset);
+            let size = rest.min(length.max(self.chunk) as u64) as usize;
+            if self.bytes.len() != size {
+                // Unlike `resize`, this is fast in unoptimised builds too.
+                self.bytes = vec![0; size];
+            }
             self.start = offset;
             let count = read_full(self.file, &mut self.bytes, offset)?;
             self.bytes.truncate(count);

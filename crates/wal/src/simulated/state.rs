@@ -370,7 +370,8 @@ fn failed_by_chance() -> io::Error {
 fn apply(file: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if file.len() < end {
-        file.resize(end, 0);
+        // Unlike `resize`, this is fast in unoptimised builds too.
+        file.append(&mut vec![0; end - file.len()]);
     }
     file[offset..end].copy_from_slice(bytes);
 }
