@@ -3,14 +3,14 @@ use std::time::Duration;
 use quorate_core::Outcome;
 use thiserror::Error;
 
-/// A field of a configuration is out of its range.
+/// A configuration value is out of range. Nothing was created or changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("{field} must be {range}")]
+#[error("invalid configuration, not applied: `{field}` must be {range}")]
 #[non_exhaustive]
 pub struct ConfigError {
-    /// The field.
+    /// The name of the field or argument.
     pub field: &'static str,
-    /// What it may be.
+    /// A human-readable description of the allowed values.
     pub range: &'static str,
 }
 
@@ -24,79 +24,82 @@ impl ConfigError {
     }
 }
 
-/// A call was refused before anything of it was done.
+/// A local policy rejected a call before it started.
 ///
-/// It must not be counted against whoever would have been called, and a retry is of use only after
-/// [`retry_after`](Self::retry_after), if at all.
+/// Do not count this as a server failure. Wait for [`retry_after`](Self::retry_after), if set, before retrying.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("refused: {reason}")]
+#[error("rejected before starting: {reason}{}", retry_advice(self.retry_after))]
 #[non_exhaustive]
 pub struct Rejected {
-    /// Who refused it, and why.
+    /// The reason for the rejection.
     pub reason: RejectedBy,
-    /// After how long it is worth asking again; `None` if that isn't known.
+    /// How long to wait before retrying, if known.
     pub retry_after: Option<Duration>,
 }
 
+fn retry_advice(after: Option<Duration>) -> String {
+    after.map(|after| format!("; retry after {after:?}")).unwrap_or_default()
+}
+
 impl Rejected {
-    /// A refusal, for gates of your own.
+    /// Creates a rejection, for a custom [`Gate`](crate::Gate).
     pub const fn new(reason: RejectedBy, retry_after: Option<Duration>) -> Self {
         Self { reason, retry_after }
     }
 
-    /// Always [`Outcome::NotDone`].
+    /// Returns [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }
 }
 
-/// Why a call was refused.
+/// The reason for a [`Rejected`] error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
 pub enum RejectedBy {
-    /// The breaker is open.
-    #[error("the breaker is open")]
+    /// The circuit breaker is open.
+    #[error("circuit breaker is open")]
     BreakerOpen,
-    /// The breaker is half-open, and as many probes as may be are under way.
-    #[error("the breaker is half-open and has its probes")]
+    /// The circuit breaker is half-open and has no free probe slot.
+    #[error("circuit breaker is half-open with no free probe slot; retry later")]
     BreakerProbing,
-    /// An operator holds the breaker open.
-    #[error("the breaker is held open")]
+    /// The circuit breaker was forced open.
+    #[error("circuit breaker is forced open; call `Breaker::reset` to close it")]
     BreakerForced,
-    /// The rate is used up for now.
-    #[error("the rate limit is reached")]
+    /// The rate limit is exceeded.
+    #[error("rate limit exceeded")]
     RateLimited,
-    /// More permits were asked for at once than the limit ever grants.
-    #[error("more than the burst was asked for at once")]
+    /// The request needs more permits than the burst size, so waiting does not help.
+    #[error("more permits requested than the burst size; request fewer or raise the burst")]
     AboveBurst,
-    /// The limiter keeps as many keys as it may, all of them in use.
-    #[error("the limiter has no room for another key")]
+    /// The keyed rate limiter has no free slot for this key.
+    #[error("rate limiter's key table is full; raise `keys` or use `KeyedLimiter::when_full`")]
     TooManyKeys,
-    /// As many calls are under way as the bulkhead, or the caller's part of it, lets in.
-    #[error("the bulkhead is full")]
+    /// The bulkhead has no permit available for this partition.
+    #[error("bulkhead is full; retry later or raise `BulkheadConfig::limit`")]
     BulkheadFull,
-    /// As many calls wait as may.
-    #[error("the queue is full")]
+    /// The wait queue is full.
+    #[error("wait queue is full; retry later")]
     QueueFull,
-    /// The call cannot be done before its deadline, or waited past it.
-    #[error("it is too late for the deadline")]
+    /// The call cannot meet its deadline, or exceeded the queue's time limit.
+    #[error("deadline or queue time limit cannot be met; allow more time or retry later")]
     TooLate,
-    /// As many calls are under way as the adaptive limit allows at this priority.
-    #[error("the concurrency limit is reached")]
+    /// The adaptive concurrency limit is reached.
+    #[error("adaptive concurrency limit reached; retry later")]
     ConcurrencyLimited,
-    /// The queue has been too slow for too long, and this call has waited longest.
-    #[error("the queue is too slow")]
+    /// CoDel shed the call because queueing delay stayed above its target.
+    #[error("load shed because queueing delay stayed above its target; retry later")]
     QueueSlow,
-    /// A call of a higher priority took its place, or its priority isn't served under this load.
-    #[error("the priority is too low under this load")]
+    /// A higher-priority call displaced this one, or its priority is being shed.
+    #[error("load shed in favour of higher-priority calls; retry later")]
     LowPriority,
-    /// The callee refuses so much that this call was refused here, by chance.
-    #[error("the callee refuses too much")]
+    /// Client-side throttling ([`Admission`](crate::Admission)) rejected the call at random.
+    #[error("throttled by the client because the server accepts too few calls; retry later")]
     Throttled,
-    /// The throttle keeps as many tenants as it may.
-    #[error("the throttle has no room for another tenant")]
+    /// The fair queue has no free slot for a new tenant.
+    #[error("fair queue's tenant table is full; retry later or raise `FairQueueConfig::tenants`")]
     TooManyTenants,
-    /// A gate of the application's own has refused it.
-    #[error("a gate of the application refused it")]
+    /// A custom [`Gate`](crate::Gate) rejected the call.
+    #[error("denied by a custom admission policy (`Gate`)")]
     OwnGate,
 }

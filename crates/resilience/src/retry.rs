@@ -1,4 +1,4 @@
-//! Whether to try again, and when.
+//! Retry policies.
 
 mod after;
 mod failure;
@@ -18,20 +18,26 @@ use self::pauses::Pausing;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 use crate::{Budget, Charge, ConfigError};
 
-/// How often a call is tried, and how far apart.
+/// Attempt limit and backoff settings for a [`RetryPolicy`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RetryConfig {
-    /// The most attempts, the first among them, at least 1. 3 by default. Layers multiply: three of them with 4 attempts
-    /// each make 64 calls of one, so retry in one layer, or share a budget.
+    /// Maximum attempts including the first, at least 1. Default: 3.
+    ///
+    /// Nested retries multiply: three layers of 4 attempts make 64 calls. Retry in one layer, or share a budget.
+    #[doc(alias("max_attempts", "max_retries"))]
     pub attempts: u32,
-    /// The first pause. 50 ms by default.
+    /// Initial backoff delay, before jitter. Default: 50 ms.
+    #[doc(alias("initial_backoff"))]
     pub first_pause: Duration,
-    /// The longest pause, at least the first. 5 s by default.
+    /// Maximum backoff delay, at least `first_pause`. A server's [`Hint`] can exceed it. Default: 5 s.
+    #[doc(alias("max_backoff"))]
     pub longest_pause: Duration,
-    /// How chance enters the pauses. [`Jitter::Full`] by default.
+    /// Jitter for [`Pauses::Doubling`]. Default: [`Jitter::Full`].
     pub jitter: Jitter,
-    /// How long the whole may take, attempts and pauses together, above zero. 30 s by default. A retry that couldn't
-    /// begin before that isn't waited for.
+    /// Time from the start of the call after which no retry is scheduled, above zero. Default: 30 s.
+    ///
+    /// It does not interrupt a running attempt; use [`Stages::timeout`](crate::Stages::timeout) for that. It also
+    /// applies under a longer timeout, so raise it if slow attempts should be retried.
     pub total: Duration,
 }
 
@@ -48,11 +54,11 @@ impl Default for RetryConfig {
 }
 
 impl RetryConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("attempts", "at least 1", self.attempts > 0),
@@ -62,14 +68,15 @@ impl RetryConfig {
     }
 }
 
-/// Decides on retries. It is shared by all calls of a kind; each call has an [`Attempts`] of its own.
+/// A retry policy with exponential backoff, jitter, server hints and an optional retry budget.
+///
+/// Pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one [`Attempts`] per call:
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::{Outcome, Rng, Time};
-/// use quorate_resilience::{Failure, NoRetry, RetryConfig, RetryPolicy};
+/// use quorate_resilience::{Failure, NoRetry, Outcome, RetryConfig, RetryPolicy, Rng, Time};
 ///
-/// let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("it is right");
+/// let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("valid config");
 /// let now = Time::from_millis(1);
 /// let mut attempts = policy.begin(now, Time::MAX, Rng::from_seed(7));
 /// let pause = attempts.retry(now, Failure::new(Outcome::NotDone)).expect("one more is allowed");
@@ -79,13 +86,14 @@ impl RetryConfig {
 ///
 /// # Guarantees
 ///
-/// - Only what was not done is tried again, or what may have been done and is [idempotent](Self::idempotent).
-/// - No pause ends after the deadline or the total: where it would, the call fails at once.
-/// - What the callee says of retrying is obeyed: how long to wait, or not to.
-/// - A call deposits once into the budget; each retry is charged when it is decided on, and after everything else has
-///   agreed to it.
-/// - Refusals by policies of one's own are final unless [that is wanted](Self::retrying_own_rejections): a limiter that is
-///   asked again at once is a limiter asked twice as often.
+/// - A failure is retried only if it had no effect, or if its outcome is unknown and the policy is
+///   [`idempotent`](Self::idempotent).
+/// - If a delay would reach the deadline or [`RetryConfig::total`], the call fails immediately.
+/// - A server's [`Hint`] to wait or stop is obeyed.
+/// - Each call credits the budget once. A retry is charged only after all other checks pass.
+/// - Local rejections are retried only with [`retrying_own_rejections`](Self::retrying_own_rejections), because that
+///   adds load to the limiter.
+#[doc(alias("retry", "retries"))]
 #[derive(Clone)]
 pub struct RetryPolicy {
     config: RetryConfig,
@@ -96,66 +104,68 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// A policy without a budget, for calls that aren't idempotent.
+    /// Creates a policy for non-idempotent calls. Add a budget with [`with_budget`](Self::with_budget) before using it
+    /// in a pipeline.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: RetryConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, pauses: Pauses::Doubling, budget: None, idempotent: false, own_rejections: false })
     }
 
-    /// Charges retries to `budget`: an `Arc` of a [`RetryBudget`](crate::RetryBudget), a
-    /// [`ThrottleBudget`](crate::ThrottleBudget) or a [`TokenBudget`](crate::TokenBudget).
+    /// Charges retries to `budget`: an `Arc` of a [`RetryBudget`](crate::RetryBudget),
+    /// [`ThrottleBudget`](crate::ThrottleBudget) or [`TokenBudget`](crate::TokenBudget).
     #[must_use]
     pub fn with_budget(mut self, budget: impl Into<Budget>) -> Self {
         self.budget = Some(budget.into());
         self
     }
 
-    /// Lets the pauses grow in another way than by doubling.
+    /// Sets the backoff strategy. The default is exponential.
+    #[doc(alias("with_backoff"))]
     #[must_use]
     pub fn with_pauses(mut self, pauses: Pauses) -> Self {
         self.pauses = pauses;
         self
     }
 
-    /// Its calls have the same effect however often they are made, so that an unknown outcome may be tried again.
+    /// Declares calls safe to repeat, so that failures with unknown outcome are retried.
     #[must_use]
     pub fn idempotent(mut self) -> Self {
         self.idempotent = true;
         self
     }
 
-    /// Tries again, too, what a breaker or a limiter of one's own has refused.
+    /// Also retries rejections by local policies, such as a circuit breaker or rate limiter.
     #[must_use]
     pub fn retrying_own_rejections(mut self) -> Self {
         self.own_rejections = true;
         self
     }
 
-    /// The configuration.
+    /// Returns the configuration.
     pub fn config(&self) -> &RetryConfig {
         &self.config
     }
 
-    /// The budget.
+    /// Returns the budget, if any.
     pub fn budget(&self) -> Option<&Budget> {
         self.budget.as_ref()
     }
 
-    /// How the pauses grow.
+    /// Returns the backoff strategy.
     pub fn pauses(&self) -> Pauses {
         self.pauses
     }
 
-    /// Whether its calls are idempotent.
+    /// Returns whether calls are declared idempotent.
     pub fn is_idempotent(&self) -> bool {
         self.idempotent
     }
 
-    /// A logical call begins, to end by `deadline`. `rng` makes its jitter, and should differ from call to call.
+    /// Starts a logical call and credits the budget. `rng` supplies jitter and should differ between calls.
     pub fn begin(&self, now: Time, deadline: Time, rng: Rng) -> Attempts<'_> {
         if let Some(budget) = &self.budget {
             budget.begin_call(now);
@@ -172,40 +182,40 @@ impl fmt::Debug for RetryPolicy {
     }
 }
 
-/// Why a call isn't tried again.
+/// The reason a failed call was not retried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
 pub enum NoRetry {
-    /// It was tried as often as it may be.
-    #[error("all attempts are used")]
+    /// [`RetryConfig::attempts`] is exhausted.
+    #[error("`RetryConfig::attempts` exhausted")]
     Attempts,
-    /// The pause would end after the deadline, or after the total.
-    #[error("there is no time left for another attempt")]
+    /// The backoff delay would reach the deadline or [`RetryConfig::total`].
+    #[error("no time for a retry within the deadline or `RetryConfig::total`")]
     Deadline,
-    /// The budget doesn't cover it.
-    #[error("the retry budget is used up")]
+    /// The retry budget is exhausted.
+    #[error("retry budget exhausted")]
     Budget,
-    /// It would fail the same way.
+    /// The failure was classified as permanent.
     #[error("the failure is permanent")]
     Permanent,
-    /// It may have been done, and to do it twice is not the same as once.
-    #[error("the call may have been done, and is not idempotent")]
+    /// The call may have taken effect and is not declared idempotent.
+    #[error("the call may have taken effect; mark it `idempotent()` if it is safe to repeat")]
     Unknown,
-    /// It was done.
-    #[error("the call was done")]
+    /// The call already took effect.
+    #[error("the call already took effect")]
     Done,
-    /// The callee said so.
-    #[error("the callee asks not to retry")]
+    /// The server asked not to retry ([`Hint::Stop`]).
+    #[error("the server asked not to retry")]
     Told,
-    /// A policy of one's own has refused it.
-    #[error("a policy of this end refused the call")]
+    /// A local policy rejected the call.
+    #[error("local rejections are retried only with `RetryPolicy::retrying_own_rejections`")]
     OwnRejection,
-    /// What it was made from can't be had again.
-    #[error("the request can be made only once")]
+    /// The request can be sent only once.
+    #[error("the request can be sent only once")]
     Once,
 }
 
-/// The attempts of one call.
+/// The retry state of one call, created by [`RetryPolicy::begin`].
 #[derive(Debug)]
 pub struct Attempts<'a> {
     policy: &'a RetryPolicy,
@@ -214,21 +224,21 @@ pub struct Attempts<'a> {
 }
 
 impl Attempts<'_> {
-    /// How many attempts were begun, the first among them.
+    /// Returns the number of attempts begun, including the first.
     pub fn made(&self) -> u32 {
         self.state.made
     }
 
-    /// When the call has to be over: the earlier of its deadline and the total.
+    /// Returns the cutoff for retries: the earlier of the deadline and the end of [`RetryConfig::total`].
     pub fn end(&self) -> Time {
         self.state.end
     }
 
-    /// An attempt has failed: how long to wait before the next, which then counts as begun.
+    /// Records a failed attempt and returns the delay before the next, which then counts as begun.
     ///
     /// # Errors
     ///
-    /// [`NoRetry`] says why there is none. Nothing was charged.
+    /// [`NoRetry`] says why to stop. No retry is charged to the budget.
     pub fn retry(&mut self, now: Time, failure: Failure) -> Result<Duration, NoRetry> {
         if let Some(budget) = &self.policy.budget {
             budget.attempt_failed(&failure);
@@ -237,7 +247,7 @@ impl Attempts<'_> {
         self.state.retry(self.policy, now, failure, || rng.clone())
     }
 
-    /// The call succeeded. Some budgets give back then what its last retry took.
+    /// Records success, which replenishes token-based budgets.
     pub fn succeeded(self) {
         if let Some(budget) = &self.policy.budget {
             budget.succeeded(self.state.charge);
@@ -245,7 +255,7 @@ impl Attempts<'_> {
     }
 }
 
-/// How far the attempts of a call are, for those who keep the policy themselves.
+/// Retry state that does not borrow its policy.
 #[derive(Clone, Debug)]
 pub(crate) struct RetryState {
     pub(crate) made: u32,
@@ -301,7 +311,7 @@ impl RetryState {
         Ok(pause)
     }
 
-    /// The call succeeded: tells all budgets, and the policy's what was taken from it.
+    /// Reports success to all budgets, passing the last charge to the retry policy's own.
     pub(crate) fn succeeded(&self, policy: Option<&RetryPolicy>, budgets: &[Budget]) {
         let own = policy.and_then(RetryPolicy::budget);
         for budget in budgets {

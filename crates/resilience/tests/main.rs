@@ -16,6 +16,7 @@ mod keeping_deadlines;
 mod known_faults;
 mod limit;
 mod lines;
+mod messages;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod nested;

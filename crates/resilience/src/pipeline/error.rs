@@ -8,7 +8,24 @@ use quorate_core::Outcome;
 use super::{Judge, Verdict};
 use crate::{Caller, Deadline, NoRetry, Rejected};
 
-/// A call through a pipeline failed.
+/// The error of a call through a [`Pipeline`](crate::Pipeline).
+///
+/// [`kind`](Self::kind) describes the last attempt, [`outcome`](Self::outcome) says whether any attempt may have taken
+/// effect, and [`not_retried`](Self::not_retried) says why retries stopped.
+///
+/// ```
+/// use std::sync::Arc;
+/// use quorate_resilience::{ManualClock, Outcome, Pipeline, Quota, RateLimiter, Stages};
+///
+/// let limiter = Arc::new(RateLimiter::new(Quota::per_second(2, 1)?));
+/// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new().limiter(limiter))?;
+/// let call = || pipeline.call_blocking(|_| Ok::<_, std::io::Error>(()), |_| {});
+/// call()?;
+/// let error = call().unwrap_err();
+/// assert_eq!(error.outcome(), Outcome::NotDone);
+/// assert_eq!(error.to_string(), "limiter: rejected before starting: rate limit exceeded; retry after 500ms");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CallError<E> {
     pub(super) kind: CallErrorKind<E>,
@@ -26,22 +43,22 @@ pub struct CallError<E> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum CallErrorKind<E> {
-    /// A gate of the pipeline refused it.
+    /// An admission policy or an expired deadline rejected the attempt.
     Rejected {
-        /// The stage.
+        /// The name of the rejecting stage, or `"deadline"`.
         stage: &'static str,
-        /// Why, and for how long.
+        /// The reason and the suggested retry delay.
         rejected: Rejected,
     },
-    /// It took too long, and was cut off.
+    /// The attempt timed out and was cancelled. It may have taken effect.
     TimedOut {
-        /// How long it was waited for.
+        /// How long the request had been running.
         after: Duration,
     },
-    /// The operation's own error.
+    /// The operation returned an error.
     Failed(E),
-    /// The operation answered, and the answer was judged a failure. Only fallbacks are told so; if one declines, the answer
-    /// is what the call returns.
+    /// An `Ok` response was classified as a failure. Only fallbacks see this; if one declines, the call returns the
+    /// response.
     BadAnswer,
 }
 
@@ -60,23 +77,23 @@ impl<E> CallError<E> {
         }
     }
 
-    /// The operation had failed before with this, if it had.
+    /// Attaches an earlier attempt's error.
     pub(super) fn after(self, earlier: Option<E>) -> Self {
         let is_last = matches!(self.kind, CallErrorKind::Failed(_));
         Self { earlier: earlier.filter(|_| !is_last), ..self }
     }
 
-    /// How the last attempt failed.
+    /// Returns how the last attempt failed.
     pub fn kind(&self) -> &CallErrorKind<E> {
         &self.kind
     }
 
-    /// The same, taken out.
+    /// Consumes the error and returns its [`kind`](Self::kind).
     pub fn into_kind(self) -> CallErrorKind<E> {
         self.kind
     }
 
-    /// The operation's own last error, if any attempt had one: also if a later one was refused, or cut off.
+    /// Returns the operation's most recent error, even if a later attempt was rejected or timed out.
     pub fn inner(&self) -> Option<&E> {
         match &self.kind {
             CallErrorKind::Failed(error) => Some(error),
@@ -84,7 +101,7 @@ impl<E> CallError<E> {
         }
     }
 
-    /// The same, taken out.
+    /// Consumes the error and returns its [`inner`](Self::inner) error.
     pub fn into_inner(self) -> Option<E> {
         match self.kind {
             CallErrorKind::Failed(error) => Some(error),
@@ -92,8 +109,7 @@ impl<E> CallError<E> {
         }
     }
 
-    /// What is known of the call as a whole: a refusal of the last attempt doesn't undo what an earlier one may have
-    /// done.
+    /// Returns whether the call took effect, over all attempts. An earlier unknown outcome survives a later rejection.
     pub fn outcome(&self) -> Outcome {
         match self.verdict {
             Verdict::Failure(failure) => failure.outcome(),
@@ -101,28 +117,30 @@ impl<E> CallError<E> {
         }
     }
 
-    /// How many attempts were begun.
+    /// Returns the number of attempts begun, including the first.
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
 
-    /// Why there was no other attempt; `None` if the pipeline has no retries, or the failure was an answer.
+    /// Returns why retries stopped.
+    ///
+    /// It is `None` if the call reached no retry stage, or the result was not classified as a failure.
     pub fn not_retried(&self) -> Option<NoRetry> {
         self.not_retried
     }
 
-    /// On whose behalf the call was made: whoever answers in its place does so for them.
+    /// Returns the call's tenant and priority, for use by a fallback.
     pub fn caller(&self) -> Caller {
         self.caller
     }
 
-    /// The deadline that the call was [told](crate::Call::until): whoever answers in its place has until then. What the stages
-    /// allowed it is used up by now, and not counted.
+    /// Returns the deadline set by [`Call::until`](crate::Call::until), for use by a fallback. Stage timeouts are not
+    /// included.
     pub fn deadline(&self) -> Deadline {
         self.deadline
     }
 
-    /// How a gate of the pipeline refused it, if one did.
+    /// Returns the rejection if the last attempt was rejected locally.
     pub fn rejected(&self) -> Option<Rejected> {
         match &self.kind {
             CallErrorKind::Rejected { rejected, .. } => Some(*rejected),
@@ -130,15 +148,18 @@ impl<E> CallError<E> {
         }
     }
 
-    /// How a pipeline around the one that says this should take it: as the last attempt was judged here, with what the callee
-    /// said of retrying, and with what is known of [the whole call](Self::outcome). A refusal here feeds no breaker there, and is
-    /// not tried again by default, unless an earlier attempt may have had an effect. [`ByCallError`] judges so.
+    /// Returns the classification for an enclosing pipeline, as used by [`ByCallError`].
+    ///
+    /// It combines the last attempt's classification and retry hint with the whole call's [`outcome`](Self::outcome). A
+    /// local rejection is not counted by outer breakers, or retried by default, unless an earlier attempt may have
+    /// taken effect.
     pub fn verdict(&self) -> Verdict {
         self.verdict
     }
 
-    /// The operation's own error, or the refusal, as an error. It begins the chain of sources that [`source`](Error::source)
-    /// can't follow for errors of every type.
+    /// Returns the operation's error or the rejection as a `dyn Error`.
+    ///
+    /// Use it to walk the cause chain, which [`source`](Error::source) exposes only for some error types.
     pub fn cause(&self) -> Option<&(dyn Error + 'static)>
     where
         E: Error + 'static,
@@ -150,16 +171,16 @@ impl<E> CallError<E> {
         }
     }
 
-    /// Whether it took too long: it was cut off, or the operation failed because it had no more time.
+    /// Returns whether the last attempt timed out, or failed because its deadline expired.
     pub fn is_timeout(&self) -> bool {
         matches!(self.verdict, Verdict::Failure(failure) if failure.is_timeout())
     }
 }
 
-/// Judges by what a pipeline inside says of its calls: for pipelines around pipelines.
+/// A result classifier for nested pipelines. It reuses the inner pipeline's [`CallError::verdict`].
 ///
-/// An answer is a success, also one that was judged a failure inside: where there are such, judge answers anew, and errors by
-/// their [verdict](CallError::verdict).
+/// Any `Ok` is a success, even one that the inner pipeline classified as a failure. If that matters, write a classifier
+/// that inspects responses and uses `verdict` for errors.
 ///
 /// ```
 /// use quorate_resilience::{
@@ -167,14 +188,14 @@ impl<E> CallError<E> {
 /// };
 /// use std::sync::Arc;
 ///
-/// let breaker = || Arc::new(Breaker::new(BreakerConfig::default()).expect("the defaults are right"));
+/// let breaker = || Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));
 /// let (outer, inner) = (breaker(), breaker());
 /// inner.force_open(SystemClock.now());
-/// let inside = Pipeline::new("inside", SystemClock, Stages::new().breaker(inner)).expect("it makes sense");
-/// let around = Pipeline::new("around", SystemClock, Stages::new().breaker(outer.clone())).expect("it makes sense");
+/// let inside = Pipeline::new("inside", SystemClock, Stages::new().breaker(inner)).expect("valid stages");
+/// let around = Pipeline::new("around", SystemClock, Stages::new().breaker(outer.clone())).expect("valid stages");
 /// let ask = |_| inside.call_blocking(|_| Ok::<_, std::io::Error>(()), |_| {});
 /// assert!(around.call_blocking_with(Default::default(), ask, ByCallError, |_| {}).is_err());
-/// assert_eq!(outer.counts(SystemClock.now()).failed, 0, "the callee has nothing to do with it");
+/// assert_eq!(outer.counts(SystemClock.now()).failed, 0, "local rejections are not counted");
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByCallError;
@@ -192,28 +213,33 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
             CallErrorKind::Rejected { stage, rejected } => write!(f, "{stage}: {rejected}")?,
-            CallErrorKind::TimedOut { after } => write!(f, "no answer within {after:?}")?,
+            CallErrorKind::TimedOut { after } => {
+                write!(f, "timed out after {after:?}; the call may have taken effect")?
+            }
             CallErrorKind::Failed(error) => write!(f, "{error}")?,
-            CallErrorKind::BadAnswer => write!(f, "the answer was judged a failure")?,
+            CallErrorKind::BadAnswer => write!(f, "the response was classified as a failure")?,
         }
         if let Some(earlier) = &self.earlier {
-            write!(f, ", after: {earlier}")?;
+            write!(f, "; earlier error: {earlier}")?;
+        }
+        if self.rejected().is_some() && self.outcome() == Outcome::Unknown {
+            f.write_str("; an earlier attempt may have taken effect")?;
         }
         match self.not_retried {
-            Some(reason) if self.attempts > 1 => write!(f, " (attempt {}; {reason})", self.attempts),
-            _ => Ok(()),
+            Some(reason) => write!(f, " (not retried after attempt {}: {reason})", self.attempts),
+            None => Ok(()),
         }
     }
 }
 
-/// Whatever can be shown is an error here, so that a pipeline can stand around services with boxed errors, and anywhere
-/// among the layers that box them.
+/// `E` need not implement `Error`, so boxed errors work. As a result, `source` continues the operation's cause chain
+/// only for `std::io::Error` and boxed `dyn Error`. For other types use [`CallError::cause`] or [`CallError::inner`].
 impl<E: fmt::Debug + fmt::Display + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match &self.kind {
             CallErrorKind::Rejected { rejected, .. } => Some(rejected),
             CallErrorKind::TimedOut { .. } | CallErrorKind::BadAnswer => None,
-            // It is displayed as this error itself, so what comes next is its own source, where it is known to have one.
+            // `Display` already shows the operation's error, so continue with its source.
             CallErrorKind::Failed(error) => {
                 let error: &dyn Any = error;
                 if let Some(boxed) = error.downcast_ref::<Box<dyn Error + Send + Sync>>() {

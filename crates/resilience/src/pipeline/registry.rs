@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::Pipeline;
 
-/// Pipelines to look up by name, so that they are put together, and changed, in one place.
+/// A bounded map of named pipelines, for building and reconfiguring them in one place.
 ///
 /// ```
 /// use quorate_resilience::{Pipeline, Registry, Stages, SystemClock};
@@ -14,7 +14,7 @@ use super::Pipeline;
 ///
 /// let registry = Registry::new(100);
 /// let stages = Stages::new().timeout(Duration::from_secs(1));
-/// registry.insert(Pipeline::new("users", SystemClock, stages).expect("it makes sense")).expect("there is room");
+/// registry.insert(Pipeline::new("users", SystemClock, stages).expect("valid stages")).expect("there is room");
 /// let users = registry.get("users").expect("it was put there");
 /// assert_eq!(users.stages(), ["timeout"]);
 /// ```
@@ -23,29 +23,29 @@ pub struct Registry<C> {
     pipelines: RwLock<BTreeMap<Box<str>, Arc<Pipeline<C>>>>,
 }
 
-/// A pipeline was not taken into a [`Registry`]; nothing was changed.
+/// A pipeline could not be added to a [`Registry`]. The registry is unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum RegistryError {
-    /// There is one of that name: [reconfigure](Pipeline::reconfigure) it, or remove it first.
-    #[error("a pipeline of that name is there")]
+    /// The name is in use. Use [`Pipeline::reconfigure`], or remove the existing pipeline first.
+    #[error("pipeline not registered: the name is in use; reconfigure or remove the existing pipeline")]
     NameTaken,
-    /// There are as many as there may be.
-    #[error("the registry has as many pipelines as it may have")]
+    /// The registry is at capacity.
+    #[error("pipeline not registered: the registry is full; remove a pipeline or use a larger capacity")]
     Full,
 }
 
 impl<C> Registry<C> {
-    /// An empty registry for at most so many pipelines.
+    /// Creates an empty registry for up to `most` pipelines.
     pub fn new(most: usize) -> Self {
         Self { most, pipelines: RwLock::default() }
     }
 
-    /// Takes a pipeline in, under its name.
+    /// Adds a pipeline under its name and returns a shared handle.
     ///
     /// # Errors
     ///
-    /// If the name is taken, or it is full.
+    /// [`RegistryError`] if the name is in use or the registry is full.
     pub fn insert(&self, pipeline: Pipeline<C>) -> Result<Arc<Pipeline<C>>, RegistryError> {
         let mut pipelines = self.pipelines.write().unwrap_or_else(PoisonError::into_inner);
         if pipelines.contains_key(&pipeline.name) {
@@ -59,17 +59,17 @@ impl<C> Registry<C> {
         Ok(pipeline)
     }
 
-    /// The pipeline of that name. Keep it rather than look it up for each call.
+    /// Looks up a pipeline. This takes a read lock, so keep the handle between calls.
     pub fn get(&self, name: &str) -> Option<Arc<Pipeline<C>>> {
         self.pipelines.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
     }
 
-    /// Takes it out. Whoever has it can go on with it.
+    /// Removes a pipeline. Existing handles keep working.
     pub fn remove(&self, name: &str) -> Option<Arc<Pipeline<C>>> {
         self.pipelines.write().unwrap_or_else(PoisonError::into_inner).remove(name)
     }
 
-    /// The names, in order.
+    /// Returns the names in sorted order.
     pub fn names(&self) -> Vec<Box<str>> {
         self.pipelines.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
     }

@@ -10,9 +10,24 @@ use crate::{
     Observer, RateLimiter, RetryPolicy, SharedThrottle, ShedLine, Timer,
 };
 
-/// What calls go through, outermost first, to make a [`Pipeline`](super::Pipeline) of.
+/// A builder for the policies of a [`Pipeline`](crate::Pipeline), listed outermost first.
 ///
-/// Pipelines can share breakers, limiters, budgets and all other policies, if [their clocks](crate::Clock::now) have one start.
+/// Stages before [`retry`](Self::retry) apply to the whole call, and those after it to each attempt. Stages after
+/// [`hedge`](Self::hedge) apply to each concurrent request. Pipelines can share policies if their clocks have the same
+/// origin; see [`Clock::now`](crate::Clock::now).
+///
+/// ```
+/// use std::{sync::Arc, time::Duration};
+/// use quorate_resilience::{Bulkhead, BulkheadConfig, Pipeline, Stages, SystemClock};
+///
+/// let stages = Stages::new()
+///     .timeout(Duration::from_secs(1)) // includes the wait for a permit
+///     .bulkhead_line(Arc::new(Bulkhead::new(BulkheadConfig::default())?));
+/// let database = Pipeline::new("database", SystemClock, stages)?;
+/// assert!(database.warnings().is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("PipelineBuilder"))]
 #[derive(Clone, Default)]
 pub struct Stages {
     pub(super) stages: Vec<Stage>,
@@ -35,104 +50,113 @@ pub(super) enum Limit {
 }
 
 impl Stages {
-    /// None yet.
+    /// Creates an empty list.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The calls have the same effect however often they are made: retries try again what may have been done, too. Without
-    /// it, hedges are refused, and so are retries that [take calls for idempotent](RetryPolicy::idempotent).
+    /// Declares calls safe to repeat, so that failures with unknown outcome are retried.
+    ///
+    /// It is required for hedging and for a policy built with [`RetryPolicy::idempotent`].
     #[must_use]
     pub fn idempotent(mut self) -> Self {
         self.idempotent = true;
         self
     }
 
-    /// Cuts off what takes longer: the whole call if it stands before the retries, each attempt if after them.
+    /// Adds a timeout: for the whole call if added before [`retry`](Self::retry), or for each attempt if after.
+    ///
+    /// It can cancel only an async operation that yields. On Tokio, it also does not fire while the operation exhausts
+    /// the task's cooperative budget on each poll, as a loop over an always-ready channel does. Such operations must
+    /// check [`CallContext::deadline`](crate::CallContext::deadline).
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with(Stage::Timeout(Limit::Fixed(timeout)))
     }
 
-    /// Cuts off what takes longer than others do.
+    /// Adds a timeout that follows observed latency.
     #[must_use]
     pub fn adaptive_timeout(self, timeout: Arc<AdaptiveTimeout>) -> Self {
         self.with(Stage::Timeout(Limit::Adaptive(timeout)))
     }
 
-    /// Tries again what fails: only what is known not to have been done, unless calls are [idempotent](Self::idempotent).
+    /// Adds retries. The policy must have a budget.
+    ///
+    /// Without [`idempotent`](Self::idempotent), only failures classified as not done are retried. The default
+    /// classifier reports none as such.
     #[must_use]
     pub fn retry(self, policy: RetryPolicy) -> Self {
         self.with(Stage::Retry(Arc::new(policy)))
     }
 
-    /// Calls a second time what takes long, and takes the first answer.
+    /// Adds hedged requests: slow calls are duplicated, and the first result that is not a failure wins.
     #[must_use]
     pub fn hedge(self, policy: Arc<HedgePolicy>) -> Self {
         self.with(Stage::Hedge(policy))
     }
 
-    /// Stops calls while they fail.
+    /// Adds a circuit breaker.
     #[must_use]
     pub fn breaker(self, breaker: Arc<Breaker>) -> Self {
         self.gate("breaker", breaker)
     }
 
-    /// Refuses calls above a rate.
+    /// Adds a rate limiter that rejects excess calls.
     #[must_use]
     pub fn limiter(self, limiter: Arc<RateLimiter>) -> Self {
         self.gate("limiter", limiter)
     }
 
-    /// Holds calls above a rate back, up to a patience.
+    /// Adds a rate limiter that delays excess calls. See [`PacedLimiter`] for the effect of cancellation.
     #[must_use]
     pub fn paced(self, limiter: PacedLimiter) -> Self {
         self.gate("paced", Arc::new(limiter))
     }
 
-    /// Refuses calls while as many are under way as may.
+    /// Adds a fixed concurrency limit that rejects excess calls.
     #[must_use]
     pub fn bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.gate("bulkhead", bulkhead)
     }
 
-    /// Lets calls wait while as many are under way as may.
+    /// Adds a fixed concurrency limit that queues excess calls.
     #[must_use]
     pub fn bulkhead_line(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.gate("bulkhead line", Arc::new(BulkheadLine::new(bulkhead)))
     }
 
-    /// Lets calls wait for their turn at a rate, fairly by tenant. The throttle must have the pipeline's clock.
+    /// Adds a rate limiter that queues calls fairly by tenant. It must use the pipeline's clock.
     #[must_use]
     pub fn throttle<C: Timer>(self, throttle: Arc<SharedThrottle<C>>) -> Self {
         self.gate("throttle", throttle)
     }
 
-    /// Lets so many calls run at once, and the others wait in a queue that sheds.
+    /// Adds a fixed concurrency limit with a load-shedding queue.
     #[must_use]
     pub fn shedding(self, line: Arc<ShedLine>) -> Self {
         self.gate("shedding", line)
     }
 
-    /// Holds calls back to the rate at which the callee lets one send.
+    /// Adds a rate limiter that adapts to the server's throttling responses.
     #[must_use]
     pub fn cubic(self, limiter: Arc<CubicLimiter>) -> Self {
         self.gate("cubic", limiter)
     }
 
-    /// Refuses calls while as many are under way as the callee does well with.
+    /// Adds an adaptive concurrency limit that rejects excess calls.
     #[must_use]
     pub fn adaptive_limiter<L: LimitLaw + Send + 'static>(self, limiter: Arc<AdaptiveLimiter<L>>) -> Self {
         self.gate("adaptive limiter", limiter)
     }
 
-    /// Whatever else decides whether a call may begin.
+    /// Adds any admission policy, such as a [`KeyedLimiter`](crate::KeyedLimiter) or a custom [`Gate`]. `name` appears
+    /// in errors and events.
     #[must_use]
     pub fn gate(self, name: &'static str, gate: Arc<dyn Gate>) -> Self {
         self.with(Stage::Gate { name, gate })
     }
 
-    /// Is told what happens.
+    /// Sets the event observer, replacing any previous one.
     #[must_use]
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observer = Some(observer);
@@ -162,74 +186,77 @@ impl fmt::Debug for Stages {
     }
 }
 
-/// Stages make no sense together.
+/// An invalid combination of [`Stages`]. Nothing was created or changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum StageError {
-    /// Layers of retries multiply.
-    #[error("there are two stages of retries; one is enough")]
+    /// There are two retry stages, which would multiply load.
+    #[error("the pipeline has two retry stages, which multiply load; remove one")]
     TwoRetries,
-    /// Layers of hedges multiply.
-    #[error("there are two stages of hedges; one is enough")]
+    /// There are two hedge stages, which would multiply load.
+    #[error("the pipeline has two hedge stages, which multiply load; remove one")]
     TwoHedges,
-    /// Every hedge would be retried by itself.
-    #[error("retries stand inside hedges; put them outside")]
+    /// The retry stage follows the hedge stage, so each hedge would be retried separately.
+    #[error("the retry stage is inside the hedge stage; call `Stages::retry` before `Stages::hedge`")]
     RetryInsideHedge,
-    /// Nothing would keep a callee that fails from getting as many times the load as there are attempts.
-    #[error("the retries have no budget; give them one")]
+    /// The retry policy has no budget, so retries could multiply the load on a failing server.
+    #[error("the retry policy has no retry budget; add one with `RetryPolicy::with_budget`")]
     RetryWithoutBudget,
-    /// The policy retries what may have been done, and the calls were not said to be idempotent.
-    #[error("the retries take calls for idempotent that were not said to be")]
+    /// The retry policy is marked idempotent, but the stages are not.
+    #[error(
+        "the retry policy assumes idempotent calls; add `Stages::idempotent()` if they are safe to repeat"
+    )]
     RetryNotIdempotent,
-    /// Hedges call twice on purpose.
-    #[error("hedges need calls that are idempotent")]
+    /// There is a hedge stage, but the stages are not marked idempotent.
+    #[error("hedging requires idempotent calls; add `Stages::idempotent()` if they are safe to repeat")]
     HedgeNotIdempotent,
-    /// A callee that becomes slow would get twice the load, and the breaker would count calls that were never asked for.
-    #[error("a breaker stands inside hedges without a budget; give them one")]
+    /// A circuit breaker follows a hedge stage with no budget. Hedges could double a slow server's load and skew the
+    /// counts.
+    #[error("a circuit breaker is inside a hedge stage with no budget; pass a budget to `HedgePolicy::new`")]
     BreakerInsideUnbudgetedHedge,
-    /// The timeout inside is never reached, or the one outside always first.
-    #[error("a timeout stands inside one that is not longer")]
+    /// An inner timeout is not shorter than an outer one.
+    #[error("an inner timeout cannot fire; make it shorter than the timeouts added before it")]
     TimeoutNeverReached,
-    /// A timeout of zero lets nothing pass.
-    #[error("a timeout is zero")]
+    /// A timeout is zero.
+    #[error("a timeout is zero, so no call could start; use a positive duration")]
     TimeoutZero,
-    /// Even the shortest first pause lasts as long as the timeout around the retries.
-    #[error("the calls are cut off before they would be retried")]
+    /// The shortest possible first backoff delay is not shorter than the overall timeout.
+    #[error("calls time out before the first retry; lower `RetryConfig::first_pause` or raise the timeout")]
     RetryNeverReached,
-    /// The hedges' earliest moment is after their timeout.
-    #[error("the calls are cut off before they would be hedged")]
+    /// The minimum hedge delay is not shorter than a timeout.
+    #[error("calls time out before the first hedge; lower `HedgeConfig::least` or raise the timeout")]
     HedgeNeverReached,
-    /// A call would pass the same gate twice, and take two of its places.
-    #[error("the same {0} stands in two places")]
+    /// The named stage reuses an earlier stage's policy instance, so a call would take two permits.
+    #[error("stage `{0}` uses the same policy instance as an earlier stage; remove one of them")]
     SameGateTwice(&'static str),
-    /// The requests can be made only once, and the stages make them again.
-    #[error("there are {0} around requests that can be made only once")]
+    /// A layer for non-repeatable requests was built on a pipeline with retries or hedges.
+    #[error("`PipelineLayer::once` cannot repeat requests, but the pipeline has {0}; remove that stage")]
     MadeOnce(&'static str),
-    /// There are more gates between two of call, retries and hedges than are provided for.
-    #[error("more than 6 gates stand side by side")]
+    /// More than six admission policies apply at one level: call, attempt or hedged request.
+    #[error("more than 6 admission policies apply at one level (call, attempt or hedge); remove some")]
     TooManyGates,
 }
 
-/// Stages that are doubtful together, though not wrong.
+/// A valid but probably unintended combination of [`Stages`]; see [`Pipeline::warnings`](crate::Pipeline::warnings).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum StageWarning {
-    /// It counts calls, not attempts: it sees one failure where there were several, and stops no retries.
-    #[error("a breaker stands outside the retries, and doesn't see the attempts")]
+    /// A circuit breaker precedes the retry stage. It counts calls instead of attempts and cannot stop retries.
+    #[error("a circuit breaker does not see individual attempts; add it after `Stages::retry`")]
     BreakerOutsideRetry,
-    /// Retries go past it.
-    #[error("a limiter stands outside the retries, and doesn't limit them")]
+    /// A rate limiter precedes the retry stage, so retries bypass it.
+    #[error("retries bypass a rate limiter; add it after `Stages::retry`")]
     LimiterOutsideRetry,
-    /// A callee that never answers is waited for for ever.
-    #[error("nothing limits how long a call takes")]
+    /// There is no timeout, so a call can hang.
+    #[error("calls have no timeout and may hang; add `Stages::timeout`")]
     NoTimeout,
-    /// One attempt may use up the time for all.
-    #[error("nothing limits how long an attempt takes")]
+    /// There is no per-attempt timeout, so one attempt can use the whole call's time.
+    #[error("attempts have no timeout of their own; add `Stages::timeout` after `Stages::retry`")]
     NoAttemptTimeout,
-    /// Together they make as many more calls as both cover: give them one.
-    #[error("the retries and the hedges have a budget each")]
+    /// Retries and hedges use separate budgets, so their extra load adds up.
+    #[error("retries and hedges have separate budgets, so their extra load adds up; share one budget")]
     TwoBudgets,
-    /// By chance it may be longer than the timeout around it.
-    #[error("the first pause may last as long as the timeout around the retries")]
+    /// The first backoff delay may outlast the overall timeout, depending on jitter.
+    #[error("the first backoff delay may outlast the overall timeout; lower `RetryConfig::first_pause`")]
     LongFirstPause,
 }
