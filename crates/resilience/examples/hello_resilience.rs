@@ -1,4 +1,4 @@
-//! Calls something that fails now and then: with a deadline, retries that a budget covers, and a breaker.
+//! Calls a flaky dependency with timeouts, budgeted retries and a circuit breaker.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use quorate_resilience::{
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let budget = Arc::new(RetryBudget::new(BudgetConfig::default())?);
     let stages = Stages::new()
-        .idempotent() // so that what may have been done is tried again
+        .idempotent() // also retry attempts whose outcome is unknown
         .timeout(Duration::from_secs(2))
         .retry(RetryPolicy::new(RetryConfig::default())?.with_budget(budget))
         .breaker(Arc::new(Breaker::new(BreakerConfig::default())?))
         .timeout(Duration::from_millis(500));
-    // A clock that goes on when it is told to; `SystemClock` and `std::thread::sleep` in real life.
+    // A mock clock skips the backoff delays. In production use `SystemClock` and `std::thread::sleep`.
     let clock = ManualClock::new();
     let users = Pipeline::new("users", clock.clone(), stages)?;
 

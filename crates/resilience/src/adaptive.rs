@@ -1,4 +1,4 @@
-//! Concurrency limits that find themselves.
+//! Adaptive concurrency limits.
 
 mod aimd;
 mod gradient;
@@ -21,43 +21,44 @@ pub use self::vegas::{Vegas, VegasConfig};
 use crate::sync::{AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold, try_hold};
 use crate::{Priority, Rate, Rejected, RejectedBy};
 
-/// Lets as many calls be under way as a callee, or this server, does well with, and finds that number from how calls end.
+/// An adaptive concurrency limiter: it adjusts the allowed number of in-flight calls from latency and drops.
 ///
-/// How, is the [`LimitLaw`]'s affair: [`Aimd`] and [`Vegas`] are those of TCP, [`Gradient`] is Netflix's, [`MinRtt`]
-/// Envoy's.
+/// A [`LimitLaw`] computes the limit: [`Aimd`] or [`Vegas`] (from TCP), [`Gradient`] (Netflix) or [`MinRtt`] (Envoy). A
+/// *drop* is a call that timed out or that the server rejected for overload. The last three algorithms need calls of
+/// similar cost; for mixed workloads use `Aimd`, or one limiter per kind of call.
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{AdaptiveLimiter, Aimd, AimdConfig};
+/// use quorate_resilience::{AdaptiveLimiter, Aimd, AimdConfig, Time};
 ///
-/// let law = Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("it is in range");
+/// let law = Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("valid config");
 /// let limiter = AdaptiveLimiter::new(law);
 /// let (now, later) = (Time::from_millis(0), Time::from_millis(10));
 /// let (one, two) = (limiter.acquire(now).expect("one"), limiter.acquire(now).expect("two"));
 /// assert!(limiter.acquire(now).is_err());
 /// one.success(later);
 /// two.success(later);
-/// assert!(limiter.limit() > 2, "both went well, so there may be more");
+/// assert!(limiter.limit() > 2, "successes raise the limit");
 /// ```
 ///
 /// # Guarantees
 ///
-/// - Never are more calls let in than the limit of that moment, across all threads: looking and taking are one step.
-/// - A permit that is dropped, or told to be ignored, teaches nothing: not for calls that were cancelled, or refused by
-///   something of one's own. Timeouts and a callee's refusals are drops, and none is lost: one that is told while another
-///   thread is telling counts when the next call ends.
-/// - A call during which the clock stood still, or went back, is no measurement.
-/// - It doesn't grow while the application, not the limit, is what holds it down.
-/// - A [`Priority`] below the highest is refused a share of the limit earlier, so that the highest finds room.
+/// - A call is admitted only while the in-flight count is below the current limit, across all threads.
+/// - A permit that is ignored or released without a result records no sample. Use that for cancelled or locally
+///   rejected calls.
+/// - Drops are not lost under contention; they are applied with the next sample.
+/// - A call during which the clock did not advance gives no latency sample.
+/// - With the built-in algorithms, the limit does not grow while less than half of it is used.
+/// - Lower [`Priority`] levels can fill only part of the limit, which leaves room for the highest.
 ///
 /// # Cost
 ///
-/// Taking is one compare-and-swap. Telling is one atomic subtraction, and the law's arithmetic under a lock that nobody
-/// waits for: a good result that finds it held is not sampled. No allocation.
+/// Acquiring is one compare-and-swap. Releasing is one atomic subtraction plus the algorithm's update under a try-lock;
+/// a success that finds the lock held is not sampled. Neither allocates.
+#[doc(alias("adaptive concurrency", "concurrency limit"))]
 pub struct AdaptiveLimiter<L> {
-    /// Calls under way (32 bits), and the limit (32 bits).
+    /// In-flight count (low 32 bits) and limit (high 32 bits).
     word: AtomicU64,
-    /// Drops that found the law held.
+    /// Drops deferred because the algorithm was locked.
     drops: AtomicU32,
     law: Mutex<L>,
     /// The share of the limit that each priority may fill.
@@ -65,7 +66,7 @@ pub struct AdaptiveLimiter<L> {
 }
 
 impl<L: LimitLaw> AdaptiveLimiter<L> {
-    /// A limiter with nothing under way. Priorities may fill 60, 80, 95 and 100 % of the limit.
+    /// Creates an idle limiter. The four priorities may fill 60, 80, 95 and 100 % of the limit.
     pub fn new(law: L) -> Self {
         Self {
             word: AtomicU64::new(u64::from(law.limit().max(1)) << LIMIT_SHIFT),
@@ -75,38 +76,40 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         }
     }
 
-    /// The share of the limit that each priority may fill, in the order of [`Priority::ALL`]. Each may have one call under
-    /// way whatever its share.
+    /// Sets the fraction of the limit that each priority may fill, in the order of [`Priority::ALL`].
+    ///
+    /// An idle limiter admits a call of any priority, whatever its share.
     #[must_use]
     pub fn with_shares(mut self, shares: [Rate; Priority::ALL.len()]) -> Self {
         self.shares = shares;
         self
     }
 
-    /// Asks for a call, at the highest priority.
+    /// Acquires a permit at the highest priority, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::ConcurrencyLimited`].
+    /// [`RejectedBy::ConcurrencyLimited`] if the limit is reached.
     pub fn acquire(&self, now: Time) -> Result<AdaptivePermit<L, &Self>, Rejected> {
         self.acquire_at(now, Priority::CriticalPlus)
     }
 
-    /// Asks for a call of a priority.
+    /// Acquires a permit at `priority`, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::ConcurrencyLimited`], or [`RejectedBy::LowPriority`] if a higher priority would have been let in.
+    /// [`RejectedBy::ConcurrencyLimited`] if the limit is reached, or [`RejectedBy::LowPriority`] if only this
+    /// priority's share is.
     pub fn acquire_at(&self, now: Time, priority: Priority) -> Result<AdaptivePermit<L, &Self>, Rejected> {
         let in_flight = self.take(priority)?;
         Ok(AdaptivePermit::new(self, now, in_flight))
     }
 
-    /// Asks for a call whose permit can be kept for as long as one likes.
+    /// Acquires a permit that holds an `Arc` instead of a borrow.
     ///
     /// # Errors
     ///
-    /// As [`acquire_at`](Self::acquire_at).
+    /// See [`acquire_at`](Self::acquire_at).
     pub fn acquire_owned(
         self: &Arc<Self>,
         now: Time,
@@ -116,17 +119,17 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         Ok(AdaptivePermit::new(self.clone(), now, in_flight))
     }
 
-    /// The limit now.
+    /// Returns the current concurrency limit.
     pub fn limit(&self) -> u32 {
         (self.word.load(Ordering::Relaxed) >> LIMIT_SHIFT) as u32
     }
 
-    /// How many calls are under way.
+    /// Returns the number of calls in flight.
     pub fn in_flight(&self) -> u32 {
         self.word.load(Ordering::Relaxed) as u32
     }
 
-    /// Looks at the law, or changes it: its limit holds from then on.
+    /// Inspects or modifies the algorithm under its lock, then applies its limit.
     pub fn with_law<T>(&self, look: impl FnOnce(&mut L) -> T) -> T {
         let mut law = hold(&self.law);
         let before = self.limit();
@@ -135,7 +138,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         seen
     }
 
-    /// How many were under way with the one that is let in.
+    /// Admits a call and returns the in-flight count including it.
     pub(crate) fn take(&self, priority: Priority) -> Result<u32, Rejected> {
         let share = self.shares[priority.level()];
         let mut lost = Lost::default();
@@ -159,7 +162,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         }
     }
 
-    /// A call under way has ended; the sample is what it teaches.
+    /// Releases a slot and records its sample, if any.
     pub(crate) fn end(&self, sample: Option<LimitSample>) {
         self.word.fetch_sub(1, Ordering::AcqRel);
         let Some(sample) = sample else { return };
@@ -179,7 +182,7 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
         self.publish(before, law.limit().max(1));
     }
 
-    /// Only whoever holds the law changes the limit.
+    /// Updates the limit. The caller must hold the algorithm's lock.
     fn publish(&self, before: u32, after: u32) {
         if before != after {
             let change = u64::from(after).wrapping_sub(u64::from(before)) << LIMIT_SHIFT;

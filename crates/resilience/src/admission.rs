@@ -1,4 +1,4 @@
-//! Refusing, at the caller, what the callee would refuse.
+//! Client-side admission control.
 
 mod gate;
 mod recent;
@@ -12,17 +12,15 @@ use self::recent::Recent;
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rate, Rejected, RejectedBy};
 
-/// Refuses calls by chance, the more the fewer of them the callee accepts: the client-side throttle of the SRE book,
-/// chapter 21, or, with [`AdmissionRule::SuccessRate`], Envoy's admission control.
+/// Client-side adaptive throttling: it rejects calls with a probability that rises as the server accepts fewer.
 ///
-/// A callee that refuses calls still pays for refusing them. This keeps them away from it, all but as many as show when
-/// it is well again.
+/// Rejecting calls costs a server work, so this stops them at the client and lets enough through to detect recovery. It
+/// implements chapter 21 of Google's SRE book, or Envoy's admission control with [`AdmissionRule::SuccessRate`].
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{Admission, AdmissionConfig};
+/// use quorate_resilience::{Admission, AdmissionConfig, Time};
 ///
-/// let admission = Admission::new(AdmissionConfig::default()).expect("the configuration is right");
+/// let admission = Admission::new(AdmissionConfig::default()).expect("valid config");
 /// let now = Time::from_millis(0);
 /// for _ in 0..100 {
 ///     admission.record(now, false);
@@ -32,56 +30,56 @@ use crate::{ConfigError, Rate, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - Calls that were refused here count as asked for, and never as refused by the callee, so that a caller that doesn't
-///   slow down is refused the more.
-/// - The chance never reaches one: something always gets through.
-/// - Time that goes back by up to the span counts as time that stands still; from farther back it begins anew.
+/// - Local rejections count as requests, so a client that does not slow down is throttled harder.
+/// - The rejection probability stays below one.
+/// - A clock step back of up to `span` counts as no elapsed time. A larger one clears the counts.
 ///
 /// # Cost
 ///
-/// 320 bytes, no locks: a decision is a few loads and an addition, a record two additions.
+/// 320 bytes and no locks. A decision is a few loads and atomic additions; a record is up to two additions.
+#[doc(alias("admission control", "adaptive throttling"))]
 pub struct Admission {
     config: AdmissionConfig,
     recent: Recent,
     draws: AtomicU64,
 }
 
-/// How an [`Admission`] decides.
+/// Configuration for [`Admission`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AdmissionConfig {
-    /// From what the chance follows.
+    /// Formula for the rejection probability. Default: [`AdmissionRule::Throttle`] at 200 %.
     pub rule: AdmissionRule,
-    /// How far it looks back, 1 s to an hour. 2 minutes by default. It looks back up to a sixteenth less.
+    /// Sliding window, 1 s to 1 hour. The effective window is up to 1/16 shorter. Default: 2 minutes.
     pub span: Duration,
-    /// Where chance comes from; `None`, the default, for a seed that nobody else has. Simulations give one.
+    /// RNG seed. Default: `None`, a random seed, so that processes do not synchronize. Set it in tests.
     pub seed: Option<u64>,
 }
 
-/// From what the chance of being refused follows.
+/// The formula for the rejection probability of an [`Admission`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AdmissionRule {
-    /// `(asked - K accepted) / (asked + 1)`.
+    /// The SRE book's formula: `(requests - K * accepts) / (requests + 1)`.
     Throttle {
-        /// How many calls are let through for one that is accepted, in percent, 100 to 10,000. 200 is the book's: more
-        /// wastes more of the callee, and sees sooner that it is well again.
+        /// `K` in percent, 100 to 10,000; the book uses 200. Higher values waste more server work but detect recovery
+        /// sooner.
         percent: u32,
     },
-    /// `((asked - accepted / threshold) / (asked + 1)) ^ (1 / aggression)`, and never above `most`.
+    /// Envoy's formula: `((requests - accepts / threshold) / (requests + 1)) ^ (1 / aggression)`, capped at `most`.
     SuccessRate {
-        /// The share of calls that should be accepted, above zero. 95 % is Envoy's.
+        /// Success rate below which rejection starts, above zero. Envoy uses 95 %.
         threshold: Rate,
-        /// How steeply it grows: 1 for evenly, 2 for by the root, and so on to 8.
+        /// Steepness, 1 to 8: 1 is linear, 2 is the square root, and so on.
         aggression: u8,
-        /// The highest chance, below 100 %. 80 % is Envoy's.
+        /// Maximum rejection probability, below 100 %. Envoy uses 80 %.
         most: Rate,
-        /// Below so many calls a second in the span, nothing is refused.
+        /// Average calls per second below which nothing is rejected.
         least_per_second: u32,
     },
 }
 
 impl AdmissionRule {
-    /// Envoy's, with its defaults, and nothing refused below 5 calls a second.
+    /// Returns Envoy's rule with its defaults and a minimum of 5 calls per second.
     pub const fn success_rate() -> Self {
         Self::SuccessRate {
             threshold: Rate::percent(95),
@@ -99,11 +97,11 @@ impl Default for AdmissionConfig {
 }
 
 impl AdmissionConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let (percent, threshold, aggression, most) = match self.rule {
             AdmissionRule::Throttle { percent } => (percent, Rate::ALL, 1, Rate::ZERO),
@@ -123,11 +121,11 @@ impl AdmissionConfig {
 }
 
 impl Admission {
-    /// One that refuses nothing yet.
+    /// Creates a throttle with no history.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: AdmissionConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -137,18 +135,19 @@ impl Admission {
         })
     }
 
-    /// Whether a call should be made. If so, [`record`](Self::record) how it ended; a refusal records itself.
+    /// Decides whether to send a call. If it is admitted, [`record`](Self::record) its result; rejections are recorded
+    /// automatically.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::Throttled`].
+    /// [`RejectedBy::Throttled`] if the call should not be sent.
     pub fn admit(&self, now: Time) -> Result<(), Rejected> {
         let (asked, accepted) = self.recent.counts(now);
         let chance = self.chance(asked, accepted);
         if chance == 0 {
             return Ok(());
         }
-        // Each draw is the first of a generator of its own, which takes no lock and is as good as any.
+        // Seeding a fresh generator from a counter avoids a lock.
         let mut rng = Rng::from_seed(self.draws.fetch_add(DRAW, Ordering::Relaxed));
         if rng.range(0..ONE) >= chance {
             return Ok(());
@@ -157,18 +156,21 @@ impl Admission {
         Err(Rejected::new(RejectedBy::Throttled, None))
     }
 
-    /// A call was made; whether the callee took it on. A call that failed for other reasons was accepted.
+    /// Records whether the server accepted a call.
+    ///
+    /// Under [`AdmissionRule::Throttle`], report failures unrelated to load as accepted.
     pub fn record(&self, now: Time, accepted: bool) {
         self.recent.add(now, accepted);
     }
 
-    /// The chance with which a call would be refused now.
+    /// Returns the current rejection probability.
+    #[doc(alias("rejection_probability"))]
     pub fn refusing(&self, now: Time) -> Rate {
         let (asked, accepted) = self.recent.counts(now);
         Rate::per_million(u32::try_from(self.chance(asked, accepted) * 1_000_000 / ONE).unwrap_or(0))
     }
 
-    /// In parts of [`ONE`].
+    /// The rejection probability, scaled by [`ONE`].
     fn chance(&self, asked: u64, accepted: u64) -> u64 {
         // What is above `accepted * up / down` is refused.
         let excess = |up: u64, down: u64| {
@@ -191,12 +193,12 @@ impl Admission {
     }
 }
 
-/// All, of a chance.
+/// Probability 1 in fixed point.
 const ONE: u64 = 1_000_000_000_000;
-/// Odd, so that all seeds come before any comes again.
+/// Odd, so the seed counter has full period.
 const DRAW: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The root of a part of [`ONE`], by bisection in integers, so that all platforms agree.
+/// Fixed-point root by integer bisection, so that all platforms agree.
 fn root(part: u64, degree: u8) -> u64 {
     let (mut low, mut high) = (0, ONE);
     while degree > 1 && low < high {

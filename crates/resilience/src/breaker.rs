@@ -28,18 +28,18 @@ pub use self::window::{Counts, Window};
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::{Clock, ConfigError, Rejected};
 
-/// Stops calls to something that fails, or answers slowly, and probes whether it has recovered (Nygard 2007).
+/// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for recovery.
 ///
-/// It decides; it doesn't call, wait or read a clock. Ask with [`acquire`](Self::acquire) before a call, and tell the
-/// [permit](BreakerPermit) how the call ended:
+/// Call [`acquire`](Self::acquire) before each call and report the result to the [`BreakerPermit`]. Or use
+/// [`call`](Self::call), or [`Stages::breaker`](crate::Stages::breaker) in a pipeline. Report only the server's faults
+/// as failures; otherwise one client's bad requests can open the circuit for all.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Window};
+/// use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Time, Window};
 ///
 /// let config = BreakerConfig { window: Window::Calls(4), minimum_calls: 4, ..BreakerConfig::default() };
-/// let breaker = Breaker::new(config).expect("the configuration is right");
+/// let breaker = Breaker::new(config).expect("valid config");
 /// let now = Time::from_millis(1);
 /// for _ in 0..4 {
 ///     breaker.acquire(now).expect("it is closed").failure(now);
@@ -51,32 +51,35 @@ use crate::{Clock, ConfigError, Rejected};
 ///
 /// # Guarantees
 ///
-/// - Half-open, at most [`probes`](BreakerConfig::probes) calls are under way, and after as many results the same rates
-///   as before decide: reopen, or close with an empty window. It reopens as soon as the results that are still to come
-///   can't change that. When probing has taken [`half_open_max`](BreakerConfig::half_open_max), the rates decide over what
-///   there is, and probes that are still under way have failed; where there is nothing, it begins again. The next call, or the
-///   next probe to end, settles that, and it holds from the moment at which the time was up, however much later that is.
-/// - A permit carries the epoch in which it was given. What it says after a transition changes nothing.
-/// - A permit that is dropped without a word is neither a success nor a failure; its place is free again.
-/// - A break is over at the nanosecond it ends at. Time that goes back counts as time that stands still; but if it goes
-///   back so far that a second more is left of a break than it ever lasted, the break is over; and probing begins again.
-/// - Each transition happens once, and is told once to the listener, by the thread that made it, with nothing held. They
-///   are numbered in the order in which they happened.
+/// - While half-open, at most [`BreakerConfig::probes`] calls are in flight. After that many results, the failure and
+///   slow-call thresholds decide whether to reopen or to close with an empty window. It reopens early if the remaining
+///   results cannot change the decision.
+/// - After [`BreakerConfig::half_open_max`], the probes made so far decide, and unfinished ones count as failed. With
+///   no probes, the half-open period restarts. The next call or probe result applies this decision, backdated to the
+///   end of the period.
+/// - A result for a permit acquired before a state transition is ignored.
+/// - A dropped permit counts as neither success nor failure and frees its probe slot.
+/// - The open period ends exactly at its end time. It also ends if the clock steps back to more than 1 s before its
+///   start; such a step restarts a half-open period.
+/// - Each transition happens once and has a sequence number. The thread that makes it calls the listener once, with no
+///   lock held.
 ///
 /// # Cost
 ///
-/// No locks, no allocation after construction, and memory that depends on the window's shape alone. Asking takes one
-/// load; telling takes one compare-and-swap in a window of time, and up to three in a window of calls (one if it ended as
-/// the call that it replaces, none for a good call while all are good). In a window of time a call that failed or was slow,
-/// the first good one of a slice, and every one while there are fewer than the minimum, also adds the window up, which
-/// reads four words a slice. No call depends on how many calls there were.
+/// No locks, and no allocation after construction. Memory depends only on the [`Window`]. While closed, acquiring is
+/// one load. Recording is one compare-and-swap in a time window, and up to three in a count window (none for a success
+/// in a window full of successes).
+///
+/// A time window is also summed, at four words per slice, for a failed or slow call, for the first success in a slice,
+/// and while it holds fewer than `minimum_calls`.
+#[doc(alias("circuit breaker", "circuit_breaker", "CircuitBreaker"))]
 pub struct Breaker {
     word: AtomicU64,
-    /// When the break, or the probing, ends. Written by whoever made the transition, before it is published.
+    /// End of the open or half-open period, written before the transition is published.
     until: AtomicU64,
-    /// How long it lasts in all, in nanoseconds, written with it.
+    /// Length of that period in nanoseconds.
     lasts: AtomicU64,
-    /// Breaks since it was last closed.
+    /// Open periods since the breaker last closed.
     attempts: AtomicU32,
     tally: Tally,
     tunables: Tunables,
@@ -85,31 +88,31 @@ pub struct Breaker {
 
 type Listener = Box<dyn Fn(BreakerEvent) + Send + Sync>;
 
-/// A transition of a breaker.
+/// A state transition of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BreakerEvent {
-    /// The state before it.
+    /// The previous state.
     pub from: BreakerState,
-    /// The state after it.
+    /// The new state.
     pub to: BreakerState,
-    /// When it happened.
+    /// When the transition took effect.
     pub at: Time,
-    /// When the new state ends by itself, for a break or a probing.
+    /// When the open or half-open period ends; `None` for other states.
     pub until: Option<Time>,
-    /// What the window, or the probes, had counted.
+    /// The window or probe counts at the transition.
     pub counts: Counts,
-    /// Which transition of this breaker it is, from 1; after half a thousand million it starts again at 0. Listeners are
-    /// told with nothing held, so two threads may tell of two transitions at once: this is their order.
+    /// Sequence number, starting at 1 and wrapping at 2^29. Use it to order events, because threads may call the
+    /// listener concurrently.
     pub sequence: u32,
 }
 
 impl Breaker {
-    /// A closed breaker.
+    /// Creates a closed circuit breaker.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: BreakerConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -123,40 +126,43 @@ impl Breaker {
         })
     }
 
-    /// Is told of every transition, on the thread that made it, after it was made. It may use the breaker.
+    /// Sets a listener that runs after each transition, on the thread that made it. It may use the breaker.
     #[must_use]
     pub fn with_listener(mut self, listener: impl Fn(BreakerEvent) + Send + Sync + 'static) -> Self {
         self.listener = Some(Box::new(listener));
         self
     }
 
-    /// Asks for a call.
+    /// Acquires a permit for one call, without waiting.
     ///
     /// # Errors
     ///
-    /// [`Rejected`] says after how long to ask again.
+    /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is open,
+    /// `retry_after` is the rest of the open period.
     #[inline]
     pub fn acquire(&self, now: Time) -> Result<BreakerPermit<&Self>, Rejected> {
         let word = self.admit(now)?;
         Ok(BreakerPermit::new(self, word.epoch(), now))
     }
 
-    /// Makes a call, if it is let through, and counts how it ends.
+    /// Runs `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a failure.
     ///
-    /// Over a window of calls, and unless slow calls are counted, the clock isn't read as long as the breaker is closed and
-    /// calls succeed. A call that panics counts as one that was never made.
+    /// Use [`acquire`](Self::acquire) if some errors are the caller's fault. A call that panics is not counted. With a
+    /// count window and no slow-call threshold, successful calls through a closed breaker do not read the clock.
     ///
     /// ```
     /// use quorate_resilience::{Breaker, BreakerConfig, SystemClock};
+    /// # fn fetch_user() -> std::io::Result<&'static str> { Ok("Ada") }
+    ///
     /// let breaker = Breaker::new(BreakerConfig::default())?;
-    /// let answer = breaker.call(&SystemClock, || std::fs::read_to_string("/proc/uptime"))?;
-    /// println!("{answer:?}");
+    /// let name = breaker.call(&SystemClock, fetch_user)??;
+    /// assert_eq!(name, "Ada");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if it wasn't made. What the call returned is inside.
+    /// [`Rejected`] if the call did not run. The inner `Result` is the call's own.
     #[inline]
     pub fn call<T, E>(
         &self,
@@ -192,17 +198,17 @@ impl Breaker {
         Ok(result)
     }
 
-    /// Asks for a call whose permit can be kept for as long as one likes.
+    /// Acquires a permit that holds an `Arc` instead of a borrow.
     ///
     /// # Errors
     ///
-    /// [`Rejected`] says after how long to ask again.
+    /// See [`acquire`](Self::acquire).
     pub fn acquire_owned(self: &Arc<Self>, now: Time) -> Result<BreakerPermit<Arc<Self>>, Rejected> {
         let word = self.admit(now)?;
         Ok(BreakerPermit::new(self.clone(), word.epoch(), now))
     }
 
-    /// Whether a call would be let through now. It takes nothing and changes nothing.
+    /// Returns whether a call would be admitted now, without changing any state.
     pub fn would_admit(&self, now: Time) -> bool {
         let word = self.load();
         match word.kind() {
@@ -217,8 +223,10 @@ impl Breaker {
         }
     }
 
-    /// What it does with calls now. A break that is over, with no call since, is still [`BreakerState::Open`]; probing that
-    /// is over is already what follows from it, unless a probe that is still under way ends well before the next call.
+    /// Returns the current state.
+    ///
+    /// An expired open period reads as [`BreakerState::Open`] until the next call. An expired half-open period reads as
+    /// the state its probes imply, although a probe that succeeds before the next call can still change that.
     pub fn state(&self, now: Time) -> BreakerState {
         let word = self.load();
         match word.kind() {
@@ -231,65 +239,66 @@ impl Breaker {
         }
     }
 
-    /// The counts of the window, or of the probes when half-open.
+    /// Returns the window's counts, or the probe counts while half-open.
     pub fn counts(&self, now: Time) -> Counts {
         let word = self.load();
         if word.kind() == Kind::HalfOpen { probe_counts(word) } else { self.tally.counts(word.epoch(), now) }
     }
 
-    /// The configuration as it is now.
+    /// Returns the configuration.
     pub fn config(&self) -> BreakerConfig {
         self.tunables.config()
     }
 
-    /// Changes everything but the window and the seed, at once and without forgetting anything: what is judged next is
-    /// judged by it, at the latest when the next call ends. A break under way ends when it was to end. For another window, make another breaker, and
-    /// [reconfigure](crate::Pipeline::reconfigure) whoever uses it.
+    /// Changes the configuration in place, keeping the state and counts.
+    ///
+    /// New thresholds apply no later than the next result. A running open period keeps its end time. To change the
+    /// window, create a new breaker and install it with [`Pipeline::reconfigure`](crate::Pipeline::reconfigure).
     ///
     /// # Errors
     ///
-    /// If a field is out of its range, or the window or the seed is another; then nothing is changed.
+    /// [`ConfigError`] if a field is out of range, or if `window` or `seed` differs. Nothing is changed.
     pub fn reconfigure(&self, config: &BreakerConfig) -> Result<(), ConfigError> {
         self.tunables.change(config)
     }
 
-    /// Refuses all calls until [`reset`](Self::reset).
+    /// Rejects all calls until [`reset`](Self::reset).
     pub fn force_open(&self, now: Time) {
         self.force(Kind::ForcedOpen, now);
     }
 
-    /// Lets all calls pass, uncounted, until [`reset`](Self::reset).
+    /// Admits all calls without counting them, until [`reset`](Self::reset).
     pub fn force_closed(&self, now: Time) {
         self.force(Kind::ForcedClosed, now);
     }
 
-    /// Lets all calls pass and counts them, until [`reset`](Self::reset).
+    /// Admits and counts all calls without opening, until [`reset`](Self::reset).
     pub fn metrics_only(&self, now: Time) {
         self.force(Kind::MetricsOnly, now);
     }
 
-    /// Closes it, with nothing counted.
+    /// Closes the breaker and clears its counts.
     pub fn reset(&self, now: Time) {
         self.force(Kind::Closed, now);
     }
 
-    /// As [`acquire`](Self::acquire), for those who keep the epoch themselves.
+    /// Like [`acquire`](Self::acquire), but returns the epoch instead of a permit.
     pub(crate) fn enter_epoch(&self, now: Time) -> Result<u32, Rejected> {
         self.admit(now).map(Word::epoch)
     }
 
-    /// A call that was let through in `epoch` has ended.
+    /// Records the result of a call admitted in `epoch`.
     #[inline]
     pub(crate) fn leave_epoch(&self, epoch: u32, began: Time, now: Time, failed: bool) {
         let slow = self.tunables.is_slow(now.as_nanos().saturating_sub(began.as_nanos()));
-        // What nearly all calls are, with nothing that they don't need: good ones, of which nothing follows.
+        // Fast path: a success that cannot cause a transition.
         let is_good = !failed && !slow && self.is_settled(Word::new(Kind::Closed, epoch));
         if !is_good || !self.tally.count_good(epoch, now) {
             self.end(epoch, began, now, Ending { failed, slow });
         }
     }
 
-    /// Whether it still is in this state, and nothing has changed that would have its counts judged anew.
+    /// Whether the state is still `word` and the configuration is unchanged.
     #[inline]
     fn is_settled(&self, word: Word) -> bool {
         self.load() == word && !self.tunables.has_changed()

@@ -1,4 +1,4 @@
-//! What retries and hedges are paid from.
+//! Budgets that limit retries and hedged requests.
 
 mod any;
 mod cubic;
@@ -18,19 +18,17 @@ use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Quota, RateLimiter};
 
-/// How many retries, and hedges, the calls of the recent past pay for.
+/// A retry budget: it limits retries and hedges to a percentage of recent calls, plus a small reserve.
 ///
-/// Each logical call deposits once, when it begins; each retry or hedge of it is charged when it is decided on, and not
-/// made if that isn't covered. So a callee that fails gets at most that share more load, however many callers retry, and
-/// however often each would like to. The budget of Finagle, in exact integers.
+/// Each logical call deposits once. Each retry or hedge withdraws, and is skipped if the balance is too low. This
+/// bounds the extra load on a failing server. It is Finagle's algorithm in integer arithmetic.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{BudgetConfig, RetryBudget};
+/// use quorate_resilience::{BudgetConfig, RetryBudget, Time};
 ///
 /// let config = BudgetConfig { percent: 20, reserve_per_second: 0, ..BudgetConfig::default() };
-/// let budget = RetryBudget::new(config).expect("the configuration is right");
+/// let budget = RetryBudget::new(config).expect("valid config");
 /// let now = Time::from_millis(1);
 /// (0..100).for_each(|_| budget.deposit(now));
 /// let retries = (0..100).filter(|_| budget.withdraw(now)).count();
@@ -39,14 +37,14 @@ use crate::{ConfigError, Quota, RateLimiter};
 ///
 /// # Guarantees
 ///
-/// - Withdrawals never exceed the share of the deposits of the last `span`, rounded down, and the reserve; across all
-///   threads, since covering and charging are one step.
-/// - What isn't used within `span` is gone, whoever notices it first, and nothing else is.
+/// - Across all threads, withdrawals do not exceed `percent` of the unexpired deposits, rounded down, plus the reserve.
+/// - Unused deposits expire after `span`.
 ///
 /// # Cost
 ///
-/// Under a kilobyte, no locks. A deposit is one atomic addition, a withdrawal one compare-and-swap, or two if it falls to the
-/// reserve. The first call of each sixteenth of the span notes where that began.
+/// Under 1 kB and no locks. A deposit is one atomic addition. A withdrawal is up to two compare-and-swaps. The first
+/// call in each 1/16 of the span also rotates the window.
+#[doc(alias("retry budget", "retry storm"))]
 pub struct RetryBudget {
     /// Millionths of a retry that a deposit pays for.
     worth: u64,
@@ -54,36 +52,36 @@ pub struct RetryBudget {
     slice: u64,
     /// All deposits ever, wrapping.
     deposits: AtomicU64,
-    /// All that was charged ever, or has expired, in millionths of a retry, wrapping: what it is behind `deposits` matters.
+    /// Total charged or expired, in millionths of a retry. It wraps; only its distance from the deposits matters.
     charged: AtomicU64,
     /// The newest slice that was seen.
     latest: AtomicU64,
     gone_back: GoneBack,
-    /// The deposits at the start of each slice, as `slice:32 deposits:32`, so that whoever finds the start of another slice
-    /// there knows. Twice as many as a span has, so that a start that is still needed isn't what a new one replaces.
+    /// Deposits at the start of each slice, tagged as `slice:32 deposits:32`. The ring covers two spans, so a new slice
+    /// does not overwrite one that is still needed.
     starts: [AtomicU64; STARTS],
     reserve: Option<RateLimiter>,
 }
 
-/// Fewer for loom, which would never be done with more.
+/// Smaller under loom, to bound the state space.
 const SLICES: u64 = if cfg!(quorate_loom) { 2 } else { 16 };
 const STARTS: usize = 2 * SLICES as usize;
-/// The number of the slice at the start of time: there were some before it, in which nothing was deposited.
+/// The slice number at time zero, offset so that earlier, empty slices exist.
 const FIRST: u64 = STARTS as u64 - 1;
 const RETRY: u64 = 1_000_000;
 const LOW: u64 = 0xffff_ffff;
-/// Slices that were skipped at once, above which the marks of the slices don't tell old from new any more.
+/// After skipping more slices than this, the 32-bit tags cannot be ordered.
 const FAR: u64 = 1 << 30;
 
-/// How large a [`RetryBudget`] is.
+/// Configuration for a [`RetryBudget`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BudgetConfig {
-    /// How many retries 100 calls pay for, at most 100,000. 20 by default.
+    /// Retries allowed per 100 calls, up to 100,000. Default: 20.
     pub percent: u32,
-    /// How long a deposit is good for, 1 s to 60 s. 10 s by default. It expires up to a sixteenth sooner.
+    /// Lifetime of a deposit, 1 s to 60 s. Deposits may expire up to 1/16 earlier. Default: 10 s.
     pub span: Duration,
-    /// How many retries a second are covered whatever the calls, at most 10,000, so that callers with few calls can retry
-    /// at all. 10 by default. Those of a whole `span` may be used at once.
+    /// Retries per second allowed regardless of traffic, up to 10,000, so that quiet clients can retry. A whole `span`
+    /// of reserve may be used at once. Default: 10.
     pub reserve_per_second: u32,
 }
 
@@ -94,11 +92,11 @@ impl Default for BudgetConfig {
 }
 
 impl BudgetConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let spans = Duration::from_secs(1)..=Duration::from_secs(60);
         ConfigError::first([
@@ -110,11 +108,11 @@ impl BudgetConfig {
 }
 
 impl RetryBudget {
-    /// A budget with its reserve and nothing else.
+    /// Creates a budget with a full reserve and no deposits.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: BudgetConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let span = u64::try_from(config.span.as_nanos()).unwrap_or(u64::MAX);
@@ -135,13 +133,13 @@ impl RetryBudget {
         })
     }
 
-    /// A logical call begins. Not for its retries and hedges.
+    /// Records the start of a logical call. Do not call this for its retries or hedges.
     pub fn deposit(&self, now: Time) {
         self.advance(now);
         self.deposits.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Charges a retry or a hedge that is about to be made; false if it isn't covered and must not be made.
+    /// Charges one retry or hedge. If this returns `false`, do not send it.
     #[must_use]
     pub fn withdraw(&self, now: Time) -> bool {
         let start = self.window_start(now);
@@ -160,7 +158,7 @@ impl RetryBudget {
         }
     }
 
-    /// How many retries are covered now.
+    /// Returns the number of retries available, including the reserve.
     pub fn balance(&self, now: Time) -> u64 {
         let start = self.window_start(now);
         let (_, covered) = self.covered(start, self.charged.load(Ordering::Acquire));
@@ -168,12 +166,11 @@ impl RetryBudget {
         covered / RETRY + reserve
     }
 
-    /// What all deposits have paid for, and how much of that is neither charged nor expired, given the deposits at the
-    /// start of the window.
+    /// Returns the total credit, and the part that is neither charged nor expired.
     fn covered(&self, start: u64, charged: u64) -> (u64, u64) {
         let deposits = self.deposits.load(Ordering::Acquire);
         let paid = deposits.wrapping_mul(self.worth);
-        // Those of the window: far fewer than 32 bits of them, or only so many count.
+        // Deposits in the window are counted modulo 2^32.
         let live = (deposits.wrapping_sub(start) & LOW).saturating_mul(self.worth);
         // Another thread may have charged deposits that this one hasn't seen: then nothing is left.
         let unspent = paid.wrapping_sub(charged);
@@ -191,16 +188,15 @@ impl RetryBudget {
                 return seen & LOW;
             }
             if newer > LOW / 2 {
-                // After years without a call several came at once, and one has noted an older start: nothing is covered.
+                // Threads raced after years of idleness and one stored an older start: treat the balance as zero.
                 return self.deposits.load(Ordering::Acquire) & LOW;
             }
-            // Somebody is at the start of a later slice, and about to say so.
+            // Another thread is about to publish a later slice.
             slice = self.begin(slice.max(first + newer), self.latest.load(Ordering::Acquire));
         }
     }
 
-    /// The slice of now. Time that goes back counts as time that stands still, and from farther back than a span it goes on
-    /// from there.
+    /// The current slice. The tolerance for clock steps is one span.
     fn advance(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Acquire);
         let begun = (latest - FIRST).wrapping_mul(self.slice);
@@ -212,9 +208,8 @@ impl RetryBudget {
         if slice <= latest { latest } else { self.begin(slice, latest) }
     }
 
-    /// Notes the deposits so far as the start of `slice`, and of those that were skipped, and then makes it the newest:
-    /// whoever sees that it is can rely on the starts, and whoever deposits in it does so after they were noted. Of
-    /// several that do this at once, the first to note a start has noted it.
+    /// Records the starting deposits of `slice` and any skipped slices, then publishes it as the latest. In this order,
+    /// threads that see the slice can rely on its start. The first writer wins a race.
     #[cold]
     fn begin(&self, slice: u64, latest: u64) -> u64 {
         let deposits = self.deposits.load(Ordering::Acquire) & LOW;
@@ -222,7 +217,7 @@ impl RetryBudget {
         for slice in slice - skipped.min(FIRST)..=slice {
             let (start, noted) = (&self.starts[slice as usize % STARTS], (slice & LOW) << 32 | deposits);
             let mut seen = start.load(Ordering::Acquire);
-            // As new as this one, or newer: by less than half of what the mark can tell.
+            // Stop at a tag that is equal or newer, in wrapping order.
             while skipped > FAR && seen >> 32 != slice & LOW
                 || (seen >> 32).wrapping_sub(slice) & LOW > LOW / 2
             {

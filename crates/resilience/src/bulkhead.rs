@@ -24,14 +24,12 @@ use self::waiters::Waiters;
 use crate::sync::{Apart, AtomicU32, AtomicU64, Lost, Mutex, Ordering, hold};
 use crate::{Caller, ConfigError, Rejected, RejectedBy};
 
-/// Lets so many calls be under way at once, so that what one callee, or one tenant, holds up is no more than that
-/// (Nygard 2007).
+/// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{Bulkhead, BulkheadConfig};
+/// use quorate_resilience::{Bulkhead, BulkheadConfig, Time};
 ///
-/// let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).expect("it is in range");
+/// let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).expect("valid config");
 /// let now = Time::from_millis(0);
 /// let permit = bulkhead.try_acquire(now).expect("there is room for one");
 /// assert!(bulkhead.try_acquire(now).is_err());
@@ -41,30 +39,29 @@ use crate::{Caller, ConfigError, Rejected, RejectedBy};
 ///
 /// # Partitions
 ///
-/// With [`weights`](BulkheadConfig::weights), each partition has a share of the limit, at least one permit, and a share of
-/// the queue, at least one place. What others don't use of the limit it may borrow. A partition that is refused although
-/// it is below its share is owed as many permits as it was refused: the next that come back are its own, lent to nobody,
-/// neither at once nor in turn, and it gets them though others wait. They are kept for
-/// [`reclaim`](BulkheadConfig::reclaim), or for longer if it is known to come back more slowly. Among those who wait, the
-/// partition that has least for its weight comes first, and within it whoever came first.
+/// [`BulkheadConfig::weights`] divides the limit and the wait queue among partitions. Each has a share of at least one
+/// permit and may borrow unused permits.
+///
+/// When a partition is rejected below its share, the next released permits are reserved for it, one per rejection, even
+/// if others are waiting. [`BulkheadConfig::reclaim`] sets how long. Among waiters, the partition with the fewest
+/// permits per weight goes first; each partition is FIFO.
 ///
 /// # Guarantees
 ///
-/// - Never are more permits out than the limit, across all threads and partitions; after a [`resize`](Self::resize) to
-///   less, none is given until enough came back.
-/// - A permit is given to whoever runs now: one that is granted to a waiter who then goes away passes to the next.
-/// - Nobody overtakes those of the same partition who wait, and none of another but who is owed.
-/// - No partition, whatever it asks for, keeps another from its share for longer than until permits come back.
-/// - The queue is bounded, and whoever waits past the deadline learns it with the next [`expire`](Self::expire), or by the
-///   timer of [`acquire`](Self::acquire).
+/// - No permit is granted beyond the limit, across threads and partitions, including after a [`resize`](Self::resize).
+/// - A permit granted to a cancelled waiter passes to the next waiter.
+/// - A call does not overtake waiters of its own partition. It overtakes others only to take a reserved permit.
+/// - With a non-zero `reclaim`, a borrower keeps a partition from its share only until permits are released.
+/// - The queue is bounded. Overdue waiters are rejected by the next [`expire`](Self::expire) or by the timer of
+///   [`acquire`](Self::acquire).
 ///
 /// # Cost
 ///
-/// Without waiters, taking is one compare-and-swap and giving back one atomic subtraction (with partitions two more
-/// additions); no lock. A mutex guards the queue, and is held only while somebody waits. Nothing is allocated but while
-/// the queue is longer than ever before.
+/// Without waiters, `try_acquire` is one compare-and-swap and releasing is one atomic subtraction. Partitions add two
+/// atomic operations. A mutex guards the queue, whose memory is reused.
+#[doc(alias("semaphore", "concurrency limit"))]
 pub struct Bulkhead {
-    /// Permits out (32 bits), the limit (31 bits), and whether anybody waits.
+    /// Permits in use (32 bits), the limit (31 bits) and a has-waiters flag.
     word: Apart<AtomicU64>,
     partitions: Box<[Partition]>,
     weights: u64,
@@ -75,9 +72,9 @@ pub struct Bulkhead {
 /// One tenant's part.
 struct Partition {
     weight: u32,
-    /// How many may wait.
+    /// Queue capacity.
     queue: usize,
-    /// How many do. Changed with the queue held.
+    /// Queue length, updated under the queue lock.
     waiting: AtomicU32,
     /// Permits out.
     out: AtomicU32,
@@ -97,11 +94,11 @@ fn out_of(word: u64) -> u32 {
 }
 
 impl Bulkhead {
-    /// A bulkhead with nothing under way.
+    /// Creates an idle bulkhead.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: BulkheadConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let weights = if config.weights.is_empty() { &[1][..] } else { &config.weights[..] };
@@ -125,21 +122,21 @@ impl Bulkhead {
         })
     }
 
-    /// Takes a permit of the first partition, or is refused at once.
+    /// Acquires a permit in partition 0, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::BulkheadFull`].
+    /// [`RejectedBy::BulkheadFull`] if none is available.
     #[inline]
     pub fn try_acquire(&self, now: Time) -> Result<BulkheadPermit<&Self>, Rejected> {
         self.try_acquire_in(now, 0)
     }
 
-    /// Takes a permit of a partition, or is refused at once. A partition that doesn't exist is the last.
+    /// Acquires a permit in `partition`, without waiting. An out-of-range index selects the last partition.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::BulkheadFull`].
+    /// [`RejectedBy::BulkheadFull`] if none is available.
     #[inline]
     pub fn try_acquire_in(&self, now: Time, partition: usize) -> Result<BulkheadPermit<&Self>, Rejected> {
         let partition = self.existing(partition);
@@ -147,12 +144,12 @@ impl Bulkhead {
         Ok(BulkheadPermit::new(self, partition))
     }
 
-    /// As [`try_acquire_in`](Self::try_acquire_in), for a permit that can be kept for as long as one likes: to the end of
-    /// a streamed body, which outlives the call.
+    /// Like [`try_acquire_in`](Self::try_acquire_in), but the permit holds an `Arc`, so it can live as long as a
+    /// streamed body.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::BulkheadFull`].
+    /// [`RejectedBy::BulkheadFull`] if none is available.
     pub fn try_acquire_owned(
         self: &Arc<Self>,
         now: Time,
@@ -163,22 +160,20 @@ impl Bulkhead {
         Ok(BulkheadPermit::new(self.clone(), partition))
     }
 
-    /// Takes a permit of a partition, now or in turn, but not after `deadline`.
-    ///
-    /// What is returned is a future; see there for who keeps the deadline.
+    /// Acquires a permit or joins the wait queue. The returned future has no timer; see [`Entering`].
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::TooLate`] if the deadline has passed, [`RejectedBy::QueueFull`] if as many wait as may.
+    /// [`RejectedBy::TooLate`] if the deadline has passed, or [`RejectedBy::QueueFull`].
     pub fn enter(&self, now: Time, partition: usize, deadline: Time) -> Result<Entering<&Self>, Rejected> {
         Entering::begin(self, now, self.existing(partition), deadline)
     }
 
-    /// As [`enter`](Self::enter), for a permit that can be kept for as long as one likes.
+    /// Like [`enter`](Self::enter), but the permit holds an `Arc` instead of a borrow.
     ///
     /// # Errors
     ///
-    /// As [`enter`](Self::enter).
+    /// See [`enter`](Self::enter).
     pub fn enter_owned(
         self: &Arc<Self>,
         now: Time,
@@ -188,8 +183,9 @@ impl Bulkhead {
         Entering::begin(self.clone(), now, self.existing(partition), deadline)
     }
 
-    /// Changes the limit, to 1 at least. More lets those in who wait; less takes nothing away, but gives nothing until
-    /// enough came back.
+    /// Sets the limit, clamped to 1 to 2^31 - 1.
+    ///
+    /// Raising it admits waiters. Lowering it revokes no permit, but grants none until usage is below the new limit.
     pub fn resize(&self, limit: u32) {
         let limit = limit.clamp(1, LIMIT_MAX);
         let mut word = self.word.load(Ordering::Relaxed);
@@ -205,9 +201,9 @@ impl Bulkhead {
         }
     }
 
-    /// Refuses those whose deadline has passed, and returns how many; and lets those in for whom a permit was held back
-    /// that another partition was owed and hasn't come for. Call it at [`deadline`](Self::deadline), or now and then; it is
-    /// also done whenever somebody begins to wait.
+    /// Rejects overdue waiters and returns their number. Also frees permits whose reservation has expired.
+    ///
+    /// Call it at [`deadline`](Self::deadline) or periodically. It also runs when a call joins the queue.
     pub fn expire(&self, now: Time) -> usize {
         if self.word.load(Ordering::Acquire) & WAITING == 0 {
             return 0;
@@ -218,7 +214,7 @@ impl Bulkhead {
             count += 1;
         }
         if count > 0 {
-            // Who was to look again for a permit that is held back may be gone: somebody else is to.
+            // The expired waiter may have held the timer for a reservation, so wake another.
             self.serve(Some(now));
         }
         self.forgive(now);
@@ -232,30 +228,29 @@ impl Bulkhead {
         Some(waker)
     }
 
-    /// No later than when the first of those who wait has waited too long, or may be let in because nobody is owed any
-    /// more.
+    /// Returns when [`expire`](Self::expire) is next needed, if at all.
     pub fn deadline(&self) -> Option<Time> {
         let deadline = hold(&self.waiters).deadline();
         let lapse = Some(self.lapse(Time::ZERO)).filter(|lapse| *lapse < Time::MAX);
         [deadline, lapse].into_iter().flatten().min()
     }
 
-    /// How many permits are out.
+    /// Returns the number of permits in use.
     pub fn in_use(&self) -> u32 {
         out_of(self.word.load(Ordering::Relaxed))
     }
 
-    /// How many wait.
+    /// Returns the number of queued calls.
     pub fn queued(&self) -> usize {
         hold(&self.waiters).len()
     }
 
-    /// How many permits there are.
+    /// Returns the current concurrency limit.
     pub fn limit(&self) -> u32 {
         limit_of(self.word.load(Ordering::Relaxed))
     }
 
-    /// A partition's share of the limit, 1 at least.
+    /// Returns a partition's share of the limit, at least 1.
     pub fn share(&self, partition: usize) -> u32 {
         self.share_of(self.existing(partition), self.limit())
     }
@@ -291,7 +286,7 @@ impl Bulkhead {
         if taken { Ok(()) } else { Err(Rejected::new(RejectedBy::BulkheadFull, None)) }
     }
 
-    /// One of all permits.
+    /// Takes a permit from the global count.
     #[inline]
     fn take_any(&self, overtaking: Overtaking) -> bool {
         let mut lost = Lost::default();
@@ -308,7 +303,7 @@ impl Bulkhead {
         }
     }
 
-    /// One for a partition: its own, or one that nobody else is owed.
+    /// Takes a permit for a partition, unless it is reserved for another.
     #[inline(never)]
     fn take_part(&self, now: Time, at: usize) -> bool {
         let partition = &self.partitions[at];
@@ -316,7 +311,7 @@ impl Bulkhead {
         let is_own = || partition.out.load(Ordering::Acquire) < self.share_of(at, self.limit());
         let own = is_own();
         let may = match (waiting, own) {
-            // The permits that were left free are for those who are owed; but not past their own who wait.
+            // Free permits are reserved ones. Take one, but do not overtake this partition's waiters.
             (true, true) => self.is_owed(at, now) && partition.waiting.load(Ordering::Acquire) == 0,
             (true, false) => false,
             (false, _) => !self.is_held_back(at, Some(now)),
@@ -324,7 +319,7 @@ impl Bulkhead {
         let overtaking = if waiting { Overtaking::Yes } else { Overtaking::No };
         if may && self.take_any(overtaking) {
             let out = partition.out.fetch_add(1, Ordering::AcqRel);
-            // Others of this partition may have been faster, and have taken what was its own.
+            // Concurrent calls may have used up the partition's share.
             if out < self.share_of(at, self.limit()) {
                 self.pay(at);
             } else if self.is_held_back_of(at, Some(now), self.free() + 1) {

@@ -1,6 +1,7 @@
 use crate::Priority;
 
-/// On whose behalf a call is made, and how much it matters. A pipeline's gates go by it, and hand it on with the call.
+/// The tenant and priority of a call. Admission policies use it, and the operation receives it in
+/// [`CallContext`](crate::CallContext).
 ///
 /// ```
 /// use quorate_resilience::{Caller, Priority};
@@ -11,30 +12,30 @@ use crate::Priority;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[non_exhaustive]
 pub struct Caller {
-    /// Which calls are shed first, by an [`AdaptiveLimiter`](crate::AdaptiveLimiter) or a [`ShedLine`](crate::ShedLine). The
-    /// highest by default.
+    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and [`ShedLine`](crate::ShedLine).
+    /// Default: the highest.
     pub priority: Priority,
-    /// Whose call it is: the key of a [`KeyedLimiter`](crate::KeyedLimiter), the partition of a
-    /// [`Bulkhead`](crate::Bulkhead). Zero by default.
+    /// Tenant ID: the key in a [`KeyedLimiter`](crate::KeyedLimiter) or [`SharedThrottle`](crate::SharedThrottle), and
+    /// the partition of a [`Bulkhead`](crate::Bulkhead). Default: 0.
     pub tenant: u64,
-    /// The [level](crate::Dagor::level) of a [`Dagor`](crate::Dagor); the lower, the more it matters. Zero by default.
+    /// The [`Dagor::level`](crate::Dagor::level). Lower values are more important. Default: 0.
     pub level: u16,
 }
 
 impl Caller {
-    /// The same with a priority.
+    /// Sets the priority.
     #[must_use]
     pub fn with_priority(self, priority: Priority) -> Self {
         Self { priority, ..self }
     }
 
-    /// The same for a tenant.
+    /// Sets the tenant ID.
     #[must_use]
     pub fn of_tenant(self, tenant: u64) -> Self {
         Self { tenant, ..self }
     }
 
-    /// The same at a level.
+    /// Sets the DAGOR level.
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
         Self { level, ..self }

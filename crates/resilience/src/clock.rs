@@ -1,4 +1,4 @@
-//! Where the time comes from, for whoever doesn't pass it along.
+//! Time sources and timers.
 
 mod coarse;
 mod manual;
@@ -22,24 +22,39 @@ pub use self::system::SystemClock;
 #[cfg(feature = "tokio")]
 pub use self::tokio::TokioClock;
 
-/// What says how late it is.
+/// A source of the current time.
 ///
-/// Decisions take the time as an argument; a clock is read only by those who call them, once for all that belongs
-/// together. A clock that stands still or goes back makes nothing wrong here: it counts as one that stands still.
+/// Policies take the time as an argument, so one reading can serve several decisions.
+///
+/// ```
+/// use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
+///
+/// let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
+/// limiter.check(SystemClock.now())?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Clock steps
+///
+/// Unless a policy documents otherwise, a reading up to 1 s behind the latest counts as no elapsed time. This lets
+/// threads with slightly different clocks share a policy. After a larger step back, the policy measures time onward
+/// from the new reading. A jump forward counts as elapsed time. One bad reading therefore costs at most one burst,
+/// window or open period.
 pub trait Clock: Send + Sync + 'static {
-    /// Now. All that share a gate, a budget or a deadline need clocks with one start, or each takes the other's moments for
-    /// time that has passed. [`SystemClock`] and those that runtimes and processors have say the same wherever they are
-    /// made; a [`ManualClock`] says the same as its clones.
+    /// Returns the current time.
+    ///
+    /// All users of a shared policy or deadline need clocks with the same origin, or the offset looks like elapsed
+    /// time. [`SystemClock`] and `TokioClock::new` share one per process. So do all `QuantaClock`s, and the clones of a
+    /// [`ManualClock`].
     fn now(&self) -> Time;
 }
 
-/// A clock that can also be waited for.
+/// A [`Clock`] that can sleep. Async pipelines need one, such as `TokioClock` (feature `tokio`).
 pub trait Timer: Clock {
-    /// The wait.
+    /// The future returned by [`sleep`](Self::sleep).
     type Sleep: Future<Output = ()> + Send;
 
-    /// Is over once this clock has gone on for so long from now. It may be over a little later, never sooner; dropping
-    /// it ends the wait.
+    /// Returns a future that completes after at least `duration` on this clock. Dropping it cancels the timer.
     fn sleep(&self, duration: Duration) -> Self::Sleep;
 }
 

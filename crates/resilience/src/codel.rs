@@ -4,30 +4,30 @@ use quorate_core::Time;
 
 use crate::ConfigError;
 
-/// Tells a queue that is always long from one that is long now and then, and how often to drop from the former: controlled
-/// delay (Nichols and Jacobson 2012; RFC 8289).
+/// CoDel (controlled delay; Nichols and Jacobson, 2012; RFC 8289): decides when to drop from a queue with persistent
+/// delay.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{Codel, CodelConfig};
+/// use quorate_resilience::{Codel, CodelConfig, Time};
 ///
-/// let mut codel = Codel::new(CodelConfig::default()).expect("the configuration is right");
+/// let mut codel = Codel::new(CodelConfig::default()).expect("valid config");
 /// let waited = Duration::from_millis(50);
 /// assert!(!codel.should_drop(Time::from_millis(0), waited), "it may be a burst");
 /// assert!(!codel.should_drop(Time::from_millis(99), waited));
-/// assert!(codel.should_drop(Time::from_millis(100), waited), "for a whole interval it wasn't");
+/// assert!(codel.should_drop(Time::from_millis(100), waited), "the delay lasted a full interval");
 /// ```
 ///
 /// # Guarantees
 ///
-/// - Nothing is dropped before waiting times have been at the target or above for a whole interval, without exception.
-/// - From then on drops come an interval over the root of their number apart, until a waiting time is below the target.
-/// - Time that goes back drops nothing, and delays the next drop by two intervals at most.
+/// - Nothing is dropped until queueing delay has stayed at or above `target` for a full `interval`.
+/// - Drops are then spaced by `interval / sqrt(count)` until a delay falls below `target`.
+/// - A clock step back causes no drop, and postpones the next one by at most two intervals.
+#[doc(alias("controlled delay", "AQM"))]
 #[derive(Clone, Debug)]
 pub struct Codel {
     config: CodelConfig,
-    /// When waiting times will have been too long for an interval.
+    /// When the delay will have been above target for a full interval.
     above_until: Option<Time>,
     dropping: bool,
     next_drop: Time,
@@ -35,12 +35,12 @@ pub struct Codel {
     last_count: u64,
 }
 
-/// What [`Codel`] aims for.
+/// Configuration for [`Codel`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CodelConfig {
-    /// The waiting time that is good enough, 1 us to the interval. 5 ms by default, a twentieth of the interval.
+    /// Acceptable queueing delay, 1 µs to `interval`. Default: 5 ms, or 5 % of the default interval.
     pub target: Duration,
-    /// How long a burst may last, up to an hour. 100 ms by default: about the longest usual time of a call.
+    /// Longest tolerated burst, up to 1 hour. Set it near the longest normal call latency. Default: 100 ms.
     pub interval: Duration,
 }
 
@@ -51,26 +51,26 @@ impl Default for CodelConfig {
 }
 
 impl CodelConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let targets = Duration::from_micros(1)..=self.interval;
         ConfigError::first([
             ("interval", "at most an hour", self.interval <= Duration::from_secs(3600)),
-            ("target", "1 us to the interval", targets.contains(&self.target)),
+            ("target", "1 us to `interval`", targets.contains(&self.target)),
         ])
     }
 }
 
 impl Codel {
-    /// For an empty queue.
+    /// Creates the state for an empty queue.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: CodelConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -83,10 +83,10 @@ impl Codel {
         })
     }
 
-    /// Whether what leaves the queue now, after so long in it, should be dropped. Ask again for what comes after it.
+    /// Returns whether to drop an item that waited for `sojourn`. Call it for each dequeued item.
     pub fn should_drop(&mut self, now: Time, sojourn: Duration) -> bool {
         if self.next_drop > now + self.config.interval * 2 && self.dropping {
-            // Time has gone back, maybe to before waiting times became long.
+            // The clock stepped back.
             self.next_drop = now + self.config.interval;
         }
         let above = self.is_above(now, sojourn);
@@ -103,7 +103,7 @@ impl Codel {
             return true;
         }
         self.dropping = true;
-        // Soon after it last stopped, it goes on at nearly the rate that was needed then.
+        // If dropping stopped recently, resume near the previous drop rate.
         let since = self.count.saturating_sub(self.last_count);
         let soon = now.since(self.next_drop) < self.config.interval * 16;
         self.count = if since > 1 && soon { since } else { 1 };
@@ -112,13 +112,13 @@ impl Codel {
         true
     }
 
-    /// The queue is empty.
+    /// Records that the queue is empty, which ends the dropping state.
     pub fn emptied(&mut self) {
         self.above_until = None;
         self.dropping = false;
     }
 
-    /// Whether it is dropping.
+    /// Returns whether the controller is in the dropping state.
     pub fn is_dropping(&self) -> bool {
         self.dropping
     }
@@ -128,8 +128,7 @@ impl Codel {
             self.above_until = None;
             return false;
         }
-        // While it is dropping, it has been above for an interval; and what is due far later than an interval from now was
-        // set before time went back.
+        // While dropping, the interval has already elapsed. A time far in the future predates a clock step.
         let latest = now + self.config.interval;
         let far = latest + self.config.interval;
         let until = match self.above_until {

@@ -3,69 +3,71 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// When something has to be over, by the clock of this process.
+/// The time by which a call must finish, on this process's clock.
 ///
-/// It is handed on with a call, so that nobody downstream works for a caller who has given up. Between processes it goes
-/// as what is [left](Self::left), in the header form of gRPC or any other, because their clocks don't compare; the time
-/// on the wire is lost to it, so leave some.
+/// Propagate it so that downstream services stop working for callers that gave up. Clocks of different processes are
+/// not comparable, so send the time [`left`](Self::left), for example as a `grpc-timeout` header. That ignores network
+/// delay, so leave a margin.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::Deadline;
+/// use quorate_resilience::{Deadline, Time};
 ///
 /// let now = Time::from_millis(1_000);
 /// let deadline = Deadline::after(now, Duration::from_millis(250));
 /// let header = deadline.to_grpc_timeout(now).expect("it ends");
 /// assert_eq!(header, "250000u");
 /// assert_eq!(Deadline::from_grpc_timeout(now, &header), Some(deadline));
-/// assert!(!deadline.leaves(now, Duration::from_millis(300)), "no use to begin what takes 300 ms");
+/// assert!(!deadline.leaves(now, Duration::from_millis(300)), "300 ms of work does not fit");
 /// ```
+#[doc(alias("deadline propagation", "grpc-timeout"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Deadline(Time);
 
 impl Deadline {
-    /// None.
+    /// No deadline.
     pub const NEVER: Self = Self(Time::MAX);
 
-    /// At `time`.
+    /// Creates a deadline at `time`.
     pub const fn at(time: Time) -> Self {
         Self(time)
     }
 
-    /// So long after `now`. A duration beyond the end of time is none.
+    /// Creates a deadline `duration` after `now`. Overflow gives [`NEVER`](Self::NEVER).
     pub fn after(now: Time, duration: Duration) -> Self {
         Self(now + duration)
     }
 
-    /// When.
+    /// Returns the expiry time.
     pub const fn time(self) -> Time {
         self.0
     }
 
-    /// Whether it has passed; exactly then it has.
+    /// Returns whether `now` is at or after the deadline.
     pub fn is_past(self, now: Time) -> bool {
         now >= self.0
     }
 
-    /// How long there is; `None` if there is no deadline, zero if it has passed.
+    /// Returns the remaining time: zero once expired, or `None` if there is no deadline.
+    #[doc(alias("remaining"))]
     pub fn left(self, now: Time) -> Option<Duration> {
         (self != Self::NEVER).then(|| self.0.since(now))
     }
 
-    /// Whether there is time for something that takes so long.
+    /// Returns whether work that starts now and lasts `takes` would finish before the deadline.
     pub fn leaves(self, now: Time, takes: Duration) -> bool {
         now + takes < self.0 || self == Self::NEVER
     }
 
-    /// The earlier of this and so long from now: a part can't outlast its whole.
+    /// Returns the earlier of this deadline and `now + duration`.
     #[must_use]
     pub fn within(self, now: Time, duration: Duration) -> Self {
         self.min(Self::after(now, duration))
     }
 
-    /// What is left as the value of a `grpc-timeout` header: at most eight digits and a unit, in the finest unit that
-    /// fits, rounded down. `None` if there is no deadline.
+    /// Formats the remaining time as a `grpc-timeout` value, or returns `None` if there is no deadline.
+    ///
+    /// It uses the finest unit that fits in eight digits and rounds down.
     pub fn to_grpc_timeout(self, now: Time) -> Option<String> {
         let nanos = self.left(now)?.as_nanos();
         let (value, unit) = GRPC_UNITS
@@ -76,7 +78,7 @@ impl Deadline {
         Some(format!("{value}{unit}"))
     }
 
-    /// The deadline that a `grpc-timeout` header sets; `None` if it is none of the form.
+    /// Parses a `grpc-timeout` value. Returns `None` if it is malformed.
     pub fn from_grpc_timeout(now: Time, header: &str) -> Option<Self> {
         let unit = header.chars().next_back()?;
         let digits = header.strip_suffix(unit)?;

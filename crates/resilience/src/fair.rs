@@ -5,13 +5,12 @@ use crate::heap::Heap;
 use crate::lists::{List, Lists};
 use crate::{ConfigError, Rejected, RejectedBy};
 
-/// A queue in which each tenant gets its share, however much the others put in: start-time fair queueing (Goyal, Vin and
-/// Cheng 1996).
+/// A weighted fair queue across tenants, using start-time fair queueing (Goyal, Vin and Cheng, 1996).
 ///
 /// ```
 /// use quorate_resilience::{FairQueue, FairQueueConfig};
 ///
-/// let mut queue = FairQueue::new(FairQueueConfig::default()).expect("the configuration is right");
+/// let mut queue = FairQueue::new(FairQueueConfig::default()).expect("valid config");
 /// for call in 0..3 {
 ///     queue.push(1, 1, call).expect("there is room");
 /// }
@@ -22,31 +21,30 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - Of two tenants who both always have something in the queue, over any stretch neither gets more cost per weight than
-///   the other by more than the largest cost per weight of each.
-/// - Whoever goes away and comes back is owed nothing and owes nothing for the time away; coming back at once gains
-///   nothing, as long as there is room to remember it.
-/// - Within a tenant it is first in, first out.
-/// - Tenants, entries for each and entries in all are bounded. A full tenant is refused while others aren't. A new tenant
-///   that finds the table full takes the place of the one that has no entries and owes least; only if all have entries is
-///   it refused.
+/// - For two continuously backlogged tenants, the served cost per weight differs by at most the sum of their largest
+///   entries' cost per weight.
+/// - An idle tenant earns no credit or debt. Leaving and rejoining gains nothing while the tenant stays in the table.
+/// - Each tenant's entries are FIFO.
+/// - Tenants, entries per tenant and total entries are bounded. Reaching the per-tenant limit rejects only that tenant.
+/// - If the tenant table is full, a new tenant evicts the idle one with the earliest virtual finish time. It is
+///   rejected if none is idle.
 ///
 /// # Cost
 ///
-/// A push or pop takes a logarithm of the number of tenants, and allocates only while the queue is larger than ever
-/// before. It is plain data, for one owner.
+/// Push and pop are O(log tenants). Entry memory is reused. There is no internal locking.
+#[doc(alias("fair queueing", "WFQ", "SFQ"))]
 pub struct FairQueue<T> {
     config: FairQueueConfig,
     index: BTreeMap<u64, u32>,
     tenants: Vec<Tenant>,
-    /// The tenants that have entries, by the start of their first entry, then by its coming.
+    /// Backlogged tenants, ordered by their first entry's virtual start time, then by arrival.
     firsts: Heap<(u128, u64)>,
-    /// The tenants that have none, by when what they got will have been paid for.
+    /// Idle tenants, ordered by virtual finish time.
     idle: Heap<u128>,
     entries: Lists<Entry<T>>,
     /// The start of what was popped last.
     virtual_time: u128,
-    /// The latest that any tenant will have paid.
+    /// The largest virtual finish time.
     paid_by: u128,
     pushed: u64,
     len: usize,
@@ -55,7 +53,7 @@ pub struct FairQueue<T> {
 struct Tenant {
     name: u64,
     weight: u32,
-    /// When, in virtual time, all that it put in will be paid for.
+    /// Virtual finish time of the tenant's last entry.
     finish: u128,
     entries: List,
 }
@@ -65,21 +63,21 @@ struct Entry<T> {
     tenant: u32,
     cost: u32,
     start: u128,
-    /// The virtual time when it was put in: it starts no sooner, whatever goes before it.
+    /// Virtual time at arrival, a lower bound for `start`.
     came: u128,
     /// Its cost over the weight.
     length: u128,
     number: u64,
 }
 
-/// How a [`FairQueue`] is bounded.
+/// Capacity limits for a [`FairQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FairQueueConfig {
-    /// How many tenants it keeps, 1 to 1,000,000. 1,024 by default.
+    /// Maximum tenants tracked, 1 to 1,000,000. Default: 1,024.
     pub tenants: usize,
-    /// How many entries each may have in it, 1 to 1,000,000. 64 by default.
+    /// Maximum entries per tenant, 1 to 1,000,000. Default: 64.
     pub entries_per_tenant: usize,
-    /// How many entries there may be in all, 1 to 10,000,000. 4,096 by default.
+    /// Maximum entries in total, 1 to 10,000,000. Default: 4,096.
     pub entries: usize,
 }
 
@@ -90,11 +88,11 @@ impl Default for FairQueueConfig {
 }
 
 impl FairQueueConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("tenants", "1 to 1,000,000", (1..=1_000_000).contains(&self.tenants)),
@@ -104,23 +102,23 @@ impl FairQueueConfig {
     }
 }
 
-/// What comes out of a [`FairQueue`].
+/// An entry returned by a [`FairQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FairEntry<T> {
-    /// Whose it is.
+    /// The tenant ID.
     pub tenant: u64,
-    /// What it costs.
+    /// The entry's cost.
     pub cost: u32,
-    /// What was put in.
+    /// The queued value.
     pub item: T,
 }
 
 impl<T> FairQueue<T> {
-    /// An empty queue.
+    /// Creates an empty queue.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: FairQueueConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -137,20 +135,20 @@ impl<T> FairQueue<T> {
         })
     }
 
-    /// Puts something in for a tenant, at a weight of 1. A cost of zero counts as one.
+    /// Enqueues an item with weight 1. A zero cost is treated as 1.
     ///
     /// # Errors
     ///
-    /// As [`push_weighted`](Self::push_weighted).
+    /// See [`push_weighted`](Self::push_weighted).
     pub fn push(&mut self, tenant: u64, cost: u32, item: T) -> Result<(), (T, Rejected)> {
         self.push_weighted(tenant, 1, cost, item)
     }
 
-    /// Puts something in for a tenant of a weight, which holds from here on. A weight or cost of zero counts as one.
+    /// Enqueues an item with the tenant's `weight`. A zero weight or cost is treated as 1.
     ///
     /// # Errors
     ///
-    /// It comes back, with [`RejectedBy::QueueFull`] if the tenant, or the queue, has as many entries as it may, or
+    /// Returns the item with [`RejectedBy::QueueFull`] if the tenant or queue is at capacity, or with
     /// [`RejectedBy::TooManyTenants`].
     pub fn push_weighted(
         &mut self,
@@ -162,7 +160,7 @@ impl<T> FairQueue<T> {
         self.put(tenant, weight, cost, item).map(drop)
     }
 
-    /// The same, and by what name to [take it out](Self::take_out) again.
+    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
     pub(crate) fn put(&mut self, tenant: u64, weight: u32, cost: u32, item: T) -> Result<u32, (T, Rejected)> {
         let at = match self.room_for(tenant) {
             Ok(at) => at,
@@ -186,26 +184,26 @@ impl<T> FairQueue<T> {
         Ok(self.entries.push(&mut known.entries, entry))
     }
 
-    /// What is next.
+    /// Removes and returns the next entry.
     pub fn pop(&mut self) -> Option<FairEntry<T>> {
         let Entry { item, tenant, cost, start, .. } = self.unlink(self.first()?)?;
         self.virtual_time = start;
-        // What it got is paid for, by itself: what follows keeps its place.
+        // The tenant's later entries keep their start times.
         self.place(tenant);
         if self.len == 0 {
-            // Nobody is there to be compared with.
+            // The queue is idle, so all tenants start level.
             self.virtual_time = self.paid_by;
         }
         Some(FairEntry { tenant: self.tenants[tenant as usize].name, cost, item })
     }
 
-    /// What is next, without taking it.
+    /// Returns the next entry without removing it.
     pub fn peek(&self) -> Option<FairEntry<&T>> {
         let Entry { item, tenant, cost, .. } = self.entries.get(self.first()?)?;
         Some(FairEntry { tenant: self.tenants[*tenant as usize].name, cost: *cost, item })
     }
 
-    /// Takes an entry out before its turn, as if it had never been put in: what its tenant put in after it moves up.
+    /// Cancels an entry and moves its tenant's later entries up.
     pub(crate) fn take_out(&mut self, entry: u32) -> Option<T> {
         self.entries.get(entry)?;
         let mut next = self.entries.after(entry);
@@ -226,22 +224,22 @@ impl<T> FairQueue<T> {
         self.firsts.first().and_then(|(_, tenant)| self.tenants[tenant as usize].entries.first())
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// How many tenants are remembered: those with entries, and as many of the others as there is room for.
+    /// Returns the number of tenants tracked, including idle ones.
     pub fn tenants(&self) -> usize {
         self.tenants.len()
     }
 
-    /// The place of a tenant that may put one more in.
+    /// Finds or allocates the tenant's slot, checking capacity.
     fn room_for(&mut self, tenant: u64) -> Result<u32, RejectedBy> {
         let known = self.index.get(&tenant).copied();
         let full = |at: u32| self.tenants[at as usize].entries.len() >= self.config.entries_per_tenant;
@@ -274,7 +272,7 @@ impl<T> FairQueue<T> {
         self.entries.remove(&mut self.tenants[tenant as usize].entries, entry)
     }
 
-    /// Puts a tenant where it belongs, by its first entry.
+    /// Repositions a tenant in the heaps.
     fn place(&mut self, tenant: u32) {
         let known = &self.tenants[tenant as usize];
         match known.entries.first().and_then(|first| self.entries.get(first)) {
@@ -287,7 +285,7 @@ impl<T> FairQueue<T> {
     }
 }
 
-/// So that a cost over a weight is no fraction, nearly.
+/// Fixed-point scale for cost divided by weight.
 const SCALE: u128 = 1 << 32;
 
 impl<T> fmt::Debug for FairQueue<T> {

@@ -6,23 +6,22 @@ use quorate_core::Time;
 
 use crate::onward::Onward;
 
-/// The last good answer, to give when there is no new one, for as long as it is worth giving.
+/// A cache of the last good response, with a maximum age, for use as a fallback.
 ///
-/// An answer for all callers: for one a key, keep it beside the key in a cache that is bounded.
+/// It holds one value for all callers. For per-key values, store one `LastGood` per key in a bounded cache. See
+/// [`Clock`](crate::Clock) for clock steps.
 ///
 /// ```
 /// use std::sync::Arc;
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::LastGood;
+/// use quorate_resilience::{LastGood, Time};
 ///
 /// let rates = LastGood::new(Duration::from_secs(60));
 /// rates.store(Time::from_millis(0), Arc::new(1.07));
 /// assert_eq!(rates.get(Time::from_millis(59_999)).as_deref(), Some(&1.07));
 /// assert_eq!(rates.get(Time::from_millis(60_000)), None, "too old to be of use");
 /// ```
-///
-/// Time that goes back by up to a second counts as time that stands still; from farther back it goes on from there.
+#[doc(alias("stale-if-error", "last known good"))]
 pub struct LastGood<T> {
     age_max: Duration,
     kept: Mutex<Kept<T>>,
@@ -35,12 +34,12 @@ struct Kept<T> {
 }
 
 impl<T> LastGood<T> {
-    /// Answers are given until they are `age_max` old.
+    /// Creates an empty cache whose value expires at `age_max`.
     pub fn new(age_max: Duration) -> Self {
         Self { age_max, kept: Mutex::new(Kept { time: Onward::default(), value: None }) }
     }
 
-    /// Keeps a good answer. One that was stored at a later moment stays.
+    /// Stores a value, unless the cached one has a later timestamp.
     pub fn store(&self, now: Time, value: Arc<T>) {
         let mut kept = self.lock();
         let moment = kept.time.go_on(now);
@@ -50,25 +49,25 @@ impl<T> LastGood<T> {
         kept.time.pass(now);
         let before = kept.value.replace((moment, value));
         drop(kept);
-        // What is replaced is dropped with nothing held: that may be anybody's code.
+        // Drop the old value outside the lock, because that runs user code.
         drop(before);
     }
 
-    /// The answer, unless there is none or it is too old.
+    /// Returns the value if there is one and it has not expired.
     pub fn get(&self, now: Time) -> Option<Arc<T>> {
         let mut kept = self.lock();
         let now = kept.time.pass(now);
         kept.value.as_ref().filter(|(at, _)| now.since(*at) < self.age_max).map(|(_, value)| value.clone())
     }
 
-    /// How old the answer is, whether or not that is too old.
+    /// Returns the value's age, even if it has expired.
     pub fn age(&self, now: Time) -> Option<Duration> {
         let mut kept = self.lock();
         let now = kept.time.pass(now);
         kept.value.as_ref().map(|(at, _)| now.since(*at))
     }
 
-    /// Forgets it.
+    /// Removes the value.
     pub fn clear(&self) {
         let before = self.lock().value.take();
         drop(before);

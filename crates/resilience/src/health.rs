@@ -1,4 +1,4 @@
-//! Which endpoints to use.
+//! Active health checks and outlier detection.
 
 mod asking;
 mod config;
@@ -17,101 +17,108 @@ pub use self::shared::{HealthDriver, SharedHealth};
 use crate::onward::Onward;
 use crate::{ConfigError, Rate};
 
-/// Judges endpoints by asking them, and by what calls to them do.
+/// Endpoint health from active health checks and passive outlier detection, as a sans-IO state machine.
 ///
-/// It decides; whoever drives it asks. A [`SharedHealth`] does that as a future; or take [`question`](Self::question)s until there are none, tell their
-/// [`answer`](Self::answer)s and the results of calls, come back at [`deadline`](Self::deadline), and publish the
-/// [`view`](Self::view) to a load balancer, through a [`readiness`](crate::readiness()).
+/// [`SharedHealth`] drives it for you. To drive it yourself:
+///
+/// 1. Call [`question`](Self::question) until it returns `None`, and run each health check.
+/// 2. Report check results with [`answer`](Self::answer) and call results with [`record`](Self::record).
+/// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::readiness()) channel.
+/// 4. Repeat at [`deadline`](Self::deadline).
 ///
 /// ```
-/// use quorate_core::{NodeId, Time};
-/// use quorate_resilience::{Health, HealthConfig, readiness};
+/// use quorate_resilience::{Health, HealthConfig, NodeId, Time, readiness};
 ///
-/// let mut health = Health::new(HealthConfig::default()).expect("the configuration is right");
+/// let mut health = Health::new(HealthConfig::default()).expect("valid config");
 /// let (publisher, mut balancer) = readiness(health.view(Time::ZERO));
 /// let now = Time::from_millis(1);
 /// assert!(health.insert(now, NodeId::new(7)));
-/// let question = health.question(now).expect("a new endpoint is asked at once");
+/// let question = health.question(now).expect("new endpoints are checked immediately");
 /// health.answer(now, question, true);
 /// publisher.publish(health.view(now));
-/// let view = balancer.take_change().expect("there is news");
+/// let view = balancer.take_change().expect("the view changed");
 /// assert!(view.endpoints[0].is_usable);
 /// ```
 ///
 /// # Guarantees
 ///
-/// - It takes [`rise`](CheckConfig::rise) good answers in a row to become well, [`fall`](CheckConfig::fall) bad or missing
-///   ones to become unwell. The first answer of all decides alone; before it, an endpoint isn't used.
-/// - At most [`ejected_max`](OutlierConfig::ejected_max) of the endpoints, but one of several, are ejected at a time.
-/// - When fewer than [`panic_below`](HealthConfig::panic_below) of those that were judged are usable, all are used: no
-///   judgement takes everything away. Nor is anybody kept waiting where none was judged yet.
-/// - An answer to a question that is no longer open changes nothing.
-/// - Time that goes back by up to a second counts as time that stands still. From farther back it goes on from there.
+/// - The first check sets an endpoint's health. Until then it is unusable, except in panic mode.
+/// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`] consecutive
+///   failures or timeouts.
+/// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`].
+/// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`] of the
+///   checked endpoints are usable, or none has been checked.
+/// - Late and duplicate check results are ignored.
+///
+/// Panic mode marks even a sole, dead endpoint as usable. To report a dependency's health in a readiness probe, set
+/// `panic_below` to [`Rate::ZERO`]. See [`Clock`](crate::Clock) for clock steps.
 ///
 /// # Cost
 ///
-/// A question, an answer or the result of a call takes a logarithm of the number of endpoints; a view, and a look at the
-/// rates, are proportional to it. Plain data, for one owner.
+/// Checks and results are O(log endpoints). Building a view or evaluating rates visits all endpoints. There is no
+/// internal locking.
+#[doc(alias("health check", "outlier detection", "slow start"))]
 pub struct Health {
     config: HealthConfig,
     endpoints: BTreeMap<NodeId, Endpoint>,
-    /// When each endpoint is to be asked that isn't being asked.
+    /// Next check time of each endpoint with no check in progress.
     asks: BTreeSet<(Time, NodeId)>,
-    /// When answers, and the ends of ejections, are due.
+    /// Check timeouts and ejection ends.
     dues: BTreeSet<(Time, NodeId)>,
     ejected: usize,
     questions: u64,
     look_at: Option<Time>,
-    /// Until when some endpoint's weight grows, and when it was last looked at.
+    /// When the last slow start ends; `stepped` is its latest published step.
     slow_until: Time,
     stepped: Time,
-    /// Whether a view may be another than when it was last [asked](Self::take_news).
+    /// Whether the view may have changed since [`take_news`](Self::take_news).
     has_news: bool,
     time: Onward,
     rng: Rng,
 }
 
-/// A question to be asked of an endpoint.
+/// A health check that is due. Pass it to [`Health::answer`] with the result.
+#[doc(alias("health probe"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[must_use = "an endpoint that isn't asked counts as not answering"]
+#[must_use = "a health check without a result counts as failed"]
 pub struct HealthQuestion {
-    /// Whom to ask.
+    /// The endpoint to check.
     pub node: NodeId,
-    /// When it is too late for the answer.
+    /// When the check times out.
     pub deadline: Time,
     number: u64,
 }
 
-/// Which endpoints to use now, in the order of their nodes.
+/// A snapshot of endpoint health for a load balancer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct HealthView {
-    /// All of them.
+    /// All endpoints, sorted by node ID.
     pub endpoints: Vec<EndpointView>,
-    /// Whether so few are usable that all are used.
+    /// Whether panic mode has marked all endpoints usable; see [`HealthConfig::panic_below`].
     pub is_panicking: bool,
 }
 
-/// What to do with an endpoint now.
+/// One endpoint in a [`HealthView`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct EndpointView {
-    /// Which it is.
+    /// The endpoint's ID.
     pub node: NodeId,
-    /// Whether it gets calls.
+    /// Whether to route calls to it. In panic mode this is true even for unhealthy endpoints.
     pub is_usable: bool,
-    /// Whether it is ejected, for what calls to it did.
+    /// Whether outlier detection has ejected it.
     pub is_ejected: bool,
-    /// How much of its usual share it gets.
+    /// The fraction of its normal traffic to send, reduced during slow start.
     pub weight: Rate,
 }
 
 impl Health {
-    /// Without endpoints.
+    /// Creates a tracker with no endpoints.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: HealthConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -130,7 +137,7 @@ impl Health {
         })
     }
 
-    /// An endpoint is there; one that was already stays as it is. False if there are as many as may be.
+    /// Adds an endpoint unless it is already present. Returns `false` if that would exceed `endpoints_max`.
     pub fn insert(&mut self, now: Time, node: NodeId) -> bool {
         let now = self.advance(now);
         if self.endpoints.contains_key(&node) {
@@ -147,9 +154,9 @@ impl Health {
         true
     }
 
-    /// An endpoint is gone.
+    /// Removes an endpoint.
     pub fn remove(&mut self, node: NodeId) {
-        // It is well now, and not asked, so that nothing is noted of it.
+        // Clear the ejection and pending check first, to update the indexes.
         self.change(node, |endpoint| (endpoint.ejected_until, endpoint.open) = (None, None));
         if let Some(endpoint) = self.endpoints.remove(&node) {
             self.has_news = true;
@@ -157,7 +164,8 @@ impl Health {
         }
     }
 
-    /// The next endpoint to be asked.
+    /// Starts and returns the next health check that is due, if any.
+    #[doc(alias("next_check"))]
     pub fn question(&mut self, now: Time) -> Option<HealthQuestion> {
         let now = self.advance(now);
         let checks = self.config.checks?;
@@ -173,7 +181,7 @@ impl Health {
         Some(HealthQuestion { node, deadline: told, number })
     }
 
-    /// Whether an endpoint that was asked says that it is well.
+    /// Records whether a health check passed.
     pub fn answer(&mut self, now: Time, question: HealthQuestion, good: bool) {
         let now = self.advance(now);
         let Some(checks) = self.config.checks else { return };
@@ -184,7 +192,7 @@ impl Health {
         });
     }
 
-    /// A call to an endpoint has ended. Leave out what was cancelled, or refused before it was sent.
+    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls.
     pub fn record(&mut self, now: Time, node: NodeId, good: bool) {
         let now = self.time.moment(now);
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
@@ -201,8 +209,9 @@ impl Health {
         }
     }
 
-    /// When something will next be due: a question, the end of a wait for an answer or of an ejection, a look at the
-    /// rates, or a weight that has grown by a tenth; `None` without endpoints.
+    /// Returns when the next check, timeout, readmission, rate evaluation or slow-start step is due.
+    ///
+    /// Returns `None` if there are no endpoints.
     pub fn deadline(&self) -> Option<Time> {
         if self.endpoints.is_empty() {
             return None;
@@ -215,14 +224,14 @@ impl Health {
         first.map(|at| self.time.read(at))
     }
 
-    /// Which endpoints to use now.
+    /// Returns a snapshot of all endpoints.
     pub fn view(&mut self, now: Time) -> HealthView {
         let now = self.advance(now);
         let judged = self.endpoints.values().filter(|endpoint| endpoint.standing != Standing::Unproven);
         let (usable, judged) = judged.fold((0, 0), |(usable, judged), endpoint| {
             (usable + u64::from(endpoint.is_usable()), judged + 1)
         });
-        // Those who join others wait for their first answer; where none was judged, there are no others.
+        // Unchecked endpoints are not counted. If all are unchecked, panic mode applies.
         let least = self.config.panic_below;
         let is_panicking =
             least > Rate::ZERO && !self.endpoints.is_empty() && !least.is_reached(usable, judged);
@@ -235,7 +244,7 @@ impl Health {
         HealthView { endpoints: endpoints.collect(), is_panicking }
     }
 
-    /// Brings everything up to now: answers that are missing, ejections that are over, rates that are to be looked at.
+    /// Processes check timeouts, readmissions and rate evaluations that are due.
     fn advance(&mut self, now: Time) -> Time {
         let now = self.time.pass(now);
         let checks = self.config.checks.unwrap_or_default();
@@ -261,12 +270,12 @@ impl Health {
         now
     }
 
-    /// Whether a [view](Self::view) may tell anything new.
+    /// Returns and clears the view-changed flag.
     fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
-    /// Changes an endpoint, and what is noted of it.
+    /// Modifies an endpoint and updates the indexes.
     fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Endpoint)) {
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
         let (was_ejected, before) = (endpoint.ejected_until.is_some(), endpoint.standing);
@@ -284,7 +293,7 @@ impl Health {
         note(&mut self.dues, node, before.due, after.due);
     }
 
-    /// After how long a weight that grows has grown by as much as is worth telling.
+    /// Interval between published slow-start steps.
     fn step(&self) -> Duration {
         (self.config.slow_start / 10).max(Duration::from_millis(1))
     }
@@ -337,7 +346,7 @@ impl Health {
     }
 }
 
-/// Moves what is noted of a node from one moment to another.
+/// Reschedules a node in a timer index.
 fn note(list: &mut BTreeSet<(Time, NodeId)>, node: NodeId, before: Option<Time>, after: Option<Time>) {
     before.map(|at| list.remove(&(at, node)));
     after.map(|at| list.insert((at, node)));
@@ -356,7 +365,7 @@ fn floor(rates: &[(NodeId, f64)], thousandths: u32, least: Rate) -> Option<f64> 
     Some(mean - distance.max(f64::from(least.get()) / 1e6))
 }
 
-/// Suspects what is unwell or ejected; not what is unknown, or not yet judged.
+/// Suspects unhealthy and ejected endpoints, but not unknown or unchecked ones. It ignores panic mode.
 impl Liveness for Health {
     fn is_suspected(&self, node: NodeId) -> bool {
         let suspect = |at: &Endpoint| at.standing == Standing::Unwell || at.ejected_until.is_some();

@@ -1,6 +1,6 @@
-//! A heap in which what is somewhere in the middle can be changed and taken out.
+//! An indexed min-heap with update and removal.
 
-/// Names with their keys, the least key first. Names are small numbers, each used once at a time; memory is kept.
+/// A min-heap of keys, addressed by small unique IDs. Memory is reused.
 #[derive(Clone, Debug)]
 pub(crate) struct Heap<K> {
     items: Vec<(K, u32)>,
@@ -15,7 +15,7 @@ impl<K: Ord + Copy> Heap<K> {
         Self { items: Vec::new(), places: Vec::new() }
     }
 
-    /// The least key, and whose it is.
+    /// The smallest key and its ID.
     pub(crate) fn first(&self) -> Option<(K, u32)> {
         self.items.first().copied()
     }
@@ -55,7 +55,7 @@ impl<K: Ord + Copy> Heap<K> {
         }
     }
 
-    /// Moves what is at a place to where it belongs.
+    /// Restores heap order from position `at`.
     fn settle(&mut self, mut at: usize) {
         while at > 0 && self.items[at] < self.items[(at - 1) / 2] {
             self.swap(at, (at - 1) / 2);

@@ -5,20 +5,19 @@ use quorate_core::Time;
 
 use crate::{Budget, ConfigError, Quantile, Rate};
 
-/// When a call that is slow is made a second time, elsewhere or again, and the first answer taken ("The Tail at Scale",
-/// Dean and Barroso 2013).
+/// Configuration for a [`HedgePolicy`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HedgeConfig {
-    /// A call that has taken longer than so many of the others is hedged. 95 % by default: at 99 %, where one call in a
-    /// hundred stalls, the stalls themselves set the time.
+    /// Latency quantile after which to hedge. Keep it below the stalls: if 1 % of calls stall, 99 % would wait for the
+    /// stall itself. Default: 95 %.
     pub quantile: Rate,
-    /// Over how long a past that is measured, 1 ms to an hour. 30 s by default.
+    /// Latency measurement window, 1 ms to 1 hour. Default: 30 s.
     pub span: Duration,
-    /// Never sooner than this. 1 ms by default.
+    /// Minimum hedge delay. Default: 1 ms.
     pub least: Duration,
-    /// Never later than this, and what is waited while too little is known, at least `least`, above zero. 1 s by default.
+    /// Maximum hedge delay, also used until there are enough samples. Above zero and at least `least`. Default: 1 s.
     pub most: Duration,
-    /// How many more calls may be made of one, 1 to 8. 1 by default.
+    /// Maximum extra requests per attempt, 1 to 8. Default: 1.
     pub hedges: u32,
 }
 
@@ -35,11 +34,11 @@ impl Default for HedgeConfig {
 }
 
 impl HedgeConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         Quantile::check_span(self.span)?;
         ConfigError::first([
@@ -49,23 +48,25 @@ impl HedgeConfig {
     }
 }
 
-/// Decides on hedges. They are charged to a budget, as retries are: without one, a callee that becomes slow would get
-/// twice the load for it. Hedge only what is idempotent.
+/// A hedged-request policy: it decides when to duplicate a slow call ("The Tail at Scale", Dean and Barroso, 2013).
+///
+/// Hedge only idempotent calls. Hedges are charged to a budget, because otherwise a slow server would receive twice the
+/// load. [`Stages::hedge`](crate::Stages::hedge) applies the policy.
 ///
 /// ```
 /// use std::sync::Arc;
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{BudgetConfig, HedgeConfig, HedgePolicy, RetryBudget};
+/// use quorate_resilience::{BudgetConfig, HedgeConfig, HedgePolicy, RetryBudget, Time};
 ///
-/// let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the defaults are right"));
-/// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("the defaults are right");
+/// let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));
+/// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
 /// let now = Time::from_millis(1);
 /// (0..100).for_each(|_| hedges.record(now, Duration::from_millis(10)));
 /// let after = hedges.after(now);
 /// assert!(Duration::from_millis(10) <= after && after < Duration::from_millis(11));
 /// assert!(hedges.charge(now), "the reserve covers it");
 /// ```
+#[doc(alias("hedged request", "hedging", "backup request"))]
 pub struct HedgePolicy {
     config: HedgeConfig,
     quantile: Quantile,
@@ -73,54 +74,55 @@ pub struct HedgePolicy {
 }
 
 impl HedgePolicy {
-    /// Hedges that are charged to `budget`: an `Arc` of a [`RetryBudget`](crate::RetryBudget), a
-    /// [`ThrottleBudget`](crate::ThrottleBudget) or a [`TokenBudget`](crate::TokenBudget), best that of the retries.
+    /// Creates a policy that charges hedges to a [`Budget`], preferably the one used for retries.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: HedgeConfig, budget: impl Into<Budget>) -> Result<Self, ConfigError> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
         Ok(Self { config, quantile, budget: Some(budget.into()) })
     }
 
-    /// Hedges that nothing limits but their number: for callees that can't be overloaded by this caller. A
-    /// [pipeline](crate::Pipeline) with a breaker inside its hedges refuses it.
+    /// Creates a policy with no budget, for servers that this client cannot overload.
+    ///
+    /// A pipeline rejects it if a circuit breaker is inside the hedge stage.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn without_budget(config: HedgeConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
         Ok(Self { config, quantile, budget: None })
     }
 
-    /// How long to wait for an answer before the next hedge.
+    /// Returns how long to wait for a response before the next hedge.
     pub fn after(&self, now: Time) -> Duration {
         let HedgeConfig { least, most, .. } = self.config;
         self.quantile.get(now).map_or(most, |value| value.clamp(least, most))
     }
 
-    /// Charges a hedge that is about to be made; false if it isn't covered and must not be made.
+    /// Charges one hedge. If this returns `false`, do not send it.
     #[must_use]
     pub fn charge(&self, now: Time) -> bool {
         self.budget.as_ref().is_none_or(|budget| budget.withdraw(now, None).is_some())
     }
 
-    /// An attempt was answered after so long since its first call was made, be it by that or by a hedge: what is slow enough
-    /// to be hedged must count as slow, or ever more would be.
+    /// Records an attempt's latency, measured from its original request even if a hedge won.
+    ///
+    /// Measuring from the hedge would lower the quantile and cause ever more hedges.
     pub fn record(&self, now: Time, took: Duration) {
         self.quantile.record(now, took);
     }
 
-    /// The configuration.
+    /// Returns the configuration.
     pub fn config(&self) -> &HedgeConfig {
         &self.config
     }
 
-    /// The budget.
+    /// Returns the budget, if any.
     pub fn budget(&self) -> Option<&Budget> {
         self.budget.as_ref()
     }

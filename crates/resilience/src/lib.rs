@@ -1,4 +1,55 @@
-#![doc = include_str!("../README.md")]
+//! Circuit breakers, retries, timeouts, hedged requests, rate limiting, bulkheads, load shedding and health checks.
+//! Use each policy alone, or combine them in a [`Pipeline`] for async code, blocking code or tower services.
+//!
+//! ```
+//! use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
+//!
+//! // 100 calls per second, in bursts of up to 10. Policies take the time as an argument.
+//! let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
+//! limiter.check(SystemClock.now())?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! [`Pipeline`] has an async example with retries and a circuit breaker. All state is local to one process. The crate's
+//! `README.md` lists its limits, and `docs/` covers design, overload and testing.
+//!
+//! # Which type to use
+//!
+//! | Calling a service | Type |
+//! |---|---|
+//! | Combine policies; look them up by name | [`Stages`], [`Pipeline`], [`Registry`] |
+//! | Circuit breaker | [`Breaker`] |
+//! | Retry with backoff and jitter | [`RetryPolicy`] |
+//! | Retry budget | [`RetryBudget`] (Finagle), [`ThrottleBudget`] (gRPC), [`TokenBudget`] (AWS) |
+//! | Classify errors | [`Call::judged`], [`Verdict`] |
+//! | Timeouts and deadline propagation | [`Stages::timeout`], [`AdaptiveTimeout`], [`Deadline`] |
+//! | Hedged requests | [`HedgePolicy`] |
+//! | Fallback | [`Pipeline::with_fallback`], [`LastGood`] |
+//! | Client-side throttling | [`Admission`], [`CubicLimiter`] |
+//! | Health checks and outlier detection | [`SharedHealth`], [`Health`] |
+//! | Test without sleeping | [`ManualClock`], [`Recorder`] |
+//!
+//! | Protecting a service | Type |
+//! |---|---|
+//! | Rate limit (GCRA), global or per key | [`RateLimiter`], [`KeyedLimiter`] |
+//! | Sliding-window rate limit | [`SlidingCounter`] (approximate), [`SlidingLog`] (exact) |
+//! | Delay calls above a rate | [`SharedThrottle`] (fair between tenants), [`PacedLimiter`] |
+//! | Fixed concurrency limit | [`Bulkhead`], [`BulkheadLine`] (with a wait queue) |
+//! | Adaptive concurrency limit | [`AdaptiveLimiter`] with [`Aimd`], [`Vegas`], [`Gradient`] or [`MinRtt`] |
+//! | Load shedding | [`ShedLine`], [`ShedQueue`], [`Codel`], [`Dagor`] |
+//! | Tenants and priorities | [`Caller`], [`Call::on_behalf_of`] |
+//! | Publish readiness | [`Readiness`] |
+//!
+//! # Features
+//!
+//! | Feature | Default | Enables |
+//! |---|---|---|
+//! | `tokio` | no | `TokioClock`, the timer for async pipelines |
+//! | `tower` | no | `PipelineLayer`, tower middleware |
+//! | `metrics` | no | `MetricsObserver`, for the `metrics` facade |
+//! | `quanta` | no | `QuantaClock`, cheaper to read than the system clock |
+//! | `stream` | no | `Stream` for `Readiness` and `EndpointChanges` |
+
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -92,3 +143,11 @@ pub use tower::{
     FallbackLayer, FallbackService, OnceLayer, OnceOperation, OnceService, PipelineLayer, PipelineService,
     RequestContext, ServiceAttempt, ServiceCall, ServiceOperation,
 };
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/testing.md")]
+struct Testing;

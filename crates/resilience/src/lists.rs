@@ -1,19 +1,19 @@
-//! Lists of which anything can be taken out, wherever it stands, in one block of memory.
+//! Doubly linked lists in a shared slab.
 
-/// What the lists hold. Each item has a name, a small number, for as long as it is in; memory is kept.
+/// Storage for the lists. An item keeps its index until removed. Memory is reused.
 pub(crate) struct Lists<T> {
     nodes: Vec<Node<T>>,
     free: u32,
 }
 
 struct Node<T> {
-    /// None in a node that isn't in use; then `after` is the next of these.
+    /// `None` in a free node, where `after` links the free list.
     item: Option<T>,
     before: u32,
     after: u32,
 }
 
-/// One list, from the first that came to the last.
+/// A list in insertion order.
 #[derive(Debug)]
 pub(crate) struct List {
     head: u32,
@@ -56,7 +56,7 @@ impl<T> Lists<T> {
         self.nodes.get_mut(name as usize)?.item.as_mut()
     }
 
-    /// What came after it to the same list.
+    /// The next item in the same list.
     pub(crate) fn after(&self, name: u32) -> Option<u32> {
         Some(self.nodes[name as usize].after).filter(|after| *after != NONE)
     }

@@ -5,28 +5,30 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use crate::{BreakerEvent, BreakerState, Event, EventKind, Observer, RejectedBy, RetryBudget, StageWarning};
 
-/// Counts what happens in one pipeline, through the `metrics` facade. Handles are looked up once, when it is made: install
-/// the recorder of your choice before.
+/// An [`Observer`] that exports one pipeline's events through the `metrics` facade.
+///
+/// Install the metrics recorder first: handles are resolved once, at construction.
 ///
 /// | name | kind | labels |
 /// |---|---|---|
 /// | `quorate_resilience_calls_total` | counter | `policy`, `ending`: answered, failed, rejected, cancelled |
 /// | `quorate_resilience_attempts_failed_total` | counter | `policy` |
 /// | `quorate_resilience_retries_total` | counter | `policy` |
-/// | `quorate_resilience_retries_refused_total` | counter, by the budget | `policy` |
-/// | `quorate_resilience_budget_balance` | gauge, of retries covered | `policy` |
+/// | `quorate_resilience_retries_refused_total` | counter: denied by the budget | `policy` |
+/// | `quorate_resilience_budget_balance` | gauge: retries available | `policy` |
 /// | `quorate_resilience_call_seconds` | histogram | `policy`, `ending`: answered, failed, rejected |
-/// | `quorate_resilience_breaker_state` | gauge: 0 closed, 1 half-open, 2 open, 3 held open, 4 held closed, 5 metrics only | `breaker` |
+/// | `quorate_resilience_breaker_state` | gauge: 0 closed, 1 half-open, 2 open, 3 forced open, 4 forced closed, 5 metrics only | `breaker` |
 /// | `quorate_resilience_breaker_transitions_total` | counter | `breaker`, `to` |
 /// | `quorate_resilience_timeouts_total` | counter | `policy` |
 /// | `quorate_resilience_hedges_total` | counter | `policy`, `ending`: made, refused, won |
 /// | `quorate_resilience_fallbacks_total` | counter | `policy` |
-/// | `quorate_resilience_rejections_total` | counter | `policy`, `reason`: that of [`RejectedBy`](crate::RejectedBy), as `queue_full` |
+/// | `quorate_resilience_rejections_total` | counter | `policy`, `reason`: [`RejectedBy`](crate::RejectedBy) in snake case, such as `queue_full` |
 /// | `quorate_resilience_pause_seconds` | histogram | `policy` |
-/// | `quorate_resilience_warnings_total` | counter, of [doubtful stages](crate::StageWarning) | `policy` |
+/// | `quorate_resilience_warnings_total` | counter: [stage warnings](crate::StageWarning) | `policy` |
 ///
-/// A breaker is told of on its own, by the [listener](Self::breaker_listener) that it is made with, since it may stand in
-/// several pipelines. To know how long calls take, the clock is read a second time for each.
+/// A circuit breaker can be shared by pipelines, so it reports separately through
+/// [`breaker_listener`](Self::breaker_listener). Measuring latency adds one clock read per call.
+#[doc(alias("prometheus"))]
 pub struct MetricsObserver {
     answered: Counter,
     failed: Counter,
@@ -52,7 +54,7 @@ pub struct MetricsObserver {
 }
 
 impl MetricsObserver {
-    /// For the pipeline of that name.
+    /// Creates an observer with `policy` as its label, usually the pipeline's name.
     pub fn new(policy: &str) -> Self {
         let of = |name: &'static str| counter!(name, "policy" => policy.to_owned());
         let ending = |name: &'static str, label: &'static str, value: &'static str| counter!(name, "policy" => policy.to_owned(), label => value);
@@ -84,7 +86,7 @@ impl MetricsObserver {
         }
     }
 
-    /// Shows the balance of `budget`, each time that a call ends.
+    /// Also reports the balance of `budget` after each call.
     #[must_use]
     pub fn with_budget(mut self, budget: Arc<RetryBudget>) -> Self {
         let gauge = gauge!("quorate_resilience_budget_balance", "policy" => self.policy.to_string());
@@ -92,10 +94,11 @@ impl MetricsObserver {
         self
     }
 
-    /// What [`Breaker::with_listener`](crate::Breaker::with_listener) takes, to show the breaker's state and count its
-    /// transitions under `name`. A breaker that was never told of is closed.
+    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that exports the state and
+    /// transitions under `name`.
     ///
-    /// Two threads may tell of two transitions at once; the state that is shown is that of the later one.
+    /// The gauge reads closed until the first transition. It is set under a lock, so that the later of two concurrent
+    /// transitions wins. The metrics recorder must therefore not change the breaker's state.
     pub fn breaker_listener(name: &str) -> impl Fn(BreakerEvent) + Send + Sync + 'static {
         let state = gauge!("quorate_resilience_breaker_state", "breaker" => name.to_owned());
         let transitions = STATES.map(|(_, to)| {
@@ -105,8 +108,8 @@ impl MetricsObserver {
         move |event| {
             let Some(index) = STATES.iter().position(|(known, _)| *known == event.to) else { return };
             transitions[index].increment(1);
-            // The gauge is set under the lock, or an older state could be set after a newer one. A recorder must not make
-            // the breaker change its state from there; one that panics leaves the newest number known, and no more.
+            // Set the gauge under the lock, so that an older state cannot overwrite a newer one. A panicking recorder
+            // leaves the sequence number valid.
             let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
             // The numbers start again after 29 bits.
             if event.sequence > *newest || *newest - event.sequence > 1 << 28 {
@@ -163,7 +166,7 @@ impl Observer for MetricsObserver {
     }
 }
 
-/// All that there are.
+/// The label for each rejection reason.
 const REASONS: [(RejectedBy, &str); 15] = [
     (RejectedBy::BreakerOpen, "breaker_open"),
     (RejectedBy::BreakerProbing, "breaker_probing"),

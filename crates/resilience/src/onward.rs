@@ -1,18 +1,16 @@
-//! Time that goes on, whatever the clock does.
+//! Compensation for clock steps.
 
 use quorate_core::Time;
 
 use crate::sync::{AtomicU64, Ordering};
 
-/// Readings that are up to so much behind the newest count as made at the same moment: threads, and the cores that they run
-/// on, may have clocks that are that much apart.
+/// Skew tolerance between threads or cores. Readings up to this far behind count as no elapsed time.
 pub(crate) const APART_NANOS: u64 = 1_000_000_000;
 
-/// Where time goes on when the newest moment was `newest` and a reading says `moment`: there, unless the clock was set back by
-/// more than `apart`, or the reading is farther ahead than it can be.
+/// Returns `moment`, corrected if it is more than `apart` behind `newest` or implausibly far ahead.
 ///
-/// What is too far ahead counts as a year, or as twice `apart`: all that looks back is over then, and many thousands of such
-/// readings leave time enough. It is a share of what is left, so that no series of readings reaches the end.
+/// An implausible jump counts as about a year, or twice `apart`, which expires all windows. The step is a fraction of
+/// the remaining range, so repeated jumps do not exhaust it.
 fn goes_on(moment: u64, newest: u64, apart: u64) -> u64 {
     if moment <= newest {
         return if newest - moment <= apart { moment } else { newest };
@@ -28,8 +26,7 @@ fn goes_on(moment: u64, newest: u64, apart: u64) -> u64 {
 /// 292 years, in nanoseconds.
 const END: u64 = 1 << 63;
 
-/// By how much a clock has gone back, in all, and less what single readings were too far ahead: so it wraps. It is added to
-/// each reading, so that time goes on from wherever it was.
+/// A wrapping offset, added to each reading, that cancels clock steps.
 #[derive(Default)]
 pub(crate) struct GoneBack(AtomicU64);
 
@@ -46,14 +43,13 @@ impl GoneBack {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// A reading, in nanoseconds as they are counted here.
+    /// The adjusted reading in nanoseconds.
     #[inline]
     pub(crate) fn moment(&self, now: Time) -> u64 {
         now.as_nanos().wrapping_add(self.so_far())
     }
 
-    /// The same for one that may be behind `newest`, or too far ahead of it. If it is behind by more than `apart`, the clock
-    /// has gone back, and it is the newest.
+    /// Adjusts a reading, updating the offset if the clock stepped relative to `newest`.
     pub(crate) fn go_on(&self, now: Time, newest: u64, apart: u64) -> u64 {
         let so_far = self.so_far();
         let moment = now.as_nanos().wrapping_add(so_far);
@@ -64,7 +60,7 @@ impl GoneBack {
         here
     }
 
-    /// The clock was found to have gone back by so much more than `so_far`: of several who find that at once, one adds it.
+    /// Adds a step to the offset. If several threads detect the same step, only one adds it.
     #[cold]
     pub(crate) fn add(&self, so_far: u64, by: u64) {
         let all = so_far.wrapping_add(by);
@@ -72,7 +68,7 @@ impl GoneBack {
     }
 }
 
-/// The same for one owner.
+/// The single-owner form of [`GoneBack`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Onward {
     newest: Time,
@@ -86,7 +82,7 @@ impl Onward {
         time
     }
 
-    /// The moment of a reading, which may be a little behind the newest.
+    /// The adjusted reading, which may be slightly behind the latest.
     pub(crate) fn go_on(&mut self, now: Time) -> Time {
         let moment = now.as_nanos().wrapping_add(self.gone_back);
         let here = goes_on(moment, self.newest.as_nanos(), APART_NANOS);
@@ -94,12 +90,12 @@ impl Onward {
         Time::from_nanos(here)
     }
 
-    /// The same, and not before the newest.
+    /// The adjusted reading, clamped to the latest.
     pub(crate) fn moment(&mut self, now: Time) -> Time {
         self.go_on(now).max(self.newest)
     }
 
-    /// The same, and it is the newest from now on.
+    /// Like [`moment`](Self::moment), and stores the result as the latest.
     pub(crate) fn pass(&mut self, now: Time) -> Time {
         self.newest = self.moment(now);
         self.newest
@@ -109,7 +105,7 @@ impl Onward {
         self.newest
     }
 
-    /// What the clock says at a moment of this time.
+    /// Converts adjusted time back to the caller's clock.
     pub(crate) fn read(&self, moment: Time) -> Time {
         let newest = self.newest.as_nanos().wrapping_sub(self.gone_back);
         let before = self.newest.since(moment).as_nanos() as u64;
@@ -126,7 +122,7 @@ mod tests {
         let at = Time::from_millis;
         let (shared, mut own) = (GoneBack::default(), Onward::default());
         let mut newest = 0;
-        // Read, and what is made of it.
+        // Pairs of raw and adjusted readings.
         for (read, moment) in [
             (5_000, 5_000),
             (4_200, 5_000),

@@ -1,4 +1,4 @@
-//! Policies put together.
+//! Composition of policies into pipelines.
 
 mod blocking;
 mod call;
@@ -30,50 +30,55 @@ pub use self::stages::{StageError, StageWarning, Stages};
 use crate::{Caller, Clock, Deadline, Failure, Timer};
 use quorate_core::{Outcome, Time};
 
-/// Calls through policies that were put together once and are used by all calls of a kind, at once.
+/// Runs calls through a list of policies, such as timeouts, retries and a circuit breaker.
+///
+/// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async code (here
+/// with the `tokio` feature), [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`)
+/// for services. By default any `Err` counts as a server failure; use [`Call::judged`] to exclude client errors.
 ///
 /// ```
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use std::sync::Arc;
-/// use std::time::Duration;
+/// use std::{io, sync::Arc, time::Duration};
 /// use quorate_resilience::{
-///     Breaker, BreakerConfig, BudgetConfig, ManualClock, Pipeline, RetryBudget, RetryConfig, RetryPolicy, Stages,
+///     Breaker, BreakerConfig, BudgetConfig, Pipeline, RetryBudget, RetryConfig, RetryPolicy, Stages, TokioClock,
 /// };
 ///
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let budget = Arc::new(RetryBudget::new(BudgetConfig::default())?);
 /// let stages = Stages::new()
 ///     .idempotent()
-///     .timeout(Duration::from_secs(2))
+///     .timeout(Duration::from_secs(2)) // whole call
 ///     .retry(RetryPolicy::new(RetryConfig::default())?.with_budget(budget))
 ///     .breaker(Arc::new(Breaker::new(BreakerConfig::default())?))
-///     .timeout(Duration::from_millis(500));
-/// let users = Pipeline::new("users", ManualClock::new(), stages)?;
-/// let ask = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(std::io::Error::other("it is restarting")) };
-/// assert_eq!(users.call(|ctx| ask(ctx.attempt)).await?, "Ada");
+///     .timeout(Duration::from_millis(500)); // each attempt
+/// let users = Pipeline::new("users", TokioClock::new(), stages)?;
+///
+/// let fetch = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) };
+/// assert_eq!(users.call(|ctx| fetch(ctx.attempt)).await?, "Ada");
 /// # Ok(())
 /// # }
 /// ```
 ///
 /// # Guarantees
 ///
-/// - Stages apply from the first, outermost, to the last. What stands before the retries sees the call as a whole, what
-///   stands after them sees each attempt, and what stands after the hedges sees each of the calls that race.
-/// - Every gate that was passed is left exactly once: also by futures that are dropped, at whatever point.
-/// - Refusals by gates here are not tried again by default, and count against nobody; nor does what a gate here held back
-///   count as time that the callee took.
-/// - What is cut off by a limit of the stages counts against the callee; what is cut off because a
-///   [caller's deadline](Call::until) has come, or because the whole left an attempt less than its own limit, doesn't: so
-///   give each attempt a timeout, or callees that hang are never found out.
-/// - An operation that fails because it kept to [its deadline](CallContext::deadline) is taken as one that was cut off.
-/// - Nothing begins at its deadline or after it, however late a timer is.
-/// - Budgets get their deposit when the first attempt of a call starts: what was refused here before pays for no retries.
-/// - A call works with the stages that it began with; [`reconfigure`](Self::reconfigure) is for those that follow.
-/// - Observers are told with nothing held.
+/// - Each admission policy ([`Gate`]) that admitted a call is released exactly once, even if the future is dropped.
+/// - Rejections by the pipeline's policies are not server failures, and are not retried by default. Time spent waiting
+///   at those policies is not server latency.
+/// - A stage timeout counts as a server failure. Expiry of the caller's deadline ([`Call::until`]) does not, nor does
+///   an attempt that the overall timeout ends before its own. Give attempts a timeout so that a hung server is
+///   detected.
+/// - An operation that fails at [`CallContext::deadline`] is treated as timed out.
+/// - No attempt starts at or after its deadline, even if a timer fires late.
+/// - Budgets are credited when the first attempt starts, so rejected calls earn no retries.
+/// - A call keeps its original stages across [`reconfigure`](Self::reconfigure).
+/// - Observers run with no lock held.
 ///
 /// # Cost
 ///
-/// One reading of the clock, and a second where a stage measures how long calls take, or something went wrong, or the
-/// call had to wait; and where a stage keeps a window of time, for services and for calls that block. No allocation but for hedges that are made. No timer is set for a call that is ready at once.
+/// A call reads the clock once if it succeeds immediately and nothing measures latency. Failures and waits add reads,
+/// as do time windows for tower and blocking calls. The pipeline allocates only for hedges, and sets no timer for a
+/// call that is ready on its first poll.
+#[doc(alias("middleware", "policy wrap"))]
 pub struct Pipeline<C> {
     name: Box<str>,
     clock: C,
@@ -81,41 +86,45 @@ pub struct Pipeline<C> {
     seed: AtomicU64,
 }
 
-/// What an operation is told of the attempt that it is.
+/// Information about the current attempt, passed to the operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct CallContext {
-    /// Which attempt it is, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
-    /// Which hedge of the attempt it is; 0 is none.
+    /// The hedge number within the attempt; 0 for the original request.
     pub hedge: u32,
-    /// When it began.
+    /// When this request started.
     pub now: Time,
-    /// On whose behalf it is made: hand that on too.
+    /// The tenant and priority. Propagate them downstream.
     pub caller: Caller,
-    /// When it is given up: hand it on to whatever is called. A failure that comes with it, or less than a millisecond before
-    /// it, is one of having no more time. Whoever stops earlier, to leave time for the wire, judges that as a
-    /// [timeout](Failure::timeout): in the last quarter of what there was it counts the same, and before that against the callee.
+    /// When this request times out. Propagate it downstream.
+    ///
+    /// A failure up to 1 ms before the deadline counts as its expiry. If the operation stops earlier to allow for
+    /// network delay, classify that as [`Failure::timeout`]. It then counts as expiry in the last quarter of the
+    /// allowed time, and as a server failure before that.
     pub deadline: Deadline,
-    /// Whether there may be another attempt or hedge after it, for which what it is made from must be kept.
+    /// Whether a retry or hedge may follow, so the request data must be kept.
     pub may_repeat: bool,
 }
 
-/// How an operation ended, as its judge sees it.
+/// The classification of a result by a [`Judge`].
+#[doc(alias("classification"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It did what it should.
+    /// The call succeeded.
     Success,
-    /// It failed, and that is not the caller's fault.
+    /// The server or network failed. Circuit breakers count this, even if it is [`Failure::permanent`].
     Failure(Failure),
-    /// It was answered in a way that says nothing about the callee: what was asked for is not there, or not allowed. It
-    /// is an answer: it is not tried again, and counts for nothing.
+    /// The result says nothing about server health: for example a bad request, not found or permission denied. It is
+    /// returned without a retry and is not counted.
     Neither,
 }
 
-/// Says how results are to be taken: any closure from `&Result<T, E>` to a [`Verdict`].
+/// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::judged`] for an example.
+#[doc(alias("classifier", "retry predicate"))]
 pub trait Judge<T, E> {
-    /// How this one is.
+    /// Classifies one result.
     fn judge(&self, result: &Result<T, E>) -> Verdict;
 }
 
@@ -125,7 +134,7 @@ impl<T, E, F: Fn(&Result<T, E>) -> Verdict> Judge<T, E> for F {
     }
 }
 
-/// What is assumed where nobody judges: `Ok` is a success, `Err` a failure with unknown effect.
+/// The default result classifier: `Ok` is a success, and any `Err` is a server failure with unknown outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByResult;
 
@@ -139,11 +148,11 @@ impl<T, E> Judge<T, E> for ByResult {
 }
 
 impl<C: Clock> Pipeline<C> {
-    /// A pipeline with these stages. The name is for events and metrics.
+    /// Creates a pipeline. `name` identifies it in events and in a [`Registry`].
     ///
     /// # Errors
     ///
-    /// If the stages make no sense together.
+    /// [`StageError`] if the combination of stages is invalid.
     pub fn new(name: &str, clock: C, stages: Stages) -> Result<Self, StageError> {
         let plan = Plan::of(stages)?;
         plan.warn(name);
@@ -151,29 +160,28 @@ impl<C: Clock> Pipeline<C> {
         Ok(Self { name: name.into(), clock, plan, seed: AtomicU64::new(crate::seed::or_own(None)) })
     }
 
-    /// Draws the jitter of retries from `seed`, for tests. Otherwise each pipeline has its own.
+    /// Seeds the retry jitter, for tests. By default each pipeline has a random seed.
     #[must_use]
     pub fn with_seed(mut self, seed: u64) -> Self {
         self.seed = AtomicU64::new(seed);
         self
     }
 
-    /// Its name.
+    /// Returns the name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its clock.
+    /// Returns the clock.
     pub fn clock(&self) -> &C {
         &self.clock
     }
 
-    /// Replaces the stages, for calls that begin from now on. Breakers, limiters and budgets that are in both keep what
-    /// they know.
+    /// Replaces the stages for new calls. Policies shared by the old and new stages keep their state.
     ///
     /// # Errors
     ///
-    /// If the stages make no sense together; then nothing is changed.
+    /// [`StageError`] if the combination of stages is invalid. The old stages stay in place.
     pub fn reconfigure(&self, stages: Stages) -> Result<(), StageError> {
         let plan = Plan::of(stages)?;
         plan.warn(&self.name);
@@ -181,13 +189,13 @@ impl<C: Clock> Pipeline<C> {
         Ok(())
     }
 
-    /// What is doubtful about the stages, though not wrong. The stages' observer was
-    /// [told](crate::Observer::warn) when they were put together.
+    /// Returns likely mistakes in the stages. They are also passed to [`Observer::warn`](crate::Observer::warn) when
+    /// the stages are installed.
     pub fn warnings(&self) -> Vec<StageWarning> {
         self.plan.load().warnings.clone()
     }
 
-    /// The stages by name, outermost first.
+    /// Returns the stage names, outermost first.
     pub fn stages(&self) -> Vec<&'static str> {
         self.plan.load().names.clone()
     }
@@ -208,15 +216,16 @@ impl<C> Pipeline<C> {
 }
 
 impl<C: Timer> Pipeline<C> {
-    /// Calls `op` through the stages, once for each attempt and hedge.
+    /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.
     ///
-    /// What is returned can be told a deadline ([`until`](Call::until)), and how to judge results
-    /// ([`judged`](Call::judged)); without, `Ok` is a success, and an `Err` a failure of which it isn't known whether it
-    /// had an effect, so that it is tried again only if the calls are idempotent.
+    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::judged`]. By default
+    /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`]. See [`Pipeline`] for an
+    /// example.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the operation, leaves every gate without a vote, and gives probes and permits back.
+    /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without recording
+    /// a result.
     pub fn call<Op, Fut, T, E>(&self, op: Op) -> Call<&Self, C, Op, ByResult>
     where
         Op: FnMut(CallContext) -> Fut,
@@ -225,11 +234,11 @@ impl<C: Timer> Pipeline<C> {
         Call::new(self, op, ByResult)
     }
 
-    /// The same with a future that owns the pipeline, to be spawned.
+    /// Like [`call`](Self::call), but the future holds an `Arc` of the pipeline, so it can be spawned.
     ///
     /// # Cancel safety
     ///
-    /// As [`call`](Self::call).
+    /// See [`call`](Self::call).
     pub fn call_owned<Op, Fut, T, E>(self: &Arc<Self>, op: Op) -> Call<Arc<Self>, C, Op, ByResult>
     where
         Op: FnMut(CallContext) -> Fut,

@@ -7,26 +7,28 @@ use crate::onward::APART_NANOS;
 use crate::sync::{AtomicU64, Ordering, try_hold};
 use crate::{ConfigError, Rejected, RejectedBy};
 
-/// How much a call matters: the criticality of the SRE book, chapter 21. Send it along with what the call causes, so that
-/// a whole tree of calls is shed or none of it.
+/// The load-shedding priority of a call ("criticality" in chapter 21 of Google's SRE book).
+///
+/// Propagate it downstream, so that all calls made for one request have the same priority.
+#[doc(alias("criticality"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Default)]
 pub enum Priority {
-    /// Shed first: batch work that is tried again later.
+    /// Batch work that can be retried later. It is shed first.
     Sheddable,
-    /// Work that may be late: jobs that retry within minutes or hours.
+    /// Work that tolerates a delay of minutes or hours.
     SheddablePlus,
-    /// What users see.
+    /// User-facing work.
     Critical,
-    /// What must not fail, and has capacity set aside for it. The default: of a call of which nothing is said, nothing is taken.
+    /// Essential work with reserved capacity. This is the default, so unlabelled calls are shed last.
     #[default]
     CriticalPlus,
 }
 
 impl Priority {
-    /// From the first to be shed to the last.
+    /// All priorities, lowest first.
     pub const ALL: [Self; 4] = [Self::Sheddable, Self::SheddablePlus, Self::Critical, Self::CriticalPlus];
 
-    /// Its place in [`Priority::ALL`].
+    /// Returns the index in [`Priority::ALL`].
     pub const fn level(self) -> usize {
         self as usize
     }
@@ -43,33 +45,35 @@ impl fmt::Display for Priority {
     }
 }
 
-/// Finds the priority from which on calls are served, out of very many, by how long they queue: the overload control of
-/// WeChat (DAGOR; Zhou et al. 2018, sections 4.1 and 4.2).
+/// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
 ///
-/// A call's level is made of what it is for and whose it is: see [`level`](Self::level). Each window, of a second or 2,000
-/// calls, it looks at the mean time in the queue. Above 20 ms, it lets in 5 % less than were let in; else 1 % more of all
-/// that came, or 1 % of the levels where nobody came, since callers who are [told](Self::served_below) don't. The users' part should change by the hour, so that the same users aren't always out of luck.
+/// Each call has a [`level`](Self::level) made of a business priority and a user priority. Rotate user priorities
+/// hourly, so that the same users are not always shed.
+///
+/// By default, the admission threshold is updated every second or 2,000 calls. If mean queueing delay exceeds 20 ms, it
+/// admits 5 % fewer calls. Otherwise it admits a further 1 % of arrivals. It reopens at most 1 % of the levels without
+/// arrivals at a time, because clients that know [`served_below`](Self::served_below) hide their demand.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{Dagor, DagorConfig};
+/// use quorate_resilience::{Dagor, DagorConfig, Time};
 ///
-/// let dagor = Dagor::new(DagorConfig::default()).expect("the configuration is right");
+/// let dagor = Dagor::new(DagorConfig::default()).expect("valid config");
 /// for call in 0..2_000_u32 {
 ///     let level = Dagor::level(1, (call % 100) as u8);
 ///     if dagor.admit(Time::from_millis(1), level).is_ok() {
 ///         dagor.queued(Time::from_millis(1), Duration::from_millis(50));
 ///     }
 /// }
-/// assert!(dagor.admit(Time::from_millis(2), Dagor::level(1, 99)).is_err(), "the least of them is shed");
+/// assert!(dagor.admit(Time::from_millis(2), Dagor::level(1, 99)).is_err(), "the lowest priority is shed");
 /// assert!(dagor.admit(Time::from_millis(2), Dagor::level(1, 0)).is_ok());
 /// ```
 ///
 /// # Cost
 ///
-/// 64 KiB. A decision is two loads and three additions; once a window, one thread looks at 8,192 counts, and nobody waits
-/// for it.
+/// 64 KiB. A decision is a few loads and three atomic additions. Once per window, one thread scans 8,192 counters
+/// without blocking others.
+#[doc(alias("overload control"))]
 pub struct Dagor {
     config: DagorConfig,
     /// Levels below this number are served.
@@ -83,18 +87,18 @@ pub struct Dagor {
     closing: crate::sync::Mutex<()>,
 }
 
-/// How a [`Dagor`] decides. The defaults are the paper's.
+/// Configuration for [`Dagor`]. The defaults are from the paper.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DagorConfig {
-    /// The mean time in the queue from which on it is overloaded, 1 us to an hour. 20 ms by default.
+    /// Mean queueing delay above which the server is overloaded, 1 µs to 1 hour. Default: 20 ms.
     pub queue_time: Duration,
-    /// The longest window, 1 ms to an hour. 1 s by default.
+    /// Maximum window length, 1 ms to 1 hour. Default: 1 s.
     pub window: Duration,
-    /// After how many calls a window ends before its time, 1 to 1,000,000,000. 2,000 by default.
+    /// Number of calls that ends a window early, 1 to 1,000,000,000. Default: 2,000.
     pub window_calls: u64,
-    /// By how many percent fewer are let in when overloaded, 1 to 100. 5 by default.
+    /// Reduction after an overloaded window, as a percentage of admitted calls, 1 to 100. Default: 5.
     pub less_percent: u32,
-    /// How many percent of those who came more are let in otherwise, 1 to 100. 1 by default.
+    /// Increase after a healthy window, as a percentage of arrivals, 1 to 100. Default: 1.
     pub more_percent: u32,
 }
 
@@ -111,11 +115,11 @@ impl Default for DagorConfig {
 }
 
 impl DagorConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let hour = Duration::from_secs(3600);
         let queue_times = Duration::from_micros(1)..=hour;
@@ -130,17 +134,17 @@ impl DagorConfig {
 }
 
 const USERS: u16 = 128;
-/// Fewer for loom, which would never be done with more.
+/// Smaller under loom, to bound the state space.
 const LEVELS: usize = if cfg!(quorate_loom) { 4 } else { 64 * USERS as usize };
-/// So many levels of which nobody came are passed at a time.
+/// Maximum levels without arrivals to reopen per window.
 const UNKNOWN_MAX: usize = LEVELS.div_ceil(100);
 
 impl Dagor {
-    /// One that serves every level.
+    /// Creates a controller that admits all levels.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: DagorConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -156,19 +160,20 @@ impl Dagor {
         })
     }
 
-    /// The level of a call for a business (0 to 63, the least number matters most) and a user (0 to 127): any call for a
-    /// business comes before all calls for the next. Larger numbers count as the largest.
+    /// Combines a business priority (0 to 63) and a user priority (0 to 127) into a level.
+    ///
+    /// Lower values are more important, and the business priority dominates. Out-of-range values are clamped.
     pub const fn level(business: u8, user: u8) -> u16 {
         let business = if business > 63 { 63 } else { business } as u16;
         let user = if user > 127 { 127 } else { user } as u16;
         business * USERS + user
     }
 
-    /// Whether a call of this level is served. A level above the largest counts as that.
+    /// Decides whether to admit a call. An out-of-range level is treated as the least important.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::LowPriority`].
+    /// [`RejectedBy::LowPriority`] if the level is being shed.
     pub fn admit(&self, now: Time, level: u16) -> Result<(), Rejected> {
         self.close_window(now);
         let level = usize::from(level).min(LEVELS - 1);
@@ -181,7 +186,7 @@ impl Dagor {
         Err(Rejected::new(RejectedBy::LowPriority, None))
     }
 
-    /// A call that was let in has left the queue, after so long in it.
+    /// Records the queueing delay of an admitted call when it leaves the queue.
     pub fn queued(&self, now: Time, sojourn: Duration) {
         let nanos = u64::try_from(sojourn.as_nanos().min(1 << 42)).unwrap_or(1 << 42);
         self.queued.fetch_add(1, Ordering::Relaxed);
@@ -189,14 +194,14 @@ impl Dagor {
         self.close_window(now);
     }
 
-    /// Levels below this number are served. Tell it to those who call, so that they don't send what would be shed.
+    /// Returns the threshold below which levels are admitted. Send it to clients so that they can shed calls early.
     pub fn served_below(&self) -> u16 {
         u16::try_from(self.served_below.load(Ordering::Relaxed)).unwrap_or(u16::MAX)
     }
 
     fn is_over(&self, now: Time) -> bool {
         let (now, end) = (now.as_nanos(), self.window_end.load(Ordering::Relaxed));
-        // An end that is farther off than any was set before time went back.
+        // An end this far ahead predates a clock step.
         let window = u64::try_from(self.config.window.as_nanos()).unwrap_or(u64::MAX);
         now >= end
             || end - now > window.saturating_add(APART_NANOS.max(window))
@@ -207,7 +212,7 @@ impl Dagor {
         if !self.is_over(now) {
             return;
         }
-        // Whoever finds another at it goes on with the level of before.
+        // If another thread is closing the window, use the old threshold.
         let Some(_held) = try_hold(&self.closing) else { return };
         if !self.is_over(now) {
             return;
@@ -216,7 +221,7 @@ impl Dagor {
         if self.window_end.swap(end, Ordering::Relaxed) == 0 {
             return; // The first call of all only begins the first window.
         }
-        // First of all, so that nobody else finds the window over by its count.
+        // Reset the count first, so that other threads do not also find the window full.
         let all = self.count.swap(0, Ordering::Relaxed);
         let queued = self.queued.swap(0, Ordering::Relaxed);
         let mean = self.queued_nanos.swap(0, Ordering::Relaxed).checked_div(queued).unwrap_or(0);
@@ -226,11 +231,11 @@ impl Dagor {
         let before = self.served_below.load(Ordering::Relaxed) as usize;
         let next = if overloaded {
             let fewer = (admitted * u64::from(self.config.less_percent)).div_ceil(100);
-            // The least of the levels always stays, so that there is something to learn from.
+            // Keep the most important level open, so that samples keep arriving.
             walk(before, fewer, LEVELS, |level| (level > 1).then(|| (level - 1, came(level - 1))))
         } else {
             let more = (all * u64::from(self.config.more_percent)).div_ceil(100).max(1);
-            // Callers who know what is served don't send what isn't, so that nobody knows how much that would be.
+            // Clients that know the threshold hide the demand above it, so reopen gradually.
             walk(before, more, UNKNOWN_MAX, |level| (level < LEVELS).then(|| (level + 1, came(level))))
         };
         self.served_below.store(next as u64, Ordering::Relaxed);
@@ -238,8 +243,7 @@ impl Dagor {
     }
 }
 
-/// Moves from a level until what was passed makes up `wanted`, or so many levels that nobody came with, or there is no
-/// further.
+/// Moves the threshold past `wanted` calls, stopping after `unknown` empty levels or at the end.
 fn walk(from: usize, wanted: u64, unknown: usize, step: impl Fn(usize) -> Option<(usize, u64)>) -> usize {
     let (mut level, mut passed, mut unknown) = (from, 0, unknown);
     while passed < wanted && unknown > 0 {

@@ -7,14 +7,13 @@ use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rate};
 
-/// A quantile of durations over the recent past, live: what a timeout or a hedge goes by.
+/// A streaming estimate of a latency percentile over a rolling window.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{Quantile, Rate};
+/// use quorate_resilience::{Quantile, Rate, Time};
 ///
-/// let p95 = Quantile::new(Rate::percent(95), Duration::from_secs(10)).expect("the span is in range");
+/// let p95 = Quantile::new(Rate::percent(95), Duration::from_secs(10)).expect("valid config");
 /// let now = Time::from_millis(0);
 /// assert_eq!(p95.get(now), None, "nothing is known yet");
 /// for millis in 1..=1_000 {
@@ -26,16 +25,17 @@ use crate::{ConfigError, Rate};
 ///
 /// # Guarantees
 ///
-/// - The value is never below the exact quantile of what it looks at, and at most 1/32 above it, from 1 us to an hour;
-///   what is shorter or longer counts as that.
-/// - It looks at the last `span` or up to twice as much. Until that holds 20 durations, there is no value.
-/// - Time that goes back by up to a span, or a second, counts as time that stands still; from farther back it goes on from
-///   there.
+/// - An estimate is at least the exact quantile of its samples and at most 1/32 plus 1 µs above it. Samples are clamped
+///   to between 1 µs and 1 hour.
+/// - The window covers the last one to two spans. There is no estimate with fewer than 20 samples.
+/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one span, whichever is
+///   longer.
 ///
 /// # Cost
 ///
-/// 16 KiB. Recording is two atomic additions. The value is worked out anew with every 64th record, or if the last is older
-/// than a sixteenth of the span, in about half a microsecond, and is one load otherwise.
+/// 16 KiB. Recording is two atomic additions. The estimate is cached, and recomputed on every 64th sample or when older
+/// than 1/16 of the span. Samples that race with a window rotation may be lost.
+#[doc(alias("percentile", "histogram"))]
 pub struct Quantile {
     quantile: Rate,
     /// Nanoseconds.
@@ -43,7 +43,7 @@ pub struct Quantile {
     /// The newest span that was seen.
     latest: AtomicU64,
     gone_back: GoneBack,
-    /// Durations by size, for spans of even and of odd number.
+    /// Histograms for even and odd spans.
     counts: [Box<[AtomicU64]>; 2],
     totals: [AtomicU64; 2],
     /// Nanoseconds; zero if there is none.
@@ -52,20 +52,20 @@ pub struct Quantile {
     worked_out: AtomicU64,
 }
 
-/// Each power of two of microseconds is cut into so many.
+/// Buckets per power of two.
 const PARTS: u64 = 32;
-/// Fewer for loom, which would never be done with more.
+/// Smaller under loom, to bound the state space.
 const BUCKETS: usize = if cfg!(quorate_loom) { 2 } else { (PARTS as usize) * 32 };
 const LONGEST: Duration = Duration::from_secs(3600);
 const LEAST: u64 = if cfg!(quorate_loom) { 2 } else { 20 };
 const ANEW_EACH: u64 = 64;
 
 impl Quantile {
-    /// The quantile of the last `span`, 1 ms to an hour.
+    /// Creates an estimator of `quantile` over `span`, 1 ms to 1 hour.
     ///
     /// # Errors
     ///
-    /// If `span` is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(quantile: Rate, span: Duration) -> Result<Self, ConfigError> {
         Self::check_span(span)?;
         let counts = [(); 2].map(|()| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
@@ -86,7 +86,7 @@ impl Quantile {
         ConfigError::first([("span", "1 ms to an hour", spans.contains(&span))])
     }
 
-    /// Takes in how long something took. Not what was cancelled: that is as short as patience was.
+    /// Records a latency. Omit cancelled calls, whose duration reflects only the caller's timeout.
     pub fn record(&self, now: Time, took: Duration) {
         let moment = self.moment(now);
         let half = (self.advance(moment) & 1) as usize;
@@ -97,7 +97,7 @@ impl Quantile {
         }
     }
 
-    /// The value, if enough is known.
+    /// Returns the estimate, or `None` if there are too few samples.
     pub fn get(&self, now: Time) -> Option<Duration> {
         let moment = self.moment(now);
         self.advance(moment);
@@ -111,7 +111,7 @@ impl Quantile {
         }
     }
 
-    /// A reading, in nanoseconds: not far behind the start of the newest span, for from there time goes on.
+    /// The time in nanoseconds, adjusted for clock steps and clamped to the latest span's start.
     fn moment(&self, now: Time) -> u64 {
         let begun = self.latest.load(Ordering::Relaxed).wrapping_mul(self.span);
         self.gone_back.go_on(now, begun, self.span.max(APART_NANOS)).max(begun)
@@ -132,7 +132,7 @@ impl Quantile {
         self.worked_out.store(moment, Ordering::Relaxed);
     }
 
-    /// The span of now. Whoever first sees a new one clears what it replaces; records that come meanwhile may be lost.
+    /// The current span. The first thread to reach it clears its histogram; concurrent samples may be lost.
     fn advance(&self, moment: u64) -> u64 {
         let (latest, span) = (self.latest.load(Ordering::Relaxed), moment / self.span);
         if span <= latest {
@@ -153,7 +153,7 @@ impl Quantile {
     }
 }
 
-/// What is known so far, for whoever takes another course from here.
+/// Copies the samples into an independent estimator.
 impl Clone for Quantile {
     fn clone(&self) -> Self {
         let copy = |count: &AtomicU64| AtomicU64::new(at(count));

@@ -1,31 +1,33 @@
 use std::fmt;
 
-/// A share from nothing to everything, in millionths, so that comparing is exact and no value is not a number.
+/// A fraction from 0 to 1, stored in millionths so that comparisons are exact. For calls per second, see
+/// [`Quota`](crate::Quota).
+#[doc(alias("ratio", "percentage", "fraction"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rate(u32);
 
 impl Rate {
-    /// Nothing.
+    /// 0 %.
     pub const ZERO: Self = Self(0);
-    /// Everything.
+    /// 100 %.
     pub const ALL: Self = Self(1_000_000);
 
-    /// So many in a hundred; above 100 it is everything.
+    /// Creates a fraction from a percentage, capped at 100.
     pub const fn percent(percent: u32) -> Self {
         Self::per_million(percent.saturating_mul(10_000))
     }
 
-    /// So many in a million; above a million it is everything.
+    /// Creates a fraction from millionths, capped at 1,000,000.
     pub const fn per_million(millionths: u32) -> Self {
         if millionths > 1_000_000 { Self::ALL } else { Self(millionths) }
     }
 
-    /// Millionths.
+    /// Returns the fraction in millionths.
     pub const fn get(self) -> u32 {
         self.0
     }
 
-    /// Whether `part` of `whole` is at least this share; never for a whole of zero.
+    /// Returns whether `part / whole` is at least this fraction. Returns `false` if `whole` is zero.
     pub const fn is_reached(self, part: u64, whole: u64) -> bool {
         whole > 0 && part as u128 * 1_000_000 >= whole as u128 * self.0 as u128
     }

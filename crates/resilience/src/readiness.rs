@@ -1,4 +1,4 @@
-//! Telling what is ready.
+//! A runtime-independent watch channel.
 
 mod changes;
 
@@ -12,8 +12,13 @@ use std::task::{Context, Poll, Waker};
 pub use self::changes::{EndpointChange, EndpointChanges};
 use crate::sync::{Mutex, hold};
 
-/// A value that one side changes and many follow: which endpoints are ready, for a load balancer, or whether this server
-/// is.
+/// Creates a watch channel that publishes the latest value, such as endpoint health or server readiness.
+///
+/// A new receiver treats the current value as seen. Receivers may skip intermediate values, so a slow one does not
+/// block the publisher. The channel stores one value, plus one waker per receiver. Values are compared, cloned and
+/// dropped with no lock held.
+///
+/// With the `stream` feature, a receiver is a `Stream`. [`EndpointChanges`] adapts one for a load balancer.
 ///
 /// ```
 /// use quorate_resilience::readiness;
@@ -22,15 +27,10 @@ use crate::sync::{Mutex, hold};
 /// assert_eq!(follower.current(), "starting");
 /// publisher.publish("ready");
 /// publisher.publish("draining");
-/// assert_eq!(follower.take_change(), Some("draining"), "only the newest is told");
+/// assert_eq!(follower.take_change(), Some("draining"), "only the latest value is delivered");
 /// assert_eq!(follower.take_change(), None);
 /// ```
-///
-/// Followers start with the value of the moment, as if told. They see the newest value, not each one. Nothing waits on a
-/// slow follower, and what is held is one value and one waker for each of them. With the feature `stream` a follower is a
-/// `Stream`; [`EndpointChanges`](crate::EndpointChanges) makes of it what a load balancer takes.
-///
-/// Values are compared, cloned and dropped, and wakers too, with nothing held.
+#[doc(alias("watch"))]
 pub fn readiness<T: Clone + PartialEq>(initial: T) -> (ReadinessPublisher<T>, Readiness<T>) {
     let (value, wakers) = (Arc::new(initial), BTreeMap::new());
     let state = State { value, version: 0, is_over: false, followers: 0, wakers };
@@ -44,18 +44,18 @@ struct State<T> {
     value: Arc<T>,
     version: u64,
     is_over: bool,
-    /// How many followers there ever were: their names.
+    /// Counter for receiver IDs.
     followers: u64,
     wakers: BTreeMap<u64, Waker>,
 }
 
-/// The side that changes the value; made by [`readiness`].
+/// The sending half of a watch channel created by [`readiness`]. Dropping it closes the channel.
 pub struct ReadinessPublisher<T> {
     shared: Arc<Mutex<State<T>>>,
 }
 
 impl<T: Clone + PartialEq> ReadinessPublisher<T> {
-    /// Changes the value. The same value again tells nobody.
+    /// Replaces the value and wakes receivers, unless it equals the current value.
     pub fn publish(&self, value: T) {
         let value = Arc::new(value);
         loop {
@@ -79,7 +79,8 @@ impl<T: Clone + PartialEq> ReadinessPublisher<T> {
         }
     }
 
-    /// Another follower.
+    /// Creates another receiver.
+    #[doc(alias("subscribe"))]
     pub fn follow(&self) -> Readiness<T> {
         follow(&self.shared)
     }
@@ -108,7 +109,7 @@ fn follow<T>(shared: &Arc<Mutex<State<T>>>) -> Readiness<T> {
     Readiness { shared: shared.clone(), name: state.followers, seen: state.version }
 }
 
-/// A side that follows the value; made by [`readiness`]. A clone follows by itself, from the value of the moment.
+/// The receiving half of a watch channel created by [`readiness`]. A clone treats the current value as seen.
 pub struct Readiness<T> {
     shared: Arc<Mutex<State<T>>>,
     name: u64,
@@ -116,13 +117,13 @@ pub struct Readiness<T> {
 }
 
 impl<T: Clone + PartialEq> Readiness<T> {
-    /// The value, without taking note that it was seen.
+    /// Returns the current value without marking it seen.
     pub fn current(&self) -> T {
         let value = hold(&self.shared).value.clone();
         (*value).clone()
     }
 
-    /// The value, if it has changed since it was last told.
+    /// Returns the value and marks it seen, if it has changed.
     pub fn take_change(&mut self) -> Option<T> {
         self.change().map(|value| (*value).clone())
     }
@@ -135,7 +136,7 @@ impl<T: Clone + PartialEq> Readiness<T> {
         })
     }
 
-    /// The next value, once there is one; `None` when the publisher is gone and its last value was told.
+    /// Polls for an unseen value. Yields `None` once the publisher is dropped and its last value was seen.
     pub fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut waker = None;
         loop {
@@ -168,11 +169,11 @@ impl<T: Clone + PartialEq> Readiness<T> {
         }
     }
 
-    /// Waits for the next value; `None` when the publisher is gone and its last value was told.
+    /// Waits for an unseen value. Returns `None` once the publisher is dropped and its last value was seen.
     ///
     /// # Cancel safety
     ///
-    /// A value counts as told only when the future resolves.
+    /// Cancel safe: a value is marked seen only when the future completes.
     pub fn changed(&mut self) -> impl Future<Output = Option<T>> + '_ {
         Changed { follower: self }
     }
@@ -190,7 +191,7 @@ impl<T: Clone + PartialEq> Future for Changed<'_, T> {
     }
 }
 
-/// Ends when the publisher is gone and its last value was told.
+/// Ends once the publisher is dropped and its last value was seen.
 #[cfg(feature = "stream")]
 impl<T: Clone + PartialEq> futures_core::Stream for Readiness<T> {
     type Item = T;

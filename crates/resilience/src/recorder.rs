@@ -1,4 +1,4 @@
-//! What happens in pipelines, told to whoever wants to know.
+//! Pipeline events and observers.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -9,96 +9,98 @@ use quorate_core::{Outcome, Time};
 
 use crate::{BreakerEvent, RejectedBy, StageWarning};
 
-/// Is told what happens in a [`Pipeline`](crate::Pipeline), on the thread on which it happens, with nothing held. It must
+/// Receives the events of a [`Pipeline`](crate::Pipeline). It runs on the calling thread with no lock held, and must
 /// not block.
+#[doc(alias("event listener"))]
 pub trait Observer: Send + Sync + 'static {
-    /// Something has happened.
+    /// Handles an event.
     fn observe(&self, event: &Event<'_>);
 
-    /// The stages of a pipeline that was made, or reconfigured, just now are doubtful in this way, though not wrong.
+    /// Handles a warning about the stages when a pipeline is created or reconfigured.
     fn warn(&self, _policy: &str, _warning: StageWarning) {}
 
-    /// Whether it needs to know how long calls take. Otherwise, and where no stage does either, the clock is not read
-    /// again for a call that succeeds at once, and [`Event::took`] is zero then.
+    /// Returns whether this observer needs call latency. If no observer or stage does, [`Event::took`] may be zero for
+    /// an immediate success.
     fn measures_time(&self) -> bool {
         false
     }
 }
 
-/// Something that happened.
+/// A pipeline event, passed to an [`Observer`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Event<'a> {
-    /// When, by the pipeline's clock as it was last read.
+    /// The call's latest clock reading.
     pub at: Time,
-    /// The pipeline.
+    /// The pipeline's name.
     pub policy: &'a str,
-    /// How long the call has taken so far, what it was held back among it.
+    /// The time since the call began, including waits.
     pub took: Duration,
-    /// What.
+    /// The event type and details.
     pub kind: EventKind,
 }
 
-/// What happened.
+/// The type and details of an [`Event`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// A gate refused the call, or there was no time for it, and that was its end.
+    /// The call ended in a rejection by an admission policy or an expired deadline.
     Rejected {
-        /// The stage.
+        /// The name of the rejecting stage, or `"deadline"`.
         stage: &'static str,
-        /// Why.
+        /// The reason for the rejection.
         reason: RejectedBy,
     },
-    /// Something was cut off, or failed because it had no more time.
+    /// A request timed out, or failed because its deadline expired.
     TimedOut {
-        /// How long it had been waited for.
+        /// How long the request had been running.
         after: Duration,
     },
-    /// An attempt failed, with all its hedges.
+    /// An attempt and all its hedges failed.
     AttemptFailed {
-        /// Which, from 1.
+        /// The attempt number, starting at 1.
         attempt: u32,
-        /// What is known of its effect.
+        /// Whether it took effect.
         outcome: Outcome,
     },
-    /// There will be another attempt.
+    /// A retry was scheduled.
     Retrying {
-        /// Which, from 2.
+        /// The number of the next attempt, starting at 2.
         attempt: u32,
-        /// After how long.
+        /// The backoff delay.
         pause: Duration,
     },
-    /// The budget doesn't cover another attempt; the call's end follows.
+    /// The budget denied a retry. The call's final event follows.
     RetryRefused,
-    /// A hedge was made.
+    /// A hedged request was sent.
     Hedged,
-    /// A hedge was due, and a gate or the budget refused it.
+    /// An admission policy or the budget denied a hedge.
     HedgeRefused,
-    /// The call was answered.
+    /// The call ended with [`Verdict::Success`](crate::Verdict::Success) or
+    /// [`Verdict::Neither`](crate::Verdict::Neither).
     Succeeded {
-        /// How many attempts it took.
+        /// The number of attempts.
         attempts: u32,
-        /// Whether it was a hedge that answered.
+        /// Whether a hedge supplied the result.
         hedged: bool,
     },
-    /// The call failed, and not because a gate refused it.
+    /// The call ended in a failure other than a local rejection.
     Failed {
-        /// How many attempts it had.
+        /// The number of attempts.
         attempts: u32,
-        /// What is known of its effect.
+        /// Whether it took effect.
         outcome: Outcome,
     },
-    /// The call was dropped before it was over.
+    /// The call was dropped before completion.
     Cancelled,
-    /// A fallback answered.
+    /// A fallback supplied the result.
     FellBack,
-    /// A breaker went from one state to another.
+    /// A circuit breaker changed state. Only [`Recorder::listener`] produces this.
     Breaker(BreakerEvent),
 }
 
-/// Keeps the last events, for tests: of pipelines as their [`Observer`], of breakers as their
-/// [listener](Self::listener). Clones are the same recorder.
+/// A bounded event log for tests. Use it as a pipeline's [`Observer`] or a breaker's [`listener`](Self::listener).
+/// Clones share the log.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -106,7 +108,7 @@ pub enum EventKind {
 ///
 /// let recorder = Recorder::new(100);
 /// let stages = Stages::new().observer(Arc::new(recorder.clone()));
-/// let pipeline = Pipeline::new("users", ManualClock::new(), stages).expect("it makes sense");
+/// let pipeline = Pipeline::new("users", ManualClock::new(), stages).expect("valid stages");
 /// let _ = pipeline.call_blocking(|_| Ok::<_, ()>(1), |_| {});
 /// assert_eq!(recorder.take(), [EventKind::Succeeded { attempts: 1, hedged: false }]);
 /// ```
@@ -123,27 +125,27 @@ struct Kept {
 }
 
 impl Recorder {
-    /// Keeps so many, and forgets the oldest beyond them.
+    /// Creates a log that keeps the latest `most` events.
     pub fn new(most: usize) -> Self {
         Self { most, kept: Arc::default() }
     }
 
-    /// Takes the events out, oldest first.
+    /// Drains the events, oldest first.
     pub fn take(&self) -> Vec<EventKind> {
         self.take_timed().into_iter().map(|(_, kind)| kind).collect()
     }
 
-    /// Takes the events out with their moments, oldest first.
+    /// Drains the events with their timestamps, oldest first.
     pub fn take_timed(&self) -> Vec<(Time, EventKind)> {
         self.lock().events.drain(..).collect()
     }
 
-    /// How many events were forgotten.
+    /// Returns the number of events discarded because the log was full.
     pub fn forgotten(&self) -> u64 {
         self.lock().forgotten
     }
 
-    /// What [`Breaker::with_listener`](crate::Breaker::with_listener) takes, to record its transitions.
+    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that records state transitions.
     pub fn listener(&self) -> impl Fn(BreakerEvent) + Send + Sync + 'static {
         let recorder = self.clone();
         move |event| recorder.keep(event.at, EventKind::Breaker(event))

@@ -1,6 +1,6 @@
-//! Where chance comes from when nobody says.
+//! Default RNG seeds.
 
-/// The seed that was given, or another one each time: processes that start alike must not wait, probe or measure alike.
+/// Returns `seed` or a random one, so that identically configured processes do not synchronize.
 #[expect(clippy::disallowed_types, reason = "its randomness is what is wanted here; nothing is iterated")]
 pub(crate) fn or_own(seed: Option<u64>) -> u64 {
     use std::hash::{BuildHasher, Hasher};

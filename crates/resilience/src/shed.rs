@@ -1,4 +1,4 @@
-//! A queue that sheds.
+//! Load-shedding queues.
 
 mod line;
 
@@ -11,19 +11,17 @@ pub use self::line::ShedLine;
 use crate::lists::{List, Lists};
 use crate::{Codel, CodelConfig, ConfigError, Priority, Rejected, RejectedBy};
 
-/// A queue in front of a server that does, under overload, what can still be of use: the highest priority first, within a
-/// priority the newest first, and nothing that can't be done by its deadline.
+/// A load-shedding priority queue with deadlines, CoDel and adaptive LIFO ("Fail at Scale", Maurer, 2015).
 ///
-/// While the queue keeps up, it is first in, first out. Once the oldest has waited for the target or longer for a whole
-/// interval, the newest comes first, because its caller is the likeliest to be still there, and the oldest of the lowest
-/// priority is shed at [`Codel`]'s pace ("Fail at Scale", Maurer 2015: adaptive LIFO and controlled delay).
+/// It serves the highest priority first and sheds calls that cannot meet their deadline. Within a priority it is
+/// normally FIFO. While [`Codel`] detects persistent delay, it switches to LIFO, because the newest caller is the most
+/// likely to be still waiting. It then also sheds the oldest lowest-priority calls at CoDel's drop rate.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{Popped, Priority, ShedQueue, ShedQueueConfig};
+/// use quorate_resilience::{Popped, Priority, ShedQueue, ShedQueueConfig, Time};
 ///
-/// let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("the configuration is right");
+/// let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("valid config");
 /// queue.set_service_time(Duration::from_millis(10));
 /// let (now, deadline) = (Time::from_millis(0), Time::from_millis(100));
 /// assert!(queue.push(now, "call", Priority::Critical, deadline).is_ok());
@@ -35,15 +33,15 @@ use crate::{Codel, CodelConfig, ConfigError, Priority, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - It never holds more than [`capacity`](ShedQueueConfig::capacity). A full queue refuses what comes, unless that has a
-///   higher priority than something in it; then the oldest of the lowest priority gives way, and comes back from the push.
-/// - What goes in comes out once: to be run, or as shed, with the reason. Nothing is dropped silently.
-/// - Time that goes back makes nothing late.
+/// - It holds at most [`ShedQueueConfig::capacity`] calls. When full, a new call evicts the oldest lowest-priority call
+///   if it outranks it, and is rejected otherwise.
+/// - Each item is returned once, either to run or with the reason it was shed.
+/// - A clock step back expires nothing.
 ///
 /// # Cost
 ///
-/// A push or pop takes constant time. It is plain data, for one owner; put it under the server's own lock, or take a
-/// [`ShedLine`], in which calls wait for their turn.
+/// Push and pop are O(1). There is no internal locking; [`ShedLine`] is the thread-safe pipeline stage.
+#[doc(alias("load shedding", "load_shedding", "adaptive LIFO"))]
 pub struct ShedQueue<T> {
     config: ShedQueueConfig,
     /// By priority.
@@ -61,15 +59,14 @@ struct Entry<T> {
     deadline: Time,
 }
 
-/// How a [`ShedQueue`] is built.
+/// Configuration for [`ShedQueue`] and [`ShedLine`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShedQueueConfig {
-    /// How much it holds, 1 to 10,000,000. 1,024 by default.
+    /// Maximum queued calls, 1 to 10,000,000. Default: 1,024.
     pub capacity: usize,
-    /// When it counts as overloaded.
+    /// Overload detection settings.
     pub codel: CodelConfig,
-    /// The longest that anything waits, above zero. 1 s by default; for callers who tell no deadline, as long as they are
-    /// known to wait.
+    /// Maximum time in the queue, above zero. If clients send no deadline, set it to their timeout. Default: 1 s.
     pub sojourn_max: Duration,
 }
 
@@ -80,11 +77,11 @@ impl Default for ShedQueueConfig {
 }
 
 impl ShedQueueConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.codel.check()?;
         ConfigError::first([
@@ -94,24 +91,24 @@ impl ShedQueueConfig {
     }
 }
 
-/// What comes out of a [`ShedQueue`].
+/// An item returned by [`ShedQueue::pop`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Popped<T> {
-    /// Do it now.
+    /// Run the call now.
     Run(T),
-    /// Don't do it, and tell its caller so.
+    /// The call was shed. Return the rejection to its caller.
     Shed(T, Rejected),
 }
 
-/// A call that comes back, and why.
+/// A rejected item and the reason.
 type Refused<T> = (T, Rejected);
 
 impl<T> ShedQueue<T> {
-    /// An empty queue.
+    /// Creates an empty queue.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: ShedQueueConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -124,17 +121,19 @@ impl<T> ShedQueue<T> {
         })
     }
 
-    /// How long a call takes once it runs, as far as is known: what can't be done by its deadline isn't begun. Take a high
-    /// [`Quantile`](crate::Quantile) of it to be sure, the median to waste little. Zero at first.
+    /// Sets the expected service time, used to shed calls that cannot meet their deadline. It starts at zero.
+    ///
+    /// A high [`Quantile`](crate::Quantile) starts fewer calls that finish late; the median sheds fewer that would have
+    /// finished in time.
     pub fn set_service_time(&mut self, service_time: Duration) {
         self.service_time = service_time;
     }
 
-    /// Puts a call in, and returns the one that had to give way for it, if any: tell its caller so.
+    /// Enqueues a call. Returns the call it evicted, if any, which you must reject.
     ///
     /// # Errors
     ///
-    /// The call comes back, with [`RejectedBy::TooLate`] if it couldn't be done by its deadline even now, or
+    /// Returns the item with [`RejectedBy::TooLate`] if it already cannot meet its deadline, or with
     /// [`RejectedBy::QueueFull`].
     pub fn push(
         &mut self,
@@ -146,7 +145,7 @@ impl<T> ShedQueue<T> {
         self.put(now, item, priority, deadline).map(|(_, gave_way)| gave_way)
     }
 
-    /// The same, and by what name to [take it out](Self::take_out) again.
+    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
     fn put(
         &mut self,
         now: Time,
@@ -171,12 +170,12 @@ impl<T> ShedQueue<T> {
         Ok((self.entries.push(&mut self.levels[level], entry), gave_way))
     }
 
-    /// Takes a call out for which nobody waits any more.
+    /// Removes a cancelled call.
     fn take_out(&mut self, entry: u32) -> Option<T> {
         self.take(Some(entry)).map(|entry| entry.item)
     }
 
-    /// The next call, to be run or to be told that it won't be; `None` for an empty queue.
+    /// Returns the next call to run or reject, or `None` if the queue is empty.
     pub fn pop(&mut self, now: Time) -> Option<Popped<T>> {
         let Some(lowest) = self.lowest() else {
             self.codel.emptied();
@@ -184,7 +183,7 @@ impl<T> ShedQueue<T> {
         };
         let firsts = self.levels.each_ref().map(|level| self.entries.get(level.first()?));
         let oldest = firsts.iter().flatten().map(|entry| entry.came).min();
-        // The oldest that wait too long go first, also those that nobody would come to while the newest are served.
+        // Shed expired calls first, including those that LIFO order would not reach.
         let late = firsts.iter().position(|entry| entry.is_some_and(|entry| self.is_late(now, entry)));
         let sojourn = oldest.map_or(Duration::ZERO, |came| now.since(came));
         if self.codel.should_drop(now, sojourn) && self.len > 1 {
@@ -203,17 +202,17 @@ impl<T> ShedQueue<T> {
         })
     }
 
-    /// Whether the newest comes first.
+    /// Returns whether the queue is overloaded and serving in LIFO order.
     pub fn is_overloaded(&self) -> bool {
         self.codel.is_dropping()
     }
 
-    /// How many calls it holds.
+    /// Returns the number of queued calls.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether it holds nothing.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -12,8 +12,7 @@ pub(crate) use std::sync::{Mutex, MutexGuard};
 #[cfg(quorate_loom)]
 pub(crate) use loom::sync::{Mutex, MutexGuard};
 
-/// On cache lines of its own (two, as processors fetch them in pairs): what one thread writes here doesn't take from others
-/// what lies beside it.
+/// Padding against false sharing. It spans two cache lines because CPUs fetch them in pairs.
 #[derive(Default)]
 #[repr(align(128))]
 pub(crate) struct Apart<T>(pub(crate) T);
@@ -27,12 +26,12 @@ impl<T> std::ops::Deref for Apart<T> {
     }
 }
 
-/// Holds the mutex. What it guards is changed in steps that cannot panic halfway, so that poison says nothing.
+/// Locks the mutex, ignoring poison: guarded updates cannot panic halfway.
 pub(crate) fn hold<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Holds the mutex if nobody else does.
+/// Tries to lock the mutex, ignoring poison.
 pub(crate) fn try_hold<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     match mutex.try_lock() {
         Ok(held) => Some(held),
@@ -41,7 +40,7 @@ pub(crate) fn try_hold<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     }
 }
 
-/// Between two looks at what another thread is about to change.
+/// One step of a spin-wait.
 pub(crate) fn relax() {
     #[cfg(not(quorate_loom))]
     std::hint::spin_loop();
@@ -49,17 +48,17 @@ pub(crate) fn relax() {
     loom::thread::yield_now();
 }
 
-/// What a thread does between two tries for a word that others change: it leaves them the cache line for a while, and for longer
-/// from loss to loss, up to some hundred nanoseconds. Two threads at one word get two to four times as much done.
+/// Exponential spin backoff after a failed compare-and-swap, up to a few hundred nanoseconds. It leaves the cache line
+/// to the winner, which raises throughput under contention.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Lost(u32);
 
 impl Lost {
-    /// Pauses, and tells how often it was lost by then.
+    /// Spins and returns the next backoff step.
     #[must_use = "the next pause is longer"]
     #[inline(never)]
     pub(crate) fn wait(self) -> Self {
-        // A model tries all orders by itself.
+        // Loom explores interleavings itself.
         if cfg!(not(quorate_loom)) {
             (0..FIRST << self.0).for_each(|_| std::hint::spin_loop());
         }
@@ -67,6 +66,6 @@ impl Lost {
     }
 }
 
-/// How many hints the first pause has, and how often it doubles.
+/// Spin count of the first step, which doubles up to `LOST_MAX` times.
 const FIRST: u32 = 4;
 const LOST_MAX: u32 = 3;

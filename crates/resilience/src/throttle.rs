@@ -10,17 +10,16 @@ pub use self::shared::{Admit, SharedThrottle};
 use crate::heap::Heap;
 use crate::{ConfigError, FairQueue, FairQueueConfig, Quota, RateLimiter, Rejected, RejectedBy};
 
-/// Delays what comes faster than a rate instead of refusing it, and lets each tenant have its share of the rate.
+/// A rate limiter that queues excess calls and shares the rate fairly between tenants.
 ///
-/// It decides and holds; it doesn't wait. Put calls in, take out what may go, and come back at
-/// [`deadline`](Self::deadline):
+/// It is sans-IO: [`push`](Self::push) calls, [`poll`](Self::poll) until `None`, and poll again at
+/// [`deadline`](Self::deadline). [`SharedThrottle`] is the async form.
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{FairQueueConfig, Quota, Released, Throttle};
+/// use quorate_resilience::{FairQueueConfig, Quota, Released, Throttle, Time};
 ///
-/// let quota = Quota::per_second(10, 1).expect("the quota is right");
-/// let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("the bounds are right");
+/// let quota = Quota::per_second(10, 1).expect("valid config");
+/// let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("valid config");
 /// let now = Time::from_millis(0);
 /// for call in ["a1", "a2", "a3"] {
 ///     throttle.push(now, 1, 1, Time::MAX, call).expect("there is room");
@@ -34,12 +33,9 @@ use crate::{ConfigError, FairQueue, FairQueueConfig, Quota, RateLimiter, Rejecte
 ///
 /// # Guarantees
 ///
-/// - What is let go keeps to the quota, as with [`RateLimiter`].
-/// - Tenants share it as in [`FairQueue`], by weight and cost; both bounds and refusals are that one's.
-/// - What waits past its deadline comes out as late at that moment, wherever it waits, uses nothing of the quota, and is
-///   not held against its tenant.
-///
-/// Where calls are futures, [`SharedThrottle`] does the waiting too.
+/// - Released calls obey the quota, as in [`RateLimiter`].
+/// - Fairness and capacity limits are those of [`FairQueue`].
+/// - An expired call is returned on polling, wherever it is in the queue. It uses neither quota nor its tenant's share.
 pub struct Throttle<T> {
     limiter: RateLimiter,
     queue: FairQueue<T>,
@@ -48,21 +44,21 @@ pub struct Throttle<T> {
     next: Time,
 }
 
-/// What comes out of a [`Throttle`].
+/// An item returned by [`Throttle::poll`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Released<T> {
-    /// It may go now.
+    /// Run the call now.
     Run(T),
-    /// Its deadline has passed.
+    /// The call's deadline passed while it was queued.
     TooLate(T),
 }
 
 impl<T> Throttle<T> {
-    /// A throttle with its whole burst, and nothing waiting.
+    /// Creates an empty throttle with its full burst available.
     ///
     /// # Errors
     ///
-    /// If a bound is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
         Ok(Self {
             limiter: RateLimiter::new(quota),
@@ -72,11 +68,11 @@ impl<T> Throttle<T> {
         })
     }
 
-    /// Puts a call in for a tenant, at a weight of 1. It costs so many permits, 1 at least.
+    /// Enqueues a call with weight 1. It needs `cost` permits, at least 1.
     ///
     /// # Errors
     ///
-    /// As [`push_weighted`](Self::push_weighted).
+    /// See [`push_weighted`](Self::push_weighted).
     pub fn push(
         &mut self,
         now: Time,
@@ -88,12 +84,12 @@ impl<T> Throttle<T> {
         self.push_weighted(now, (tenant, 1), cost, deadline, item)
     }
 
-    /// Puts a call in for a tenant of a weight.
+    /// Enqueues a call for a `(tenant, weight)` pair.
     ///
     /// # Errors
     ///
-    /// It comes back: [`RejectedBy::TooLate`] if the deadline has passed; [`RejectedBy::AboveBurst`] for a cost that the
-    /// quota never has at once; or as [`FairQueue::push_weighted`].
+    /// Returns the item with [`RejectedBy::TooLate`] if the deadline has passed, [`RejectedBy::AboveBurst`] if `cost`
+    /// exceeds the burst, or an error of [`FairQueue::push_weighted`].
     pub fn push_weighted(
         &mut self,
         now: Time,
@@ -105,7 +101,7 @@ impl<T> Throttle<T> {
         self.put(now, (tenant, weight), cost, deadline, item).map(drop)
     }
 
-    /// The same, and by what name to [take it out](Self::take_out) again.
+    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
     fn put(
         &mut self,
         now: Time,
@@ -124,25 +120,25 @@ impl<T> Throttle<T> {
         }
         let entry = self.queue.put(tenant, weight, cost, item)?;
         self.deadlines.set(entry, deadline);
-        // It may be the first now, and cost less than what was.
+        // The new entry may be first in the queue and cheaper than the previous head.
         self.next = self.next.min(now);
         Ok(entry)
     }
 
-    /// Takes a call out that nobody waits for any more.
+    /// Removes a cancelled call.
     fn take_out(&mut self, entry: u32) -> Option<T> {
         self.deadlines.remove(entry);
         self.next = Time::ZERO;
         self.queue.take_out(entry)
     }
 
-    /// What may go now, or is late, one after the other, until `None`.
+    /// Returns the next call that may run or has expired, if any.
     pub fn poll(&mut self, now: Time) -> Option<Released<T>> {
         if let Some((_, late)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) {
             return self.take_out(late).map(Released::TooLate);
         }
         let entry = self.queue.first()?;
-        // A quota that is changed to a lesser burst makes what costs more than that cost all of it.
+        // Cap the cost, in case the burst was lowered after the push.
         let cost = self.queue.peek()?.cost.min(self.limiter.quota().burst());
         match self.limiter.check_n(now, cost) {
             Ok(()) => {
@@ -156,25 +152,24 @@ impl<T> Throttle<T> {
         }
     }
 
-    /// When [`poll`](Self::poll) is next worth calling, because something may go or is late; `None` if nothing waits.
-    /// After a push it may be in the past.
+    /// Returns when to [`poll`](Self::poll) next, or `None` if the queue is empty. After a push it may be in the past.
     pub fn deadline(&self) -> Option<Time> {
         let soonest = self.deadlines.first()?.0;
         Some(self.next.min(soonest))
     }
 
-    /// Changes the quota, without granting anything at once.
+    /// Changes the quota without refilling the burst.
     pub fn change_quota(&mut self, now: Time, quota: Quota) {
         self.limiter.change_quota(now, quota);
         self.next = now;
     }
 
-    /// How many calls wait.
+    /// Returns the number of queued calls.
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether none waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }

@@ -5,18 +5,18 @@ use quorate_core::Time;
 
 use crate::{ConfigError, Quantile, Rate};
 
-/// How an [`AdaptiveTimeout`] follows what it sees.
+/// Configuration for an [`AdaptiveTimeout`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimeoutConfig {
-    /// The quantile that it goes by. 99 % by default.
+    /// Latency quantile to track. Default: 99 %.
     pub quantile: Rate,
-    /// How many hundredths of that quantile are waited, 100 to 10,000. 200 by default.
+    /// The timeout as a percentage of that quantile, 100 to 10,000. Default: 200.
     pub percent: u32,
-    /// Over how long a past it looks, 1 ms to an hour. 30 s by default.
+    /// Latency measurement window, 1 ms to 1 hour. Default: 30 s.
     pub span: Duration,
-    /// Never shorter than this, above zero. 10 ms by default.
+    /// Minimum timeout, above zero. Default: 10 ms.
     pub least: Duration,
-    /// Never longer than this, and what is waited while too little is known, at least `least`. 1 s by default.
+    /// Maximum timeout, at least `least`. It is also used until there are enough samples. Default: 1 s.
     pub most: Duration,
 }
 
@@ -33,11 +33,11 @@ impl Default for TimeoutConfig {
 }
 
 impl TimeoutConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         Quantile::check_span(self.span)?;
         ConfigError::first([
@@ -48,17 +48,16 @@ impl TimeoutConfig {
     }
 }
 
-/// A timeout that is so many times what calls take.
+/// A timeout that is a multiple of a recent latency percentile.
 ///
-/// What was cut off is counted as having taken twice what was waited: whoever counts only what was answered in time
-/// can't see that all has become slower, and cuts everything off for ever.
+/// A timed-out call is recorded as twice the time waited. With successes alone, the timeout could not grow when the
+/// server slows down.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::{AdaptiveTimeout, TimeoutConfig};
+/// use quorate_resilience::{AdaptiveTimeout, Time, TimeoutConfig};
 ///
-/// let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("the defaults are right");
+/// let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("valid config");
 /// let now = Time::from_millis(1);
 /// assert_eq!(timeout.get(now), Duration::from_secs(1), "nothing is known yet");
 /// (0..100).for_each(|_| timeout.record(now, Duration::from_millis(20)));
@@ -71,17 +70,17 @@ pub struct AdaptiveTimeout {
 }
 
 impl AdaptiveTimeout {
-    /// A timeout that knows nothing yet.
+    /// Creates a timeout with no samples.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: TimeoutConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, quantile: Quantile::new(config.quantile, config.span)? })
     }
 
-    /// How long to wait.
+    /// Returns the current timeout.
     pub fn get(&self, now: Time) -> Duration {
         let TimeoutConfig { percent, least, most, .. } = self.config;
         let times = |value: Duration| {
@@ -91,17 +90,18 @@ impl AdaptiveTimeout {
         self.quantile.get(now).map_or(most, times)
     }
 
-    /// A call was answered after so long.
+    /// Records the latency of a completed call.
     pub fn record(&self, now: Time, took: Duration) {
         self.quantile.record(now, took);
     }
 
-    /// A call was cut off after so long.
+    /// Records a call that timed out after `waited`.
+    #[doc(alias("record_timeout"))]
     pub fn record_cut(&self, now: Time, waited: Duration) {
         self.quantile.record(now, waited.saturating_mul(2));
     }
 
-    /// The configuration.
+    /// Returns the configuration.
     pub fn config(&self) -> &TimeoutConfig {
         &self.config
     }

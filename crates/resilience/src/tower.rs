@@ -1,4 +1,4 @@
-//! Pipelines as layers of tower.
+//! Tower middleware for pipelines.
 
 mod context;
 mod fallback;
@@ -19,46 +19,38 @@ pub use self::once::{OnceLayer, OnceService};
 pub use self::operation::{OnceOperation, ServiceAttempt, ServiceCall, ServiceOperation};
 use crate::{ByResult, Call, CallError, Judge, Pipeline, StageError, Timer};
 
-/// Puts a [`Pipeline`] around services. All services that one layer makes, and their clones, share it.
+/// A tower layer that runs requests through a [`Pipeline`]. All its services and their clones share the pipeline.
 ///
-/// Gates are passed in `call`, never in `poll_ready`: a service that is ready but not called holds nothing, and is ready
-/// when what it wraps is. Where no gate holds it back, the service inside is called there as well, with the one that was
-/// ready; where one does, that is given back, so that nothing inside is kept for a call that waits. Requests are cloned only where there may be another attempt or hedge after this one; those go to clones of the
-/// service, once they are ready. Requests that can't be cloned go through [a layer for them](Self::once). On whose behalf a
-/// request is made, and until when, the layer learns from [where you say](Self::with_context).
+/// Admission happens in `call`, so a service that is ready but unused holds no permit. `poll_ready` forwards to the
+/// inner service. A request admitted immediately goes to that ready service; otherwise its readiness is released while
+/// the request waits. Retries and hedges use clones of the service.
 ///
-/// The error is [`CallError`] of the service's own, without a box; and it is an error even around boxed ones, so that it
-/// can stand anywhere among other layers.
+/// A request is cloned only if a retry or hedge may follow. For requests that are not `Clone`, use
+/// [`once`](Self::once). To propagate tenants and deadlines, use [`with_context`](Self::with_context). The error is a
+/// [`CallError`] around the inner service's, which may be boxed.
 ///
 /// ```
-/// use std::convert::Infallible;
-/// use std::future::{Ready, ready};
-/// use std::sync::Arc;
-/// use std::task::{Context, Poll};
-/// use std::time::Duration;
-/// use quorate_resilience::{ManualClock, Pipeline, PipelineLayer, Stages};
-/// use tower_layer::Layer;
-/// use tower_service::Service;
+/// use std::{convert::Infallible, sync::Arc, time::Duration};
+/// use quorate_resilience::{Pipeline, PipelineLayer, Stages, TokioClock};
+/// use tower::{ServiceBuilder, ServiceExt};
 ///
-/// #[derive(Clone)]
-/// struct Double;
-/// impl Service<u32> for Double {
-///     type Response = u32;
-///     type Error = Infallible;
-///     type Future = Ready<Result<u32, Infallible>>;
-///     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-///         Poll::Ready(Ok(()))
-///     }
-///     fn call(&mut self, number: u32) -> Self::Future {
-///         ready(Ok(2 * number))
-///     }
-/// }
-///
-/// let stages = Stages::new().timeout(Duration::from_secs(1));
-/// let pipeline = Pipeline::new("double", ManualClock::new(), stages).expect("it makes sense");
-/// let service = PipelineLayer::new(Arc::new(pipeline)).layer(Double);
-/// # let _ = service;
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let pipeline = Pipeline::new("double", TokioClock::new(), Stages::new().timeout(Duration::from_secs(1)))?;
+/// let service = ServiceBuilder::new()
+///     .layer(PipelineLayer::new(Arc::new(pipeline)))
+///     .service_fn(|number: u32| async move { Ok::<_, Infallible>(2 * number) });
+/// assert_eq!(service.oneshot(21).await?, 42);
+/// # Ok(())
+/// # }
 /// ```
+///
+/// # Limits
+///
+/// When a retry, hedge or delayed request waits for the inner service's readiness, that wait is part of the attempt. A
+/// timeout there counts as a server failure with unknown outcome, and a deadline header is written before the wait.
+/// Prefer [`Stages::bulkhead_line`](crate::Stages::bulkhead_line) to an inner `ConcurrencyLimit`.
+#[doc(alias("tower", "middleware"))]
 pub struct PipelineLayer<C, J = ByResult, X = ()> {
     pipeline: Arc<Pipeline<C>>,
     judge: J,
@@ -66,25 +58,25 @@ pub struct PipelineLayer<C, J = ByResult, X = ()> {
 }
 
 impl<C> PipelineLayer<C> {
-    /// A layer in which an error is a failure with unknown effect, and a response a success.
+    /// Creates a layer with the [`ByResult`] classifier. Any response, even an HTTP 500, is a success until you set
+    /// [`judged`](Self::judged).
     pub fn new(pipeline: Arc<Pipeline<C>>) -> Self {
         Self { pipeline, judge: ByResult, context: () }
     }
 }
 
 impl<C, J, X> PipelineLayer<C, J, X> {
-    /// Judges results by `judge`: a closure that takes `&Result<Response, Error>`.
+    /// Sets the result classifier, such as a closure from `&Result<Response, Error>` to [`Verdict`](crate::Verdict).
     pub fn judged<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
         PipelineLayer { pipeline: self.pipeline, judge, context: self.context }
     }
 
-    /// Learns from each request on whose behalf it is made, and until when, for the gates and timeouts of the pipeline; and
-    /// tells the service, in the request, what an attempt is told.
+    /// Sets a [`RequestContext`], which reads the caller and deadline from a request and writes each attempt's context
+    /// to it.
     ///
     /// ```
     /// use std::sync::Arc;
-    /// use quorate_core::Time;
-    /// use quorate_resilience::{CallContext, Caller, Deadline, ManualClock, Pipeline, PipelineLayer, Stages};
+    /// use quorate_resilience::{CallContext, Caller, Deadline, ManualClock, Pipeline, PipelineLayer, Stages, Time};
     ///
     /// #[derive(Clone)]
     /// struct Request {
@@ -98,7 +90,7 @@ impl<C, J, X> PipelineLayer<C, J, X> {
     /// let write = |context: &CallContext, request: &mut Request| {
     ///     request.grpc_timeout = context.deadline.to_grpc_timeout(context.now).unwrap_or_default();
     /// };
-    /// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new()).expect("it makes sense");
+    /// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new()).expect("valid stages");
     /// let layer = PipelineLayer::new(Arc::new(pipeline)).with_context((read, write));
     /// # let _ = layer;
     /// ```
@@ -106,17 +98,17 @@ impl<C, J, X> PipelineLayer<C, J, X> {
         PipelineLayer { pipeline: self.pipeline, judge: self.judge, context }
     }
 
-    /// The layer for requests that can't be made twice, such as those with a streamed body: they need not be `Clone`.
+    /// Converts to a layer for requests that are not `Clone`, such as those with streamed bodies.
     ///
     /// # Errors
     ///
-    /// [`StageError::MadeOnce`] if the pipeline retries or hedges. If it is reconfigured to later, these requests aren't.
+    /// [`StageError::MadeOnce`] if the pipeline has retries or hedges. If it gains them later, these requests are still
+    /// sent once.
     pub fn once(self) -> Result<OnceLayer<C, J, X>, StageError> {
         OnceLayer::new(self)
     }
 
-    /// The layer with `fallback` around it: a closure that takes the [`CallError`] and returns a future of a response, or
-    /// of an error if it has none either.
+    /// Adds a fallback: a closure from [`CallError`] to a future of a substitute response or an error.
     pub fn with_fallback<F>(self, fallback: F) -> FallbackLayer<Self, F> {
         FallbackLayer::new(self, fallback)
     }
@@ -143,7 +135,7 @@ impl<C, J, X> fmt::Debug for PipelineLayer<C, J, X> {
     }
 }
 
-/// A service behind a [`Pipeline`], made by [`PipelineLayer`].
+/// The tower service created by [`PipelineLayer`].
 pub struct PipelineService<S, C, J = ByResult, X = ()> {
     inner: S,
     pipeline: Arc<Pipeline<C>>,
@@ -152,14 +144,14 @@ pub struct PipelineService<S, C, J = ByResult, X = ()> {
 }
 
 impl<S, C, J, X> PipelineService<S, C, J, X> {
-    /// The service inside.
+    /// Returns the inner service.
     pub fn inner(&self) -> &S {
         &self.inner
     }
 }
 
 impl<S: Clone, C, J, X: Clone> PipelineService<S, C, J, X> {
-    /// A request to be made with the service that is ready; a clone of it, which need not be, stays here.
+    /// Moves the ready service into an operation, leaving a clone behind.
     fn operation<Req>(&mut self, request: Req) -> ServiceOperation<S, Req, X> {
         let clone = self.inner.clone();
         let ready = std::mem::replace(&mut self.inner, clone);

@@ -1,13 +1,12 @@
-//! Those who wait for their turn, and what they are told.
+//! Wakers and results of queued calls.
 
 use std::task::Waker;
 
 use crate::Rejected;
 
-/// Places for those who wait; a place is somebody else's once its holder has [gone](Self::end).
+/// Slots for waiters, kept until each has collected its result or cancelled.
 ///
-/// It is changed with a lock held, and whatever waker it hands out is woken, or dropped, once that isn't held any more: a
-/// waker runs others' code, which may come back here.
+/// Wake or drop returned wakers only after releasing the lock: they run user code that may re-enter.
 #[derive(Default)]
 pub(crate) struct Turns {
     places: Vec<Place>,
@@ -17,7 +16,7 @@ pub(crate) struct Turns {
 struct Place {
     answer: Option<Result<(), Rejected>>,
     waker: Option<Waker>,
-    /// Its name in the queue in which it waits.
+    /// The waiter's handle in its queue.
     entry: u32,
 }
 
@@ -28,12 +27,12 @@ impl Place {
 }
 
 impl Turns {
-    /// The place that the next newcomer gets.
+    /// The slot that the next waiter gets.
     pub(crate) fn next(&self) -> u32 {
         self.free.last().copied().unwrap_or(self.places.len() as u32)
     }
 
-    /// A newcomer, who waits in a queue under that name.
+    /// Allocates a slot for a queue entry.
     pub(crate) fn begin(&mut self, entry: u32) {
         let place = Place { answer: None, waker: None, entry };
         match self.free.pop() {
@@ -50,7 +49,7 @@ impl Turns {
         self.places[at as usize].answer
     }
 
-    /// Tells somebody that their turn has come, or never will, and returns who is to be woken.
+    /// Stores a waiter's result and returns its waker.
     pub(crate) fn tell(&mut self, at: u32, answer: Result<(), Rejected>) -> Option<Waker> {
         let place = &mut self.places[at as usize];
         place.answer = Some(answer);
@@ -62,22 +61,22 @@ impl Turns {
         self.places[at as usize].waker.replace(waker)
     }
 
-    /// Whether somebody waits there who can be woken.
+    /// Whether the slot is pending and has a waker.
     pub(crate) fn is_asleep(&self, at: u32) -> bool {
         self.places.get(at as usize).is_some_and(Place::is_asleep)
     }
 
-    /// Anybody of those.
+    /// Any pending slot that has a waker.
     pub(crate) fn any_asleep(&self) -> Option<u32> {
         self.places.iter().position(Place::is_asleep).map(|at| at as u32)
     }
 
-    /// Whom to wake, so that they look.
+    /// Takes a slot's waker.
     pub(crate) fn rouse(&mut self, at: u32) -> Option<Waker> {
         self.places[at as usize].waker.take()
     }
 
-    /// The holder of a place has gone.
+    /// Frees a slot.
     pub(crate) fn end(&mut self, at: u32) -> Option<Waker> {
         self.free.push(at);
         self.places[at as usize].waker.take()

@@ -1,4 +1,4 @@
-//! Lines over time, as SVG.
+//! SVG line charts.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -6,9 +6,9 @@ use std::ops::Range;
 /// Goodput over time, one value a second for each line.
 pub(crate) struct Chart<'a> {
     pub(crate) title: &'a str,
-    /// The seconds of the trouble, and what it is called.
+    /// The shaded fault period in seconds, and its label.
     pub(crate) trouble: (Range<usize>, &'a str),
-    /// The dashed line across.
+    /// Shown as a dashed horizontal line.
     pub(crate) capacity: u64,
     pub(crate) lines: &'a [(&'a str, &'a [u64])],
 }
@@ -22,7 +22,7 @@ const BOTTOM: usize = 40;
 const COLOURS: [&str; 4] = ["#c0392b", "#d68910", "#2471a3", "#1e8449"];
 
 impl Chart<'_> {
-    /// The drawing; the same bytes for the same lines.
+    /// Renders the chart deterministically.
     pub(crate) fn draw(&self) -> String {
         let seconds = self.lines.iter().map(|(_, values)| values.len()).max().unwrap_or(1).max(2);
         let top = (self.capacity + self.capacity / 10).max(1);

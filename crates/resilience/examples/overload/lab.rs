@@ -1,8 +1,8 @@
-//! A service with ten workers and a bounded queue, its callers, and a virtual clock that ticks once a millisecond.
+//! Simulates a service with ten workers and a bounded queue, and its clients, in 1 ms steps.
 //!
-//! Each call takes a worker 10 ms, so that the service can do 1,000 a second. Callers wait 500 ms for each attempt, and
-//! then, or when they are refused, try up to three times more after a pause. The service doesn't notice that a caller has
-//! given up: it does the work for nobody. That is all that it takes for a failure which outlives its cause.
+//! A call takes 10 ms, so capacity is 1,000 calls per second. Clients time out after 500 ms and retry timeouts and
+//! rejections up to three times with backoff. The service keeps working on abandoned requests. That is enough for a
+//! metastable failure, which persists after its trigger ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -29,13 +29,13 @@ const OVERLOAD: Range<usize> = 10..40;
 const OUTAGE: Range<usize> = 20..30;
 const SEED: u64 = 8;
 
-/// What callers and service do against it.
+/// The protections enabled in a run.
 #[derive(Clone, Copy)]
 pub(crate) struct Policies {
     budget: bool,
-    /// A queue that sheds what has waited too long.
+    /// A load-shedding queue.
     shedding: bool,
-    /// A limit to what is under way, that finds itself.
+    /// An adaptive concurrency limit.
     limit: bool,
 }
 
@@ -45,44 +45,42 @@ const SHEDDING: Policies = Policies { shedding: true, ..NOTHING };
 const LIMIT: Policies = Policies { limit: true, ..NOTHING };
 const BOTH: Policies = Policies { budget: true, ..SHEDDING };
 
-/// What happens to it.
+/// The injected fault.
 #[derive(Clone, Copy)]
 enum Trouble {
-    /// Half of what it can do is asked for, and twice as much during [`OVERLOAD`].
+    /// Load is 50 % of capacity, and 200 % during [`OVERLOAD`].
     Overload,
-    /// Seven tenths of what it can do is asked for, and it does nothing during [`OUTAGE`].
+    /// Load is 70 % of capacity, and the service stops during [`OUTAGE`].
     Outage,
 }
 
-/// How the service did.
+/// The results of all scenarios.
 pub(crate) struct Report {
     lines: Vec<String>,
     drawings: Vec<(&'static str, String)>,
-    /// Goodput under twice the load, in percent of what it can do: without anything, with shedding, with an adaptive limit,
-    /// and with shedding and budgets.
+    /// Goodput during overload, in percent of capacity: unprotected, shedding, adaptive limit, shedding with budget.
     pub(crate) overloaded: [u64; 4],
-    /// After how many seconds from the outage's end it was back for good, `None` for never: without anything, with
-    /// budgets, and with shedding and budgets.
+    /// Seconds to recover after the outage, if at all: unprotected, budget, shedding with budget.
     pub(crate) back_after: [Option<usize>; 3],
 }
 
 impl Report {
-    /// What it says, for people.
+    /// The human-readable summary.
     pub(crate) fn lines(&self) -> &[String] {
         &self.lines
     }
 
-    /// File names and drawings.
+    /// File names and SVG contents.
     pub(crate) fn drawings(&self) -> &[(&'static str, String)] {
         &self.drawings
     }
 }
 
-/// Runs all there is.
+/// Runs all scenarios.
 pub(crate) fn report() -> Report {
     let overload = [NOTHING, SHEDDING, LIMIT, BOTH].map(|policies| run(Trouble::Overload, policies));
     let outage = [NOTHING, BUDGET, BOTH].map(|policies| run(Trouble::Outage, policies));
-    // From its first second to its last.
+    // Averaged over the whole overload period.
     let share =
         |goodput: &Vec<u64>| goodput[OVERLOAD].iter().sum::<u64>() * 100 / (CAPACITY * OVERLOAD.len() as u64);
     let overloaded = overload.each_ref().map(share);
@@ -104,7 +102,7 @@ pub(crate) fn report() -> Report {
         (
             "overload.svg",
             Chart {
-                title: "Calls answered in time, a second: twice the load that it can take",
+                title: "Goodput (calls per second) at twice capacity",
                 trouble: (OVERLOAD, "2,000 calls a second"),
                 capacity: CAPACITY,
                 lines: &[
@@ -119,7 +117,7 @@ pub(crate) fn report() -> Report {
         (
             "outage.svg",
             Chart {
-                title: "Calls answered in time, a second: an outage of ten seconds",
+                title: "Goodput (calls per second) around a 10 s outage",
                 trouble: (OUTAGE, "outage"),
                 capacity: CAPACITY,
                 lines: &[
@@ -134,7 +132,7 @@ pub(crate) fn report() -> Report {
     Report { lines, drawings, overloaded, back_after }
 }
 
-/// How many seconds after the outage it began to do at least nine tenths of what it did before, to the end.
+/// Seconds after the outage until goodput stays at or above 90 % of its earlier level.
 fn back_after(goodput: &[u64]) -> Option<usize> {
     let before = goodput[OUTAGE.start - 10..OUTAGE.start].iter().sum::<u64>() / 10;
     let bad = goodput[OUTAGE.end..].iter().rposition(|done| done * 10 < before * 9);
@@ -173,14 +171,14 @@ struct Lab {
     rng: Rng,
     calls: Vec<Call>,
     queue: Queue,
-    /// When each busy worker is done, and with what.
+    /// Completion time and attempt of each busy worker.
     working: Vec<(u64, Attempt)>,
-    /// Attempts to be made, and attempts whose callers give up, by their time.
+    /// Scheduled retries and client timeouts, by time.
     planned: BTreeMap<(u64, u64), Planned>,
     plans: u64,
     budget: RetryBudget,
     limiter: Arc<AdaptiveLimiter<Vegas>>,
-    /// Of the attempts that wait or are worked on, where there is a limit.
+    /// Concurrency permits of queued and running attempts.
     permits: BTreeMap<Attempt, AdaptivePermit<Vegas, Arc<AdaptiveLimiter<Vegas>>>>,
     goodput: Vec<u64>,
 }
@@ -235,7 +233,7 @@ impl Lab {
         }
     }
 
-    /// One millisecond, with so many calls a second.
+    /// Simulates one millisecond at `load` calls per second.
     fn tick(&mut self, now: u64, load: u64, serves: bool) {
         self.now = now;
         let (done, working) = self.working.drain(..).partition(|(at, _)| *at <= now);
@@ -292,7 +290,7 @@ impl Lab {
                 true
             }
             Queue::Plain(_) => false,
-            // All are of one priority, so that none gives way to another.
+            // All calls have the same priority, so none is evicted.
             Queue::Shedding(queue) => queue.push(now, attempt, Priority::Critical, deadline).is_ok(),
         };
         if accepted {
@@ -302,13 +300,13 @@ impl Lab {
         }
     }
 
-    /// Whether there are few enough under way.
+    /// Tries to acquire a concurrency permit.
     fn let_in(&mut self, attempt: Attempt) -> bool {
         let permit = self.limiter.acquire_owned(self.time(), Priority::Critical);
         permit.is_ok_and(|permit| self.permits.insert(attempt, permit).is_none())
     }
 
-    /// What the service does next.
+    /// Dequeues the next attempt to run.
     fn next(&mut self) -> Option<Attempt> {
         loop {
             let now = self.time();
@@ -333,7 +331,7 @@ impl Lab {
         }
     }
 
-    /// An attempt was refused, or its caller gave up on it. What had failed already, or was answered, stays so.
+    /// Handles a rejection or timeout, unless the attempt has already ended.
     fn failed(&mut self, attempt: Attempt) {
         let now = self.time();
         let call = &mut self.calls[attempt.call];

@@ -1,10 +1,9 @@
-//! The metastable failure laboratory: a simulated service that collapses under overload and its callers' retries, and
-//! survives with the policies of this crate.
+//! Simulates a metastable failure: a service collapses under overload and retries unless it is protected.
 //!
-//! It prints how the service did, and draws its goodput over time:
+//! Prints the results and writes goodput charts:
 //!
 //! ```text
-//! cargo run --release --example overload [FOLDER FOR THE DRAWINGS]
+//! cargo run --release --example overload [OUTPUT_DIRECTORY]
 //! ```
 
 mod chart;
@@ -24,13 +23,13 @@ fn main() -> std::io::Result<()> {
     for (name, drawing) in report.drawings() {
         let path = folder.join(name);
         std::fs::write(&path, drawing)?;
-        println!("drawn in {}", path.display());
+        println!("wrote {}", path.display());
     }
     let survives = report.overloaded[1..].iter().all(|percent| *percent > 90);
     let is_back = |seconds: &Option<usize>| seconds.is_some_and(|seconds| seconds <= 5);
     let as_promised = survives && report.back_after[1..].iter().all(is_back);
     if !as_promised {
-        return Err(std::io::Error::other("the service did worse than it is said to"));
+        return Err(std::io::Error::other("expected over 90 % goodput and recovery within 5 s"));
     }
     Ok(())
 }

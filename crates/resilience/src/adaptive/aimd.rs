@@ -3,26 +3,29 @@ use std::time::Duration;
 use super::{LimitLaw, LimitSample};
 use crate::{ConfigError, Rate};
 
-/// Adds one while calls end well, and multiplies by less than one when a call is dropped (Chiu and Jain 1989): for callers
-/// that have nothing but failures to go by.
+/// Additive increase, multiplicative decrease (Chiu and Jain, 1989), for an
+/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+///
+/// A success raises the limit by one and a drop scales it down. Use it when failures are the only reliable overload
+/// signal.
 #[derive(Clone, Debug)]
 pub struct Aimd {
     config: AimdConfig,
     limit: u32,
 }
 
-/// How an [`Aimd`] follows.
+/// Configuration for [`Aimd`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AimdConfig {
-    /// The limit at first, between the least and the most. 20 by default.
+    /// Initial limit, `least` to `most`. Default: 20.
     pub initial: u32,
-    /// The least, 1 at least. 1 by default.
+    /// Minimum limit, at least 1. Default: 1.
     pub least: u32,
-    /// The most, at most 1,000,000. 200 by default.
+    /// Maximum limit, up to 1,000,000. Default: 200.
     pub most: u32,
-    /// What is kept of the limit after a drop, rounded down. 90 % by default.
+    /// Factor applied to the limit after a drop, below 100 %. The result is rounded down. Default: 90 %.
     pub backoff: Rate,
-    /// A call that takes longer counts as dropped. 5 s by default.
+    /// Latency above which a call counts as a drop. Default: 5 s.
     pub timeout: Duration,
 }
 
@@ -33,27 +36,27 @@ impl Default for AimdConfig {
 }
 
 impl AimdConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("least", "at least 1", self.least >= 1),
-            ("most", "at least the least, at most 1,000,000", (self.least..=1_000_000).contains(&self.most)),
-            ("initial", "between the least and the most", (self.least..=self.most).contains(&self.initial)),
+            ("most", "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+            ("initial", "between `least` and `most`", (self.least..=self.most).contains(&self.initial)),
             ("backoff", "below 100 %", self.backoff < Rate::ALL),
         ])
     }
 }
 
 impl Aimd {
-    /// The law at its initial limit.
+    /// Creates the algorithm at its initial limit.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: AimdConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, limit: config.initial })

@@ -3,41 +3,42 @@ use std::time::Duration;
 use super::{LimitLaw, LimitSample};
 use crate::{ConfigError, Rate};
 
-/// Compares each call with the mean of the last several hundred, and shrinks in proportion when it takes longer
-/// (Gradient2 of Netflix's concurrency-limits).
+/// The Gradient2 algorithm of Netflix's concurrency-limits, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
-/// Unlike there, drops count: a dropped call takes the limit down as the steepest gradient does, and stays out of the mean.
-/// Otherwise timeouts that all take equally long would become the mean, look like no change at all, and let the limit run
-/// away.
+/// It shrinks the limit in proportion to how far a call's latency exceeds the long-term average.
+///
+/// Unlike the original, it treats a drop as the steepest gradient and excludes it from the average. Otherwise uniform
+/// timeouts would become the average, and the limit would keep growing.
+#[doc(alias("Gradient2"))]
 #[derive(Clone, Debug)]
 pub struct Gradient {
     config: GradientConfig,
     limit: f64,
-    /// The mean, in nanoseconds, and of how many calls it is, up to the warm-up.
+    /// Average latency in nanoseconds; `count` tracks the warm-up samples.
     mean: f64,
     count: u32,
 }
 
-/// How a [`Gradient`] follows.
+/// Configuration for [`Gradient`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GradientConfig {
-    /// The limit at first, between the least and the most. 20 by default.
+    /// Initial limit, `least` to `most`. Default: 20.
     pub initial: u32,
-    /// The least, 1 at least. 20 by default.
+    /// Minimum limit, at least 1. Default: 20.
     pub least: u32,
-    /// The most, at most 1,000,000. 200 by default.
+    /// Maximum limit, up to 1,000,000. Default: 200.
     pub most: u32,
-    /// How much queue is always allowed, at most 1,000. 4 by default. It is also how fast the limit grows.
+    /// Queue allowance in calls, up to 1,000. Larger values grow the limit faster. Default: 4.
     pub queue: u32,
-    /// How far the limit goes to where it should be with each call, above zero. 20 % by default.
+    /// Fraction of the distance to the target limit covered per sample, above zero. Default: 20 %.
     pub smoothing: Rate,
-    /// How long a call may take compared with the mean, in percent, 100 to 1,000. 150 by default.
+    /// Tolerated latency as a percentage of the average, 100 to 1,000. Default: 150.
     pub tolerance_percent: u32,
-    /// How many calls the mean looks back on, 1 to 1,000,000. 600 by default.
+    /// Length of the exponential moving average in calls, 1 to 1,000,000. Default: 600.
     pub window: u32,
-    /// For how many calls the mean is a plain one, 1 to the window. 10 by default.
+    /// Number of initial calls that use an arithmetic mean, 1 to `window`. Default: 10.
     pub warm_up: u32,
-    /// A call that takes longer counts as dropped. 5 s by default.
+    /// Latency above which a call counts as a drop. Default: 5 s.
     pub timeout: Duration,
 }
 
@@ -58,42 +59,42 @@ impl Default for GradientConfig {
 }
 
 impl GradientConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("least", "at least 1", self.least >= 1),
-            ("most", "at least the least, at most 1,000,000", (self.least..=1_000_000).contains(&self.most)),
-            ("initial", "between the least and the most", (self.least..=self.most).contains(&self.initial)),
+            ("most", "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+            ("initial", "between `least` and `most`", (self.least..=self.most).contains(&self.initial)),
             ("queue", "at most 1,000", self.queue <= 1_000),
             ("smoothing", "above zero", self.smoothing > Rate::ZERO),
             ("tolerance_percent", "100 to 1,000", (100..=1_000).contains(&self.tolerance_percent)),
             ("window", "1 to 1,000,000", (1..=1_000_000).contains(&self.window)),
-            ("warm_up", "1 to the window", (1..=self.window).contains(&self.warm_up)),
+            ("warm_up", "1 to `window`", (1..=self.window).contains(&self.warm_up)),
         ])
     }
 }
 
 impl Gradient {
-    /// The law at its initial limit.
+    /// Creates the algorithm at its initial limit.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: GradientConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, limit: config.initial.into(), mean: 0.0, count: 0 })
     }
 
-    /// The limit before it is cut to a whole number.
+    /// Returns the limit before rounding down.
     pub fn exact_limit(&self) -> f64 {
         self.limit
     }
 
-    /// The mean that calls are compared with; zero before the first.
+    /// Returns the long-term average latency, or zero before the first sample.
     pub fn mean(&self) -> Duration {
         Duration::from_nanos(self.mean as u64)
     }
@@ -128,7 +129,7 @@ impl LimitLaw for Gradient {
         let rtt = rtt as f64;
         self.average(rtt);
         let mean = self.mean;
-        // A mean that is far too long, from bad times that are over, comes down faster than by itself.
+        // Decay the average faster once a slow period has ended.
         if mean / rtt > 2.0 {
             self.mean *= 0.95;
         }
@@ -141,5 +142,5 @@ impl LimitLaw for Gradient {
     }
 }
 
-/// No call takes the limit below this share of itself, before smoothing.
+/// Minimum gradient, before smoothing.
 const STEEPEST: f64 = 0.5;

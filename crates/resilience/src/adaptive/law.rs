@@ -2,31 +2,32 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// How a concurrency limit follows what calls teach. Plain data: no clock, no lock.
+/// A concurrency-limit algorithm for an [`AdaptiveLimiter`](crate::AdaptiveLimiter). Implementations need no clock or
+/// lock.
+#[doc(alias("limit algorithm"))]
 pub trait LimitLaw {
-    /// The limit now; zero counts as one.
+    /// Returns the current limit. Zero is treated as one.
     fn limit(&self) -> u32;
 
-    /// Takes in how one call ended.
+    /// Updates the limit from a completed call.
     fn sample(&mut self, sample: &LimitSample);
 }
 
-/// How one call ended.
+/// A completed call, as reported to a [`LimitLaw`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitSample {
-    /// When it was let in.
+    /// When the call was admitted.
     pub began: Time,
-    /// When it ended.
+    /// When the call completed.
     pub now: Time,
-    /// How many were under way when it was let in, itself included.
+    /// Calls in flight at admission, including this one.
     pub in_flight: u32,
-    /// Whether it timed out, or was refused by the callee for overload.
+    /// Whether the call timed out or the server rejected it for overload.
     pub dropped: bool,
 }
 
 impl LimitSample {
-    /// How long it took; `None` if the clock stood still meanwhile, being coarse, or went back. It says nothing then, and
-    /// least of all that a call can be as short as that.
+    /// Returns the latency, or `None` if the clock did not advance and so measured nothing.
     pub fn rtt(&self) -> Option<Duration> {
         Some(self.now.since(self.began)).filter(|rtt| !rtt.is_zero())
     }

@@ -6,23 +6,24 @@ use super::{LimitLaw, LimitSample};
 use crate::onward::APART_NANOS;
 use crate::{ConfigError, Rate};
 
-/// Measures now and then how long calls take when few are under way, and shrinks or grows by how long they take compared
-/// with that (the gradient controller of Envoy's adaptive concurrency filter).
+/// The gradient controller of Envoy's adaptive concurrency filter, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
-/// The limit becomes `limit * g` and the root of that, where `g` is the undisturbed time, plus a buffer, over the time of
-/// the last window, between 0.5 and 2. While it measures, the limit is [`probe_limit`](MinRttConfig::probe_limit), and
-/// calls beyond that are refused: the price of knowing. Calls that were let in before a measurement began don't count in
-/// it.
+/// It periodically measures a baseline latency at low concurrency. After each window the limit becomes
+/// `limit * g + sqrt(limit * g)`. Here `g` is the baseline plus a buffer, divided by the window's median latency,
+/// clamped to between 0.5 and 2.
 ///
-/// Unlike there, a window with drops doesn't grow, and shrinks by a tenth at least; nor does one grow in which less than
-/// half of the limit was used.
+/// During a measurement, calls beyond [`MinRttConfig::probe_limit`] are rejected. Calls admitted before the measurement
+/// are excluded from it.
+///
+/// Unlike in Envoy, a window with drops shrinks the limit by at least 10 %, and a window that used less than half of
+/// the limit does not grow it.
 #[derive(Clone, Debug)]
 pub struct MinRtt {
     config: MinRttConfig,
     limit: u32,
-    /// The median of undisturbed calls, in nanoseconds; zero while there is none.
+    /// Baseline median latency in nanoseconds; zero until measured.
     base: u64,
-    /// Calls that were let in before are of another time.
+    /// Calls admitted before this time are ignored.
     epoch: Time,
     measuring: bool,
     window_end: Time,
@@ -34,22 +35,22 @@ pub struct MinRtt {
     rng: Rng,
 }
 
-/// How a [`MinRtt`] follows.
+/// Configuration for [`MinRtt`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MinRttConfig {
-    /// The limit while it measures, and the least; 1 to the most. 3 by default.
+    /// Limit during a baseline measurement, and the minimum limit; 1 to `most`. Default: 3.
     pub probe_limit: u32,
-    /// How many calls a measurement takes, 1 to 512. 50 by default.
+    /// Calls per baseline measurement, 1 to 512. Default: 50.
     pub probe_calls: u32,
-    /// How long after a measurement the next begins, 1 s to a day, more by chance by up to a tenth. 60 s by default.
+    /// Time between measurements, 1 s to 1 day, plus up to 10 % jitter. Default: 60 s.
     pub probe_every: Duration,
-    /// The most, at most 1,000,000. 1,000 by default.
+    /// Maximum limit, 1 to 1,000,000. Default: 1,000.
     pub most: u32,
-    /// How long the limit stays the same, 1 ms to a minute. 100 ms by default.
+    /// Time between limit updates, 1 ms to 1 minute. Default: 100 ms.
     pub window: Duration,
-    /// How much longer than undisturbed a call may take. 25 % by default.
+    /// Tolerated latency above the baseline. Default: 25 %.
     pub buffer: Rate,
-    /// Where chance comes from; `None`, the default, for a seed that nobody else has. Simulations give one.
+    /// RNG seed. Default: `None`, a random seed, so that processes do not synchronize. Set it in tests.
     pub seed: Option<u64>,
 }
 
@@ -68,17 +69,17 @@ impl Default for MinRttConfig {
 }
 
 impl MinRttConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let (second, day) = (Duration::from_secs(1), Duration::from_secs(24 * 3600));
         let windows = Duration::from_millis(1)..=Duration::from_secs(60);
         ConfigError::first([
             ("most", "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            ("probe_limit", "1 to the most", (1..=self.most).contains(&self.probe_limit)),
+            ("probe_limit", "1 to `most`", (1..=self.most).contains(&self.probe_limit)),
             ("probe_calls", "1 to 512", (1..=RTTS_MAX as u32).contains(&self.probe_calls)),
             ("probe_every", "1 s to a day", (second..=day).contains(&self.probe_every)),
             ("window", "1 ms to a minute", windows.contains(&self.window)),
@@ -86,17 +87,17 @@ impl MinRttConfig {
     }
 }
 
-/// Calls of a window beyond these are not looked at.
+/// Maximum samples kept per window.
 const RTTS_MAX: usize = 512;
-/// So many windows at the least limit, one after the other, make it measure again: the undisturbed time must be wrong.
+/// This many consecutive windows at the minimum limit indicate a stale baseline and trigger a measurement.
 const LOWEST_WINDOWS: u32 = 5;
 
 impl MinRtt {
-    /// The law, measuring.
+    /// Creates the algorithm, which starts by measuring the baseline.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: MinRttConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
@@ -115,12 +116,12 @@ impl MinRtt {
         })
     }
 
-    /// Whether it is measuring.
+    /// Returns whether a baseline measurement is in progress.
     pub fn is_measuring(&self) -> bool {
         self.measuring
     }
 
-    /// The undisturbed time; zero before the first measurement.
+    /// Returns the baseline latency, or zero before it is first measured.
     pub fn baseline(&self) -> Duration {
         Duration::from_nanos(self.base)
     }
@@ -132,9 +133,9 @@ impl MinRtt {
         self.clear();
     }
 
-    /// What is due later than it ever was when it was set was set before time went back.
+    /// Reschedules timers that a clock step back left too far in the future.
     fn go_back(&mut self, now: Time) {
-        // Threads that end calls at once may be told so in any order, which is no reason.
+        // Tolerate concurrent completions that are reported out of order.
         let apart = self.config.window.max(Duration::from_nanos(APART_NANOS));
         if self.epoch > now + apart {
             return self.measure(now);

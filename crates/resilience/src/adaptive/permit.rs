@@ -6,8 +6,8 @@ use quorate_core::Time;
 
 use super::{AdaptiveLimiter, LimitLaw, LimitSample};
 
-/// The right to one call, given by an [`AdaptiveLimiter`]. Say how the call ended; dropping it says nothing.
-#[must_use = "a permit that is dropped lets the next call in, and teaches nothing"]
+/// A permit for one call from an [`AdaptiveLimiter`]. Dropping it releases the slot without recording a sample.
+#[must_use = "dropping the permit releases it without recording a sample"]
 pub struct AdaptivePermit<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> {
     limiter: A,
     began: Time,
@@ -21,20 +21,20 @@ impl<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> AdaptivePermit<L, A> {
         Self { limiter, began, in_flight, told: false, law: PhantomData }
     }
 
-    /// The call got its answer, whatever that says: how long it took is what counts.
+    /// Records the latency of a call that received a response, whatever its content.
     pub fn success(self, now: Time) {
         self.end(now, false);
     }
 
-    /// The call timed out, or the callee refused it for overload.
+    /// Records a timeout or an overload rejection by the server.
     pub fn dropped(self, now: Time) {
         self.end(now, true);
     }
 
-    /// The call was cancelled, or failed in a way that has nothing to do with load.
+    /// Releases the permit without a sample, for a cancelled call or a failure unrelated to load.
     pub fn ignore(self) {}
 
-    /// When it was given.
+    /// Returns when the permit was acquired.
     pub fn began(&self) -> Time {
         self.began
     }

@@ -3,35 +3,38 @@ use quorate_core::Rng;
 use super::{LimitLaw, LimitSample};
 use crate::ConfigError;
 
-/// Estimates the callee's queue from how much longer than the shortest a call took, and keeps it short (TCP Vegas;
-/// Brakmo and Peterson 1995, in the form of Netflix's concurrency-limits).
+/// TCP Vegas (Brakmo and Peterson, 1995) as adapted by Netflix's concurrency-limits, for an
+/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
-/// With `L` the decimal logarithm of the limit, 1 at least: a queue of at most `L` adds `6 L`, one below `3 L` adds `L`,
-/// one above `6 L`, and a drop, takes `L` off. The baseline is measured again after every 15 to 30 calls for each one of
-/// the limit, so that a callee that became slower isn't mistaken for a loaded one for ever.
+/// It estimates the server's queue length from how far latency exceeds the minimum seen. Let
+/// `L = max(1, floor(log10(limit)))`. A queue of at most `L` adds `6 * L` to the limit, and one below `3 * L` adds `L`.
+/// A queue above `6 * L`, or a drop, subtracts `L`.
+///
+/// The baseline is reset periodically ([`VegasConfig::probe`]), so that a permanently slower server is not mistaken for
+/// an overloaded one.
 #[derive(Clone, Debug)]
 pub struct Vegas {
     config: VegasConfig,
     limit: u32,
-    /// The shortest call, in nanoseconds; zero while there is none.
+    /// Minimum latency in nanoseconds; zero until measured.
     base: u64,
     samples: u64,
-    /// After how many samples the baseline is measured again; zero until drawn.
+    /// Samples between baseline resets; zero until chosen.
     probe_after: u64,
     rng: Rng,
 }
 
-/// How a [`Vegas`] follows.
+/// Configuration for [`Vegas`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VegasConfig {
-    /// The limit at first, between 1 and the most. 20 by default.
+    /// Initial limit, 1 to `most`. Default: 20.
     pub initial: u32,
-    /// The most, at most 1,000,000. 1,000 by default.
+    /// Maximum limit, 1 to 1,000,000. Default: 1,000.
     pub most: u32,
-    /// After how many calls for each one of the limit the baseline is measured again, less up to half of it by chance; at
-    /// most 1,000,000. 30 by default; zero for never.
+    /// Resets the baseline after `probe * limit` calls, minus up to 50 % jitter. Up to 1,000,000; zero disables resets.
+    /// Default: 30.
     pub probe: u32,
-    /// Where chance comes from; `None`, the default, for a seed that nobody else has. Simulations give one.
+    /// RNG seed. Default: `None`, a random seed, so that processes do not synchronize. Set it in tests.
     pub seed: Option<u64>,
 }
 
@@ -42,33 +45,33 @@ impl Default for VegasConfig {
 }
 
 impl VegasConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("most", "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            ("initial", "between 1 and the most", (1..=self.most).contains(&self.initial)),
+            ("initial", "1 to `most`", (1..=self.most).contains(&self.initial)),
             ("probe", "at most 1,000,000", self.probe <= 1_000_000),
         ])
     }
 }
 
 impl Vegas {
-    /// The law at its initial limit.
+    /// Creates the algorithm at its initial limit.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: VegasConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let rng = Rng::from_seed(crate::seed::or_own(config.seed));
         Ok(Self { config, limit: config.initial, base: 0, samples: 0, probe_after: 0, rng })
     }
 
-    /// The shortest call that it goes by; zero before the first.
+    /// Returns the baseline latency, or zero before it is first measured.
     pub fn baseline(&self) -> std::time::Duration {
         std::time::Duration::from_nanos(self.base)
     }
@@ -97,7 +100,7 @@ impl LimitLaw for Vegas {
 
     fn sample(&mut self, sample: &LimitSample) {
         let step = self.limit.max(10).ilog10();
-        // A dropped call says that there is too much, and nothing of how short a call can be.
+        // A drop signals overload but is not a valid latency sample.
         if sample.dropped {
             self.limit = self.limit.saturating_sub(step).max(1);
             return;

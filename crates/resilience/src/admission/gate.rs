@@ -3,8 +3,8 @@ use quorate_core::Time;
 use super::{Admission, AdmissionRule};
 use crate::{Ended, Gate, Pass, Rejected};
 
-/// What the callee [refuses for load](crate::Failure::for_load), and what takes too long, isn't accepted. Other failures are,
-/// but not under [`AdmissionRule::SuccessRate`], which asks for successes.
+/// Timeouts and [overload rejections](crate::Failure::for_load) count as not accepted. Other failures count as
+/// accepted, except under [`AdmissionRule::SuccessRate`].
 impl Gate for Admission {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.admit(now).map(|()| Pass::default())

@@ -12,7 +12,7 @@ pub(super) struct Recent {
     latest: AtomicU64,
     asked: AtomicU64,
     accepted: AtomicU64,
-    /// What had been counted at the start of each slice.
+    /// Cumulative counts at the start of each slice.
     starts: [(AtomicU64, AtomicU64); SLICES],
 }
 
@@ -32,14 +32,14 @@ impl Recent {
 
     pub(super) fn add(&self, now: Time, accepted: bool) {
         self.advance(now);
-        // In this order, and read in the other one, so that no call is seen as asked for and not yet as accepted.
+        // Readers load in the opposite order, so an accepted call is not briefly seen as rejected.
         if accepted {
             self.accepted.fetch_add(1, Ordering::AcqRel);
         }
         self.asked.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// How many were asked for, and accepted.
+    /// Returns the requests and accepts in the window.
     pub(super) fn counts(&self, now: Time) -> (u64, u64) {
         let slice = self.advance(now);
         let (asked_before, accepted_before) = &self.starts[(slice + 1) as usize % SLICES];
@@ -49,7 +49,7 @@ impl Recent {
         (asked, accepted.min(asked))
     }
 
-    /// Time has gone back farther than is looked back: what was counted is of another time.
+    /// Clears the window after a clock step back larger than its span.
     #[cold]
     fn begin_anew(&self, latest: u64, slice: u64) -> u64 {
         if self.latest.compare_exchange(latest, slice, Ordering::AcqRel, Ordering::Relaxed).is_ok() {
@@ -58,8 +58,8 @@ impl Recent {
         slice
     }
 
-    /// The slice of now. Whoever first sees a new one notes the counts so far as its start, and as that of those that were
-    /// skipped.
+    /// Returns the current slice. The first thread to reach it records its starting counts, and those of skipped
+    /// slices.
     fn advance(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Acquire);
         let slice = now.as_nanos() / self.slice;
@@ -72,7 +72,7 @@ impl Recent {
         slice
     }
 
-    /// So many slices up to this one have begun with what was counted so far.
+    /// Records the current counts as the start of the last `slices` slices.
     fn note_starts(&self, slice: u64, slices: u64) {
         let (asked, accepted) = (self.asked.load(Ordering::Acquire), self.accepted.load(Ordering::Acquire));
         for back in 0..slices {

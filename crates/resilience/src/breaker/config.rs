@@ -4,7 +4,7 @@ use super::state::PROBES_MAX;
 use super::window::Window;
 use crate::{ConfigError, Rate};
 
-/// When a breaker opens, for how long, and what it takes to close it.
+/// Configuration for a circuit breaker ([`Breaker`](crate::Breaker)).
 ///
 /// ```
 /// use std::time::Duration;
@@ -20,33 +20,32 @@ use crate::{ConfigError, Rate};
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BreakerConfig {
-    /// What is looked back on. The last minute in 60 slices by default.
+    /// Sliding window of call results. Default: 60 s in 60 slices.
     pub window: Window,
-    /// It opens when this share of the calls failed, or more. 50 % by default.
+    /// Failure rate at or above which the breaker opens, above zero. Default: 50 %.
     pub failure_rate: Rate,
-    /// It opens when this share of the calls was slow, or more. 100 % by default.
+    /// Slow-call rate at or above which the breaker opens, above zero. Default: 100 %.
     pub slow_rate: Rate,
-    /// A call is slow that takes this long, or longer. Never by default.
+    /// Latency at or above which a call is slow. Default: `Duration::MAX` (disabled).
     pub slow_after: Duration,
-    /// Below so many calls in the window nothing is judged, at least 1. 20 by default. More than a window of calls
-    /// holds means that it has to be full.
+    /// Calls needed in the window before the breaker can open, at least 1. Capped at the size of a count window.
+    /// Default: 20.
     pub minimum_calls: u32,
-    /// How many probes may be under way at once when it is half-open, and how many decide, 1 to 255. 5 by default.
+    /// Number of probe calls admitted and evaluated while half-open, 1 to 255. Default: 5.
     pub probes: u32,
-    /// The first break, 1 ms to a day. 5 s by default.
+    /// First open period, 1 ms to 1 day. Default: 5 s.
     pub open_for: Duration,
-    /// The longest break, at least `open_for`, at most a day. Each break after a failed probing is twice the one before
-    /// it, up to this. 60 s by default.
+    /// Maximum open period, `open_for` to 1 day. The period doubles after each failed round of probes. Default: 60 s.
     pub open_max: Duration,
-    /// By how much of itself a break may be longer or shorter at random, never above `open_max`: clients that broke
-    /// together shouldn't probe together. 10 % by default.
+    /// Random variation of the open period in either direction, so that clients do not probe together. The result stays
+    /// within `open_max`. Default: 10 %.
     pub jitter: Rate,
-    /// How long probing may take, 1 ms to a day. 60 s by default. After that the rates decide over the probes that there
-    /// were, be they fewer than `probes`, as soon as somebody calls or a probe ends: that one counts as it ended, if it took
-    /// less than all of this time, and those still under way have failed.
+    /// Maximum half-open period, 1 ms to 1 day. Default: 60 s.
+    ///
+    /// After it, the next call or probe result triggers a decision on the probes made so far. That result counts
+    /// normally if it took less than this period. Other unfinished probes count as failed.
     pub half_open_max: Duration,
-    /// Determines the jitter, together with the moment at which it breaks: nodes that are simulated with one clock need a
-    /// seed each. 0 by default.
+    /// Jitter seed, mixed with the time of opening. Simulated nodes that share a clock need distinct seeds. Default: 0.
     pub seed: u64,
 }
 
@@ -69,11 +68,11 @@ impl Default for BreakerConfig {
 }
 
 impl BreakerConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let lasts = |duration: Duration| (Duration::from_millis(1)..=DAY).contains(&duration);
@@ -99,13 +98,13 @@ impl BreakerConfig {
         }
     }
 
-    /// How long the break number `attempt` takes, from zero; `draw` is 64 random bits.
+    /// Length of open period number `attempt`, from zero. `draw` is 64 random bits.
     pub(super) fn break_of(&self, attempt: u32, draw: u64) -> Duration {
         let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let whole = u128::from(nanos(self.open_for)) << attempt.min(64);
         let whole = whole.min(u128::from(nanos(self.open_max)));
         let spread = whole * u128::from(self.jitter.get()) / 1_000_000;
-        // The bounds are cut, not what is drawn: half of all would last exactly the longest, and probe at once.
+        // Cap the bounds, not the result: otherwise half of all clients would hit the cap and probe together.
         let (shortest, longest) = (whole - spread, (whole + spread).min(u128::from(nanos(self.open_max))));
         let jittered = shortest + (((longest - shortest) * u128::from(draw)) >> 64);
         Duration::from_nanos(u64::try_from(jittered).unwrap_or(u64::MAX))

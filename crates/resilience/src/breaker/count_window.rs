@@ -1,26 +1,24 @@
-//! Counts over the last so many calls.
+//! The count-based sliding window.
 
 use super::state::Ending;
 use super::window::Counts;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
-/// A ring of endings with their sums beside it.
+/// A ring buffer of call results, with running sums.
 ///
-/// A slot is `epoch:29 filled:1 failed:1 slow:1`; the position is `epoch:32 next:32`; the sums are
-/// `epoch:16 total:16 failed:16 slow:16`. Who records takes a position, swaps its ending into the slot there, and adds
-/// the difference to the sums: each of the three is one step of its own, and since the differences telescope, the sums
-/// are those of the ring whenever nobody is between two steps. What carries the epoch of another time finds that out in
-/// any of the three, and changes nothing.
+/// A slot is `epoch:29 filled:1 failed:1 slow:1`, the position is `epoch:32 next:32`, and the sums are
+/// `epoch:16 total:16 failed:16 slow:16`. Recording takes three atomic steps: claim a position, swap the slot, and add
+/// the difference to the sums. The differences telescope, so the sums match the ring whenever no record is in progress.
+/// Each step detects a stale epoch and then changes nothing.
 ///
-/// A call that ended as the one that it replaces changes nothing but the position; in a full ring of good calls, a good
-/// one doesn't even change that.
+/// A result equal to the one it replaces moves only the position. A success in a ring full of successes writes nothing.
 pub(crate) struct CountWindow {
     position: AtomicU64,
     sums: AtomicU64,
     slots: Box<[AtomicU32]>,
 }
 
-/// The most calls: what a sum holds.
+/// The largest window that a 16-bit signed sum can count.
 pub(crate) const CALLS_MAX: u32 = 0x7fff;
 
 const FILLED: u32 = 1;
@@ -38,8 +36,7 @@ impl CountWindow {
         if sums >> 48 == tag(epoch) { Counts::of_sums(sums) } else { Counts::default() }
     }
 
-    /// A new epoch is about to begin, and nobody records in it yet: what its tags could be taken for is cleared, of the sums
-    /// long before their sixteen bits of it come again, and of the slots before their twenty-nine do.
+    /// Clears stale tags before they wrap (16 bits in the sums, 29 in the slots). Called before `epoch` is published.
     pub(crate) fn forget(&self, epoch: u32) {
         if epoch & 0xff == 0 {
             self.sums.store(0, Ordering::Relaxed);
@@ -50,13 +47,13 @@ impl CountWindow {
         }
     }
 
-    /// Whether a good ending changes nothing, since it replaces another.
+    /// Whether the window is full of successes.
     #[inline]
     fn is_full_and_good(&self, epoch: u32) -> bool {
         self.sums.load(Ordering::Relaxed) == tag(epoch) << 48 | (self.slots.len() as u64) << 32
     }
 
-    /// Counts a good ending, if it replaces another in its slot: then nothing but the position changes.
+    /// Fast path: counts a success that replaces another success.
     #[inline]
     pub(crate) fn count_good(&self, epoch: u32) -> bool {
         if self.is_full_and_good(epoch) {
@@ -65,7 +62,7 @@ impl CountWindow {
         let seen = self.position.load(Ordering::Relaxed);
         let at = seen & 0xffff_ffff;
         let is_good = |slot: &AtomicU32| slot.load(Ordering::Relaxed) == epoch << 3 | FILLED;
-        // If all others have had their turn in between, whatever stands there now stays for another round.
+        // If the position wrapped fully in between (ABA), the slot keeps its value for one more lap.
         seen >> 32 == u64::from(epoch)
             && self.slots.get(at as usize).is_some_and(is_good)
             && self
@@ -80,8 +77,7 @@ impl CountWindow {
         u64::from(epoch) << 32 | next
     }
 
-    /// Counts an ending, unless `is_current` says that its epoch is over. Returns the counts if they may now say
-    /// something that they didn't say before.
+    /// Records a result unless its epoch has ended. Returns the counts if they need evaluating.
     pub(crate) fn record(&self, epoch: u32, ending: Ending, is_current: impl Fn() -> bool) -> Option<Counts> {
         if !ending.failed && !ending.slow && self.is_full_and_good(epoch) {
             return None;
@@ -89,7 +85,7 @@ impl CountWindow {
         let slot = self.take_position(epoch, &is_current)?;
         let new = FILLED | (u32::from(ending.failed) * FAILED) | (u32::from(ending.slow) * SLOW);
         let old = self.swap(slot, epoch, new, &is_current)?;
-        // The like of what leaves has come: the counts are what they were.
+        // Replacing an equal result leaves the sums unchanged.
         if old == new { None } else { self.add(epoch, old, new, &is_current) }
     }
 
@@ -109,7 +105,7 @@ impl CountWindow {
         }
     }
 
-    /// What was in the slot; nothing if that was of another epoch.
+    /// Returns the slot's previous result, treating one from another epoch as empty.
     fn swap(&self, slot: &AtomicU32, epoch: u32, new: u32, is_current: &impl Fn() -> bool) -> Option<u32> {
         let tagged = epoch << 3;
         let mut seen = slot.load(Ordering::Relaxed);
@@ -137,8 +133,7 @@ impl CountWindow {
             }
             let field = |shift: u32, bit: u32| {
                 let sum = (sums >> shift) as u16;
-                // While others are between their steps a sum may be off by them, below zero too; it wraps, and comes
-                // right with their last step.
+                // Concurrent records can briefly wrap a sum below zero; their last step corrects it.
                 let sum = sum.wrapping_add(u16::from(new & bit != 0)).wrapping_sub(u16::from(old & bit != 0));
                 u64::from(sum) << shift
             };

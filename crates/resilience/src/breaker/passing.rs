@@ -1,4 +1,4 @@
-//! How calls are let through, and what follows from how they end.
+//! Call admission and result recording.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ impl Breaker {
                     }
                 }
                 Kind::HalfOpen if !self.has_room(word) => {
-                    // With fewer probes than before a change, those that have ended may already be enough.
+                    // If `probes` was lowered, the completed probes may already decide.
                     if let (0, Some(good)) = (word.in_flight(), self.verdict(word)) {
                         if self.swap(word, word.next(Kind::Moving)) {
                             self.decide(word, now, good, probe_counts(word));
@@ -58,7 +58,7 @@ impl Breaker {
         }
     }
 
-    /// A call that was let through in `epoch` has ended.
+    /// Records the result of a call admitted in `epoch`.
     #[inline(never)]
     pub(super) fn end(&self, epoch: u32, began: Time, now: Time, ending: Ending) {
         loop {
@@ -70,7 +70,7 @@ impl Breaker {
                 Kind::Closed | Kind::MetricsOnly => return self.count(word, now, ending),
                 Kind::HalfOpen => {
                     let is_over = self.is_over(now);
-                    // What took as long as all of the probing may has hung, however it ended.
+                    // A probe that lasted a whole half-open period counts as hung, whatever its result.
                     let has_hung = is_over && now.since(began) >= self.tunables.half_open_max();
                     let counted = word.with_ending(if has_hung { Ending::HUNG } else { ending });
                     let verdict = if is_over { self.conclusion(counted, now) } else { self.verdict(counted) };
@@ -87,7 +87,7 @@ impl Breaker {
         }
     }
 
-    /// A call that was let through in `epoch` ends without a result.
+    /// Releases a call admitted in `epoch` without a result.
     pub(crate) fn abandon(&self, epoch: u32) {
         loop {
             let word = self.load();
@@ -103,7 +103,7 @@ impl Breaker {
         let counts = self.tally.record(epoch, now, ending, || self.load().epoch() == epoch);
         let counts = match counts {
             None if !self.tunables.take_change() => return,
-            // What didn't matter before the change may matter now.
+            // Re-evaluate the counts against the new configuration.
             None => self.tally.counts(epoch, now),
             Some(counts) => counts,
         };
@@ -120,7 +120,7 @@ impl Breaker {
 
     fn refused(&self, reason: RejectedBy, now: Time) -> Rejected {
         if reason == RejectedBy::BreakerProbing {
-            // A place may be free in a moment, or not before the probing is over.
+            // When a probe slot frees up is unknown.
             return Rejected::new(reason, None);
         }
         let until = Time::from_nanos(self.until.load(Ordering::Relaxed));

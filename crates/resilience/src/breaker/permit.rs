@@ -5,9 +5,8 @@ use quorate_core::Time;
 
 use super::Breaker;
 
-/// The right to one call, given by a [`Breaker`]. Say how the call ended; dropping it says nothing, and gives the place
-/// of a probe back.
-#[must_use = "a permit that is dropped counts as a call that was never made"]
+/// A permit for one call from a [`Breaker`]. Dropping it records no result and frees its probe slot.
+#[must_use = "dropping the permit records no result"]
 pub struct BreakerPermit<B: Deref<Target = Breaker>> {
     breaker: B,
     epoch: u32,
@@ -21,22 +20,22 @@ impl<B: Deref<Target = Breaker>> BreakerPermit<B> {
         Self { breaker, epoch, began, told: false }
     }
 
-    /// The call did what it should.
+    /// Records a success.
     #[inline]
     pub fn success(self, now: Time) {
         self.end(now, false);
     }
 
-    /// The call failed in a way that is the callee's fault: not for what the caller asked wrongly.
+    /// Records a failure of the server. For an invalid request, use [`ignore`](Self::ignore).
     #[inline]
     pub fn failure(self, now: Time) {
         self.end(now, true);
     }
 
-    /// The call ended in a way that says nothing about the callee.
+    /// Releases the permit without recording a result.
     pub fn ignore(self) {}
 
-    /// When it was given.
+    /// Returns when the permit was acquired.
     pub fn began(&self) -> Time {
         self.began
     }

@@ -1,4 +1,4 @@
-//! What follows from the probes of a breaker that is half-open.
+//! Probe evaluation in the half-open state.
 
 use quorate_core::Time;
 
@@ -7,7 +7,7 @@ use super::{Breaker, Counts};
 use crate::sync::Ordering;
 
 impl Breaker {
-    /// Whether the probes have shown that it works again; `None` while that is open.
+    /// Whether the probes show recovery; `None` while undecided.
     pub(super) fn verdict(&self, word: Word) -> Option<bool> {
         let (probes, done) = (u64::from(self.tunables.probes()), u64::from(word.done()));
         let broken = self.tunables.failure_rate().is_reached(word.failed().into(), probes)
@@ -15,8 +15,8 @@ impl Breaker {
         if broken { Some(false) } else { (done >= probes).then_some(true) }
     }
 
-    /// What follows from the probes when their time is up: those still under way have failed. `None` if there were none, or
-    /// time has gone back since.
+    /// The decision at the end of the half-open period, with unfinished probes counted as failed. `None` if there were
+    /// no probes or the clock stepped back.
     pub(super) fn conclusion(&self, word: Word, now: Time) -> Option<bool> {
         if self.has_gone_back(now) {
             return None;
@@ -28,12 +28,12 @@ impl Breaker {
         (made > 0).then_some(!broken)
     }
 
-    /// Since when what the probes have shown holds: since their time was up, if it is; which nobody may have noticed then.
+    /// When the decision takes effect: now, or the end of the half-open period if that was earlier.
     pub(super) fn decided_at(&self, now: Time) -> Time {
         now.min(Time::from_nanos(self.until.load(Ordering::Relaxed)))
     }
 
-    /// Begins to probe. The caller has moved the word on from `from`.
+    /// Enters half-open. The caller has claimed the transition from `from`.
     pub(super) fn probe(&self, from: Word, now: Time) {
         let until = now + self.tunables.half_open_max();
         self.arrive(from, Kind::HalfOpen, now, Some(until), Counts::default());

@@ -1,20 +1,20 @@
 //! The state of a breaker in one word, so that every change of it is one compare-and-swap.
 
-/// What a breaker does with calls.
+/// The state of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum BreakerState {
-    /// Calls pass and are counted.
+    /// Calls are admitted and counted.
     Closed,
-    /// Calls are refused until the break is over.
+    /// Calls are rejected until the open period ends.
     Open,
-    /// A few probes pass, and decide.
+    /// A limited number of probe calls are admitted to test for recovery.
     HalfOpen,
-    /// An operator refuses all calls.
+    /// Manual override: all calls are rejected.
     ForcedOpen,
-    /// An operator lets all calls pass; nothing is counted.
+    /// Manual override: all calls are admitted and none is counted.
     ForcedClosed,
-    /// Calls pass and are counted, but nothing follows from the counts.
+    /// Manual override: calls are admitted and counted, but the breaker does not open.
     MetricsOnly,
 }
 
@@ -26,7 +26,7 @@ pub(crate) struct Ending {
 }
 
 impl Ending {
-    /// Of what never ended.
+    /// The result assigned to a hung probe.
     pub(crate) const HUNG: Self = Self { failed: true, slow: true };
 }
 
@@ -35,7 +35,7 @@ impl Ending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Word(pub(crate) u64);
 
-/// The most probes: what a count holds.
+/// The largest count that fits in 8 bits.
 pub(crate) const PROBES_MAX: u32 = 255;
 
 const EPOCH_BITS: u32 = 29;
@@ -53,7 +53,7 @@ pub(crate) enum Kind {
     ForcedOpen,
     ForcedClosed,
     MetricsOnly,
-    /// Somebody is between two states, and about to publish the second. Nobody waits for it: calls are refused.
+    /// A transition is in progress. Calls are rejected instead of waiting for it.
     Moving,
 }
 
@@ -103,17 +103,17 @@ impl Word {
         self.field(SLOW)
     }
 
-    /// One probe more under way. The caller has seen that there is room.
+    /// Adds an in-flight probe. The caller has checked for a free slot.
     pub(crate) const fn with_probe(self) -> Self {
         Self(self.0 + (1 << IN_FLIGHT))
     }
 
-    /// One probe fewer under way, without a result.
+    /// Removes an in-flight probe without a result.
     pub(crate) const fn without_probe(self) -> Self {
         Self(self.0 - (1 << IN_FLIGHT))
     }
 
-    /// One probe that was under way has ended.
+    /// Completes an in-flight probe.
     pub(crate) const fn with_ending(self, ending: Ending) -> Self {
         let counted = (1 << DONE) + ((ending.failed as u64) << FAILED) + ((ending.slow as u64) << SLOW);
         Self(self.without_probe().0 + counted)

@@ -1,4 +1,4 @@
-//! Counts over the last stretch of time, in slices.
+//! The time-based sliding window.
 
 use std::time::Duration;
 
@@ -9,33 +9,31 @@ use super::window::Counts;
 use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 
-/// Slices aligned to multiples of their length; the window is the slice of now and those before it.
+/// A ring of time slices, each aligned to a multiple of its length.
 ///
-/// Each (slice, kind of ending) is one word, `epoch slice count`. A word of another epoch or slice counts as empty, so
-/// nothing has to be cleared when time goes on, and a late record of another epoch fails its compare-and-swap. Each ending
-/// is counted in one word only, so no reader can see more failures than calls.
+/// Each (slice, result kind) pair is one word, `epoch slice count`. A word tagged with another epoch or slice reads as
+/// empty, so rotation clears nothing and a stale record fails its compare-and-swap. A result is counted in one word
+/// only, so readers cannot see more failures than calls.
 ///
-/// The shorter a slice, the fewer calls it can see and the sooner its number comes again; so the shorter it is, the more
-/// bits its number has and the fewer its count: room for an ending each 4 ns, or for 16 million at least, and twenty years
-/// without such an ending before a number comes again (198 days for slices of 1 ms, twenty for the shortest). A count that
-/// is full is halved, with those beside it, so that the shares stay. Of the epoch there are six bits: before they come
-/// again, a transition [clears](Self::forget) everything.
+/// Shorter slices get more bits for the slice number and fewer for the count. A count holds one result per 4 ns, and at
+/// least 16 million. A slice number repeats after twenty years (198 days for 1 ms slices, 20 days for the shortest).
+/// When a count fills, all counts of its slice are halved, preserving the ratios. The epoch has six bits;
+/// [`forget`](Self::forget) clears the ring before they repeat.
 ///
-/// Time that goes back by up to a window, or a second, counts as time that stands still; from farther back it goes on from
-/// there.
+/// The tolerance for clock steps is one window or 1 s, whichever is longer.
 pub(crate) struct TimeWindow {
     /// Nanoseconds.
     slice: u64,
     slices: u64,
     count_bits: u32,
-    /// What a count can be at most.
+    /// Maximum count.
     full: u64,
     /// The newest slice that was seen.
     latest: AtomicU64,
     gone_back: GoneBack,
-    /// When the rates were last looked at with enough calls, as `epoch:32 slice:32`.
+    /// When the rates were last evaluated with enough calls, as `epoch:32 slice:32`.
     judged: AtomicU64,
-    /// Not zero while somebody halves counts.
+    /// Non-zero while a thread is halving counts.
     halving: AtomicU64,
     /// A power of two of slices, so that finding one takes no division.
     words: Box<[AtomicU64]>,
@@ -63,7 +61,7 @@ impl TimeWindow {
         }
     }
 
-    /// The slice of now: never before the newest that was seen.
+    /// The current slice, which does not decrease.
     #[inline]
     fn slice_at(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Relaxed);
@@ -85,8 +83,7 @@ impl TimeWindow {
         (slice as usize & (self.words.len() / KINDS - 1)) * KINDS
     }
 
-    /// Counts a good ending in a slice that was judged, where it can only lower the shares. False if it is no such, and
-    /// wasn't counted.
+    /// Fast path: counts a success in an already evaluated slice. Returns `false` if it was not counted.
     #[inline]
     pub(crate) fn count_good(&self, epoch: u32, now: Time) -> bool {
         let latest = self.latest.load(Ordering::Relaxed);
@@ -106,8 +103,7 @@ impl TimeWindow {
         false
     }
 
-    /// Counts an ending, unless `is_current` says that its epoch is over. Returns the counts if they may now say
-    /// something that they didn't say before.
+    /// Records a result unless its epoch has ended. Returns the counts if they need evaluating.
     pub(crate) fn record(
         &self,
         epoch: u32,
@@ -125,7 +121,7 @@ impl TimeWindow {
                     if self.halve(first, kind(ending), empty) {
                         continue;
                     }
-                    // Somebody else halves them. One of so many endings doesn't matter; to wait would.
+                    // Another thread is halving. Losing one result in millions is better than waiting.
                     return (ending.failed || ending.slow).then(|| self.counts(epoch, now));
                 }
                 seen + 1
@@ -139,14 +135,14 @@ impl TimeWindow {
             if word.compare_exchange_weak(seen, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
                 let good = !ending.failed && !ending.slow;
                 let judged = self.judged.load(Ordering::Relaxed) == mark(epoch, slice);
-                // In a slice that was judged, a good call can only lower the shares.
+                // In an evaluated slice, a success can only lower the rates.
                 return (!good || !judged).then(|| self.counts(epoch, now));
             }
         }
     }
 
-    /// Halves the counts of a slice, what is bad first, so that nobody sees a greater share of it meanwhile; and the full
-    /// one last, so that whoever comes next sees that it is done. False if somebody else is at it.
+    /// Halves a slice's counts: bad results first, so that the rates do not briefly rise, and the full count last, to
+    /// signal completion. Returns `false` if another thread is doing so.
     #[cold]
     fn halve(&self, first: usize, full: usize, empty: u64) -> bool {
         if self.halving.compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed).is_err() {
@@ -163,12 +159,12 @@ impl TimeWindow {
         true
     }
 
-    /// Remembers that the counts of now were enough to judge by.
+    /// Records that the window was evaluated with enough calls.
     pub(crate) fn judged(&self, epoch: u32, now: Time) {
         self.judged.store(mark(epoch, self.slice_at(now)), Ordering::Relaxed);
     }
 
-    /// A new epoch is about to begin, and nobody records in it yet.
+    /// Clears stale epoch tags before they repeat. Called before `epoch` is published.
     pub(crate) fn forget(&self, epoch: u32) {
         if epoch % (1 << (EPOCH_BITS - 1)) == 0 {
             self.words.iter().for_each(|word| word.store(0, Ordering::Relaxed));
@@ -188,14 +184,14 @@ impl TimeWindow {
         Counts { total: sums.iter().sum(), failed: failed + failed_slowly, slow: slow + failed_slowly }
     }
 
-    /// The count of a word, if it is of the slice and the epoch in which `empty` is none.
+    /// The word's count, if its slice and epoch match `empty`.
     #[inline]
     fn count(&self, word: u64, empty: u64) -> Option<u64> {
-        // What is of another is less, or more than any count.
+        // Any other tag gives a difference above the maximum count.
         Some(word.wrapping_sub(empty)).filter(|count| *count <= self.full)
     }
 
-    /// The word of a slice without an ending.
+    /// The tagged word with a count of zero.
     #[inline]
     fn empty(&self, epoch: u32, slice: u64) -> u64 {
         u64::from(epoch) << (u64::BITS - EPOCH_BITS) | (slice << self.count_bits & (u64::MAX >> EPOCH_BITS))
@@ -214,7 +210,7 @@ fn mark(epoch: u32, slice: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// A window of one slice that has counted so many, a tenth of them bad.
+    /// A one-slice window with `total` calls, 10 % of them failed.
     fn counted(span: Duration, total: u64) -> TimeWindow {
         let window = TimeWindow::new(span, 1);
         let empty = window.empty(3, 0);
@@ -235,7 +231,7 @@ mod tests {
                     break;
                 }
                 if call == 1_000 {
-                    // Not all the way to the end, but a step before it.
+                    // Skip ahead to just below the maximum count.
                     let empty = window.empty(3, 0);
                     window.words[0].store(empty + most - 3, Ordering::Relaxed);
                     window.words[2].store(empty + most / 9, Ordering::Relaxed);
@@ -253,13 +249,13 @@ mod tests {
         window.words[0].store(window.empty(3, 0) + window.full, Ordering::Relaxed);
         let (good, bad) = (Ending { failed: false, slow: false }, Ending { failed: true, slow: false });
         let counts = || window.counts(3, Time::ZERO);
-        // Another thread is at it: nothing changes, and a failure that matters is still judged.
+        // While another thread halves, the full count is left alone and failures are still evaluated.
         window.halving.store(1, Ordering::Relaxed);
         let before = counts();
         window.record(3, Time::ZERO, good, || true);
         assert!(window.record(3, Time::ZERO, bad, || true).is_some());
         assert_eq!((counts().total, counts().failed), (before.total + 1, before.failed + 1));
-        // It is done, and halved before: a thread that found the count full halves nothing again.
+        // A thread that saw the full count before the halving must not halve again.
         window.halving.store(0, Ordering::Relaxed);
         window.record(3, Time::ZERO, good, || true);
         assert_eq!(counts().failed, before.failed.div_ceil(2));

@@ -1,4 +1,4 @@
-//! How a breaker goes from one state to the next.
+//! State transitions.
 
 use quorate_core::Time;
 
@@ -11,7 +11,7 @@ impl Breaker {
     pub(super) fn force(&self, to: Kind, now: Time) {
         loop {
             let word = self.load();
-            // Somebody who is between two states publishes the second without looking; what is forced comes after it.
+            // A transition in progress publishes unconditionally, so wait until it has.
             if word.kind() == Kind::Moving {
                 crate::sync::relax();
                 continue;
@@ -35,7 +35,7 @@ impl Breaker {
         }
     }
 
-    /// Opens it. The caller has moved the word on from `from`.
+    /// Opens the breaker. The caller has claimed the transition from `from`.
     pub(super) fn open(&self, from: Word, now: Time, counts: Counts) {
         let until = self.break_end(from, now);
         let attempt = self.attempts.load(Ordering::Relaxed);
@@ -43,16 +43,16 @@ impl Breaker {
         self.arrive(from, Kind::Open, now, Some(until), counts);
     }
 
-    /// When the break is over that begins at `now`, after the state `from`.
+    /// The end of an open period that starts at `now`.
     pub(super) fn break_end(&self, from: Word, now: Time) -> Time {
         let config = self.tunables.config();
-        // Of processes that start alike, the moment differs; under a given clock it is the same again.
+        // Mixing in the time separates processes with equal seeds, yet is reproducible under a mock clock.
         let seed = config.seed ^ (u64::from(from.epoch()) << 32) ^ now.as_nanos();
         let draw = quorate_core::Rng::from_seed(seed).next_u64();
         now + config.break_of(self.attempts.load(Ordering::Relaxed), draw)
     }
 
-    /// Publishes the state after `from` and tells of it. The caller has moved the word on, so nobody else does.
+    /// Publishes the new state and calls the listener. The caller has claimed the transition.
     pub(super) fn arrive(&self, from: Word, to: Kind, now: Time, until: Option<Time>, counts: Counts) {
         let ends = until.map_or(u64::MAX, Time::as_nanos);
         self.lasts.store(ends.saturating_sub(now.as_nanos()), Ordering::Relaxed);
@@ -66,15 +66,14 @@ impl Breaker {
         }
     }
 
-    /// Whether the break, or the probing, has ended, or time [has gone back](Self::has_gone_back). What the end of time cuts short never ends: at the last
-    /// moment there is, a break and the probing after it would otherwise follow each other for ever.
+    /// Whether the open or half-open period has ended, or the clock stepped back. A period that saturates at
+    /// `Time::MAX` does not end; otherwise the two states would alternate forever at that instant.
     pub(super) fn is_over(&self, now: Time) -> bool {
         let until = self.until.load(Ordering::Relaxed);
         (until <= now.as_nanos() && until < u64::MAX) || self.has_gone_back(now)
     }
 
-    /// Whether time has gone back too far for two clocks since the break, or the probing, began, so that more of it would be
-    /// left than it ever lasted.
+    /// Whether `now` precedes the start of the period by more than the skew tolerance.
     pub(super) fn has_gone_back(&self, now: Time) -> bool {
         let left = self.until.load(Ordering::Relaxed).saturating_sub(now.as_nanos());
         left > self.lasts.load(Ordering::Relaxed).saturating_add(APART_NANOS)

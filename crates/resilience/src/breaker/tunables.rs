@@ -7,8 +7,7 @@ use super::window::Window;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::{ConfigError, Rate};
 
-/// Each field is read where it is needed. Whoever decides while it is changed may take some fields from before and some
-/// from after, each of which is in its range.
+/// Fields are loaded individually. A concurrent reader may see a mix of old and new values, each valid.
 pub(super) struct Tunables {
     window: Window,
     seed: u64,
@@ -23,7 +22,7 @@ pub(super) struct Tunables {
     open_max: AtomicU64,
     jitter: AtomicU32,
     half_open_max: AtomicU64,
-    /// Not zero if the counts were not looked at since the last change, so that what they were judged by may be another.
+    /// Non-zero until the counts have been re-evaluated after a change.
     changed: AtomicU32,
 }
 
@@ -49,8 +48,8 @@ impl Tunables {
     pub(super) fn change(&self, config: &BreakerConfig) -> Result<(), ConfigError> {
         config.check()?;
         ConfigError::first([
-            ("window", "the one that it was made with", config.window == self.window),
-            ("seed", "the one that it was made with", config.seed == self.seed),
+            ("window", "unchanged (create a new breaker to change it)", config.window == self.window),
+            ("seed", "unchanged (create a new breaker to change it)", config.seed == self.seed),
         ])?;
         let set = |field: &AtomicU32, value| field.store(value, Ordering::Relaxed);
         let set_time = |field: &AtomicU64, value| field.store(nanos(value), Ordering::Relaxed);
@@ -68,7 +67,6 @@ impl Tunables {
         Ok(())
     }
 
-    /// All of it.
     pub(super) fn config(&self) -> BreakerConfig {
         BreakerConfig {
             window: self.window,
@@ -103,7 +101,6 @@ impl Tunables {
         rate(&self.slow_rate)
     }
 
-    /// Whether a call that took so many nanoseconds was slow.
     #[inline]
     pub(super) fn is_slow(&self, took: u64) -> bool {
         let slow_after = self.slow_after.load(Ordering::Relaxed);
@@ -127,7 +124,7 @@ impl Tunables {
     }
 }
 
-/// What is longer than 64 bits of nanoseconds is longer than anything takes.
+/// Converts to nanoseconds, saturating.
 fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -6,27 +6,27 @@ use super::count_window::{CALLS_MAX, CountWindow};
 use super::state::Ending;
 use super::time_window::TimeWindow;
 
-/// What a breaker looks back on.
+/// The sliding window of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Window {
-    /// The last so many calls, 1 to 32,767. Each costs four bytes.
+    /// A count-based window of the last 1 to 32,767 calls. It uses 4 bytes per call.
     Calls(u32),
-    /// The last stretch of time.
+    /// A time-based window.
     Time {
-        /// How long it is, 1 ms to a day.
+        /// Window length, 1 ms to 1 day.
         span: Duration,
-        /// Of how many slices it consists, 1 to 1,024, of at least 100 us each. The oldest slice leaves as a whole, so the
-        /// window is up to one slice shorter than `span`. Each costs 32 bytes.
+        /// Number of buckets, 1 to 1,024, each at least 100 µs long. A slice expires as a whole, so the window is up to
+        /// one slice shorter than `span`. Memory is 32 bytes per slice, rounded up to a power of two.
         slices: u32,
     },
 }
 
 impl Window {
-    /// What is wrong with it.
+    /// The invalid field and its allowed range, if any.
     pub(crate) fn fault(self) -> Option<(&'static str, &'static str)> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
-        // Shorter ones would say again after days, rather than years, what they had counted.
+        // With shorter slices, slice numbers would wrap within days and revive stale counts.
         const SLICE_MIN: Duration = Duration::from_micros(100);
         match self {
             Self::Calls(calls) => {
@@ -47,21 +47,20 @@ impl Window {
     }
 }
 
-/// How many calls ended how, in the window.
+/// Call counts in a circuit breaker's window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[non_exhaustive]
 pub struct Counts {
-    /// All calls that ended.
+    /// Completed calls.
     pub total: u64,
-    /// Those that failed.
+    /// Failed calls.
     pub failed: u64,
-    /// Those that took long, failed or not.
+    /// Slow calls, whether or not they failed.
     pub slow: u64,
 }
 
 impl Counts {
-    /// From packed sums. While several threads record, a part may be off by them for a moment, even below zero, and is
-    /// cut to what is possible.
+    /// Unpacks the sums, clamping the transient errors caused by concurrent records.
     pub(crate) fn of_sums(sums: u64) -> Self {
         let total = sums >> 32 & 0xffff;
         let part = |shift: u32| u64::try_from((sums >> shift) as u16 as i16).unwrap_or(0).min(total);
@@ -90,8 +89,7 @@ impl Tally {
         }
     }
 
-    /// Counts a good ending, if that is one step and can't say anything new. If not, it is still to be
-    /// [recorded](Self::record).
+    /// Fast path for a success. If it returns `false`, call [`record`](Self::record).
     #[inline]
     pub(crate) fn count_good(&self, epoch: u32, now: Time) -> bool {
         match self {
@@ -113,7 +111,7 @@ impl Tally {
         }
     }
 
-    /// A new epoch is about to begin, and nobody records in it yet.
+    /// Clears stale epoch tags before they repeat. Called before `epoch` is published.
     pub(crate) fn forget(&self, epoch: u32) {
         match self {
             Self::Count(window) => window.forget(epoch),
@@ -121,7 +119,7 @@ impl Tally {
         }
     }
 
-    /// Remembers that the counts were enough to judge by.
+    /// Records that the window was evaluated with enough calls.
     pub(crate) fn judged(&self, epoch: u32, now: Time) {
         match self {
             Self::Count(_) => {}

@@ -6,37 +6,38 @@ use quorate_core::Time;
 use super::{Paid, RetryBudget, ThrottleBudget, TokenBudget};
 use crate::Failure;
 
-/// What [retries](crate::RetryPolicy::with_budget) and [hedges](crate::HedgePolicy::new) are charged to: whichever budget
-/// one has. All who have a clone share it, and whoever takes a budget takes an `Arc` of any of the three.
+/// A shared handle to any kind of retry budget.
+///
+/// [`RetryPolicy::with_budget`](crate::RetryPolicy::with_budget) and [`HedgePolicy::new`](crate::HedgePolicy::new)
+/// accept an `Arc` of any of the three kinds.
 ///
 /// ```
 /// use std::sync::Arc;
 /// use quorate_resilience::{HedgeConfig, HedgePolicy, RetryConfig, RetryPolicy, ThrottleBudget};
 ///
-/// let budget = Arc::new(ThrottleBudget::new(10, 100).expect("both are in range"));
-/// let retries = RetryPolicy::new(RetryConfig::default()).expect("the defaults are right").with_budget(budget.clone());
-/// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("the defaults are right");
+/// let budget = Arc::new(ThrottleBudget::new(10, 100).expect("valid config"));
+/// let retries = RetryPolicy::new(RetryConfig::default()).expect("valid config").with_budget(budget.clone());
+/// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
 /// # let _ = (retries, hedges);
 /// ```
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Budget {
-    /// A share of the calls, as Finagle has it.
+    /// A percentage of recent calls, as in Finagle.
     Share(Arc<RetryBudget>),
-    /// Failures against successes, as gRPC has it. Retries and hedges cost nothing; they are made while it
-    /// [allows](ThrottleBudget::allows) it.
+    /// gRPC's retry throttling. Retries and hedges are free while [`ThrottleBudget::allows`] is true.
     Throttle(Arc<ThrottleBudget>),
-    /// Tokens, as the AWS SDKs have it.
+    /// A token quota, as in the AWS SDKs.
     Tokens(Arc<TokenBudget>),
 }
 
-/// What a retry or a hedge took from a [`Budget`].
+/// A receipt for a withdrawal from a [`Budget`]. Pass it to [`Budget::succeeded`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[must_use = "a retry that succeeds may give it back"]
+#[must_use = "pass it to `Budget::succeeded` if the retry succeeds"]
 pub struct Charge(Option<Paid>);
 
 impl Budget {
-    /// A logical call begins: once for all its attempts.
+    /// Records the start of a logical call. Do not call this for its retries or hedges.
     pub fn begin_call(&self, now: Time) {
         match self {
             Self::Share(budget) => budget.deposit(now),
@@ -44,7 +45,7 @@ impl Budget {
         }
     }
 
-    /// An attempt, or a hedge, of it failed like this.
+    /// Records a failed attempt or hedge.
     pub fn attempt_failed(&self, failure: &Failure) {
         match self {
             Self::Throttle(budget) if failure.is_to_be_throttled() => budget.failure(),
@@ -52,8 +53,7 @@ impl Budget {
         }
     }
 
-    /// Charges a retry of what has failed like this, or a hedge, of nothing that has failed yet, that is about to be made;
-    /// `None` if it isn't covered and must not be made.
+    /// Charges a retry after `failure`, or a hedge if `failure` is `None`. If this returns `None`, do not send it.
     pub fn withdraw(&self, now: Time, failure: Option<&Failure>) -> Option<Charge> {
         match self {
             Self::Share(budget) => budget.withdraw(now).then_some(Charge(None)),
@@ -69,7 +69,7 @@ impl Budget {
         }
     }
 
-    /// The call succeeded: at the first try, or with the retry that was charged last.
+    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt succeeded.
     pub fn succeeded(&self, last: Option<Charge>) {
         match self {
             Self::Share(_) => {}
@@ -78,7 +78,7 @@ impl Budget {
         }
     }
 
-    /// Whether both are one.
+    /// Returns whether both handles refer to the same budget.
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Share(one), Self::Share(other)) => Arc::ptr_eq(one, other),

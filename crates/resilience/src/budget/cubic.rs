@@ -4,16 +4,15 @@ use quorate_core::Time;
 
 use crate::onward::Onward;
 
-/// How fast a client may send to a callee that throttles it: the AWS SDKs' "adaptive" mode, CUBIC (RFC 9438) over rates.
+/// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive mode.
 ///
-/// Until the callee throttles for the first time nothing is held back. Time that goes back by up to a second stands still,
-/// and from farther back it goes on from there. It is a plain value for one client, and a
-/// [`CubicLimiter`](crate::CubicLimiter) is shared. Its arithmetic is that of `libm`, the same on every machine.
+/// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::CubicLimiter) is the
+/// thread-safe form. The arithmetic uses `libm`, so results match across platforms. See [`Clock`](crate::Clock) for
+/// clock steps.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::CubicRate;
+/// use quorate_resilience::{CubicRate, Time};
 ///
 /// let mut rate = CubicRate::new(Time::ZERO);
 /// assert_eq!(rate.acquire(Time::ZERO), Duration::ZERO);
@@ -22,15 +21,16 @@ use crate::onward::Onward;
 /// }
 /// rate.response(Time::from_millis(2_000), true);
 /// let sending = rate.per_second().expect("it was throttled");
-/// assert!((sending - 7.0).abs() < 0.5, "seven tenths of what was sent");
+/// assert!((sending - 7.0).abs() < 0.5, "70 % of the measured rate");
 /// ```
+#[doc(alias("adaptive retry"))]
 #[derive(Clone, PartialEq, Debug)]
 pub struct CubicRate {
     time: Onward,
     throttled: bool,
     fill_rate: f64,
     capacity: f64,
-    /// Below zero for those who wait.
+    /// Negative while reservations are waiting.
     tokens: f64,
     filled_at: Time,
     measured: f64,
@@ -49,7 +49,7 @@ const CAPACITY_MIN: f64 = 1.0;
 const HALF_SECOND: u64 = 500_000_000;
 
 impl CubicRate {
-    /// A client that was never throttled.
+    /// Creates the state of a client that has not been throttled.
     pub fn new(now: Time) -> Self {
         let time = Onward::starting_at(now);
         let now = time.newest();
@@ -68,8 +68,7 @@ impl CubicRate {
         }
     }
 
-    /// Takes the right to send a request, and says how long to wait before it is sent: zero for now, and else at least a
-    /// nanosecond. Those who wait are served in the order in which they asked.
+    /// Reserves one request and returns how long to wait before sending it. Reservations are served in order.
     pub fn acquire(&mut self, now: Time) -> Duration {
         if !self.throttled {
             return Duration::ZERO;
@@ -81,12 +80,12 @@ impl CubicRate {
         if nanos <= 0.0 { Duration::ZERO } else { Duration::from_nanos((nanos as u64).max(1)) }
     }
 
-    /// The right to send a request isn't used.
+    /// Returns an unused reservation.
     pub fn give_back(&mut self) {
         self.tokens = (self.tokens + 1.0).min(self.capacity);
     }
 
-    /// A response came, and said that the client sends too fast, or not.
+    /// Records a response and whether it was a throttling response.
     pub fn response(&mut self, now: Time, throttling: bool) {
         let now = self.time.pass(now);
         self.measure(now);
@@ -103,13 +102,14 @@ impl CubicRate {
         self.tokens = self.tokens.min(self.capacity);
     }
 
-    /// Requests a second; `None` before the first throttling.
+    /// Returns the allowed requests per second, or `None` before the first throttling response.
     pub fn per_second(&self) -> Option<f64> {
         self.throttled.then_some(self.fill_rate)
     }
 
-    /// The rate so long after a throttling at `last_max` requests a second: seven tenths at first, back at `last_max`
-    /// after the cube root of three quarters of it in seconds, and then ever faster beyond.
+    /// Evaluates the CUBIC curve at time `since` after throttling at `last_max` requests per second.
+    ///
+    /// It starts at `0.7 * last_max`, regains `last_max` after `cbrt(0.75 * last_max)` seconds, and then accelerates.
     pub fn curve(last_max: f64, since: Duration) -> f64 {
         let back_after = libm::cbrt(last_max * (1.0 - BETA) / SCALE);
         let past = since.as_secs_f64() - back_after;

@@ -7,22 +7,19 @@ use super::CubicRate;
 use crate::sync::{Mutex, hold};
 use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 
-/// A [`CubicRate`] that is shared, as a stage of [pipelines](crate::Stages::cubic): calls are held back to the rate at which
-/// the callee lets one send, up to a patience.
+/// A thread-safe [`CubicRate`] for [`Stages::cubic`](crate::Stages::cubic). It delays calls to the rate that the server
+/// accepts.
 ///
-/// The callee says that it is too fast by what the judge calls a refusal [for load](crate::Failure::for_load).
+/// The result classifier must mark throttling responses with [`Failure::for_load`](crate::Failure::for_load).
 ///
 /// ```
 /// use std::sync::Arc;
 /// use std::time::Duration;
-/// use quorate_core::Outcome;
-/// use quorate_resilience::{
-///     Clock, CubicLimiter, Failure, ManualClock, Pipeline, Stages, Verdict,
-/// };
+/// use quorate_resilience::{Clock, CubicLimiter, Failure, ManualClock, Outcome, Pipeline, Stages, Verdict};
 ///
 /// let clock = ManualClock::new();
 /// let limiter = Arc::new(CubicLimiter::new(clock.now(), Duration::from_secs(5)));
-/// let users = Pipeline::new("users", clock.clone(), Stages::new().cubic(limiter.clone())).expect("it makes sense");
+/// let users = Pipeline::new("users", clock.clone(), Stages::new().cubic(limiter.clone())).expect("valid stages");
 /// let judge = |result: &Result<(), u16>| match result {
 ///     Err(429 | 503) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
 ///     _ => Verdict::Success,
@@ -32,7 +29,7 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 ///     let _ = users.call_blocking_with(Default::default(), |_| Ok(()), judge, |pause| clock.advance(pause));
 /// }
 /// let _ = users.call_blocking_with(Default::default(), |_| Err(429), judge, |pause| clock.advance(pause));
-/// assert!(limiter.per_second().is_some_and(|rate| rate < 75.0), "seven tenths of what was sent");
+/// assert!(limiter.per_second().is_some_and(|rate| rate < 75.0), "70 % of the measured rate");
 /// ```
 pub struct CubicLimiter {
     rate: Mutex<CubicRate>,
@@ -40,18 +37,18 @@ pub struct CubicLimiter {
 }
 
 impl CubicLimiter {
-    /// Calls that would be held back for longer than `patience` are refused.
+    /// Creates a limiter that rejects calls that would wait longer than `patience`.
     pub fn new(now: Time, patience: Duration) -> Self {
         Self { rate: Mutex::new(CubicRate::new(now)), patience }
     }
 
-    /// Requests a second; `None` before the first refusal for load.
+    /// Returns the allowed requests per second, or `None` before the first throttling response.
     pub fn per_second(&self) -> Option<f64> {
         hold(&self.rate).per_second()
     }
 }
 
-/// Whatever the callee answers counts as sent; what was cut off or cancelled does not.
+/// Each response counts towards the measured rate. Timeouts and cancellations do not.
 impl Gate for CubicLimiter {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         let mut rate = hold(&self.rate);

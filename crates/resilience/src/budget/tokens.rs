@@ -1,17 +1,19 @@
-//! Budgets of tokens: those of gRPC and of the AWS SDKs.
+//! Token-based retry budgets, as in gRPC and the AWS SDKs.
 
 use std::fmt;
 
 use crate::ConfigError;
 use crate::sync::{AtomicU32, Ordering};
 
-/// gRPC's retry throttle (proposal A6, "Throttling Retry Attempts and Hedged RPCs"): failures take a token each,
-/// successes give a fraction of one back, and while no more than half of the tokens are left nothing is retried.
+/// A retry budget that implements gRPC's retry throttling (proposal A6).
+///
+/// A failure costs one token and a success refunds a fraction of one. Retries and hedges stop while at most half of the
+/// tokens remain.
 ///
 /// ```
 /// use quorate_resilience::ThrottleBudget;
 ///
-/// let budget = ThrottleBudget::new(10, 100).expect("both are in range");
+/// let budget = ThrottleBudget::new(10, 100).expect("valid config");
 /// (0..4).for_each(|_| budget.failure());
 /// assert!(budget.allows());
 /// budget.failure();
@@ -22,7 +24,8 @@ use crate::sync::{AtomicU32, Ordering};
 ///
 /// # Cost
 ///
-/// 12 bytes, one compare-and-swap; a success with all tokens there writes nothing.
+/// 12 bytes and one compare-and-swap per update. A success on a full budget writes nothing.
+#[doc(alias("retry throttling"))]
 pub struct ThrottleBudget {
     most: u32,
     ratio: u32,
@@ -31,11 +34,12 @@ pub struct ThrottleBudget {
 }
 
 impl ThrottleBudget {
-    /// `max_tokens` of 1 to 1,000, all there; a success gives back `token_ratio` thousandths, 1 to 1,000,000.
+    /// Creates a full budget of `max_tokens` (1 to 1,000). A success refunds `token_ratio` thousandths of a token (1 to
+    /// 1,000,000).
     ///
     /// # Errors
     ///
-    /// If one is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(max_tokens: u32, token_ratio: u32) -> Result<Self, ConfigError> {
         ConfigError::first([
             ("max_tokens", "1 to 1,000", (1..=1_000).contains(&max_tokens)),
@@ -45,22 +49,22 @@ impl ThrottleBudget {
         Ok(Self { most, ratio: token_ratio, tokens: AtomicU32::new(most) })
     }
 
-    /// An attempt failed, the first of a call or a later one.
+    /// Records a failed attempt, including a call's first.
     pub fn failure(&self) {
         self.change(|tokens| tokens.saturating_sub(1_000));
     }
 
-    /// An attempt succeeded.
+    /// Records a successful attempt.
     pub fn success(&self) {
         self.change(|tokens| (tokens + self.ratio).min(self.most));
     }
 
-    /// Whether retries and hedges may be made.
+    /// Returns whether retries and hedges are allowed.
     pub fn allows(&self) -> bool {
         self.tokens.load(Ordering::Relaxed) > self.most / 2
     }
 
-    /// The tokens that are there, in thousandths.
+    /// Returns the balance in thousandths of a token.
     pub fn tokens(&self) -> u32 {
         self.tokens.load(Ordering::Relaxed)
     }
@@ -76,13 +80,15 @@ impl fmt::Debug for ThrottleBudget {
     }
 }
 
-/// The retry quota of the AWS SDKs ("standard" mode): a retry takes tokens, more of them after a timeout; a success
-/// gives back what the retry before it took, or one token if there was none.
+/// A retry budget that implements the retry quota of the AWS SDKs' standard mode.
+///
+/// A retry costs tokens, by default more after a timeout. A success refunds the cost of its last retry, or
+/// [`TokenConfig::first_try`] if it needed none.
 ///
 /// ```
 /// use quorate_resilience::{TokenBudget, TokenConfig};
 ///
-/// let budget = TokenBudget::new(TokenConfig::default()).expect("the defaults are right");
+/// let budget = TokenBudget::new(TokenConfig::default()).expect("valid config");
 /// let paid = budget.withdraw().expect("there are 500");
 /// assert_eq!(budget.tokens(), 495);
 /// budget.succeeded(Some(paid));
@@ -91,24 +97,25 @@ impl fmt::Debug for ThrottleBudget {
 ///
 /// # Cost
 ///
-/// 24 bytes, one compare-and-swap; a success with all tokens there writes nothing.
+/// 24 bytes and one compare-and-swap per update. A success on a full budget writes nothing.
+#[doc(alias("retry quota"))]
 pub struct TokenBudget {
     config: TokenConfig,
     tokens: AtomicU32,
 }
 
-/// What a [`TokenBudget`] holds, and what is paid from it.
+/// Configuration for a [`TokenBudget`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TokenConfig {
-    /// The most tokens, all there at first, 1 to 2^31. 500 by default.
+    /// Initial and maximum tokens, 1 to 2^31. Default: 500.
     pub capacity: u32,
-    /// What a retry takes, at least 1. 5 by default; 14 in the newer SDKs.
+    /// Cost of a retry, at least 1. Default: 5 (newer AWS SDKs use 14).
     pub retry_cost: u32,
-    /// What a retry takes of what the callee refused for load, at least 1. 5 by default, in the newer SDKs too.
+    /// Cost of a retry after an overload rejection, at least 1. Default: 5, as in newer AWS SDKs.
     pub load_cost: u32,
-    /// What a retry after a timeout takes, at least 1. 10 by default.
+    /// Cost of a retry after a timeout, at least 1. Default: 10.
     pub timeout_cost: u32,
-    /// What a success at the first try gives. 1 by default.
+    /// Tokens added when a first attempt succeeds. Default: 1.
     pub first_try: u32,
 }
 
@@ -119,11 +126,11 @@ impl Default for TokenConfig {
 }
 
 impl TokenConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
             ("capacity", "1 to 2^31", (1..=1 << 31).contains(&self.capacity)),
@@ -134,38 +141,38 @@ impl TokenConfig {
     }
 }
 
-/// What a retry took, to be given back when it succeeds.
+/// A receipt for a retry's tokens. Pass it to [`TokenBudget::succeeded`] for a refund.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[must_use = "a retry that succeeds gives it back"]
+#[must_use = "pass it to `TokenBudget::succeeded` if the retry succeeds"]
 pub struct Paid(u32);
 
 impl TokenBudget {
-    /// A full budget.
+    /// Creates a full budget.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: TokenConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, tokens: AtomicU32::new(config.capacity) })
     }
 
-    /// Charges a retry that is about to be made; `None` if it isn't covered and must not be made.
+    /// Charges one retry. If this returns `None`, do not send it.
     pub fn withdraw(&self) -> Option<Paid> {
         self.take(self.config.retry_cost)
     }
 
-    /// Charges a retry of what the callee refused because there is too much.
+    /// Like [`withdraw`](Self::withdraw), for a retry after an overload rejection.
     pub fn withdraw_for_load(&self) -> Option<Paid> {
         self.take(self.config.load_cost)
     }
 
-    /// Charges a retry of what timed out.
+    /// Like [`withdraw`](Self::withdraw), for a retry after a timeout.
     pub fn withdraw_after_timeout(&self) -> Option<Paid> {
         self.take(self.config.timeout_cost)
     }
 
-    /// A call succeeded: at the first try, or with the retry that was `paid` last.
+    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt succeeded.
     pub fn succeeded(&self, paid: Option<Paid>) {
         let back = paid.map_or(self.config.first_try, |Paid(cost)| cost);
         let most = self.config.capacity;
@@ -174,7 +181,7 @@ impl TokenBudget {
         });
     }
 
-    /// The tokens that are there.
+    /// Returns the balance in tokens.
     pub fn tokens(&self) -> u32 {
         self.tokens.load(Ordering::Relaxed)
     }
@@ -190,7 +197,7 @@ impl fmt::Debug for TokenBudget {
     }
 }
 
-/// Replaces the tokens by what `next` makes of them, in one step; false if it makes nothing of them.
+/// Atomically applies `next`. Returns `false` if it returns `None`.
 fn change(tokens: &AtomicU32, next: impl Fn(u32) -> Option<u32>) -> bool {
     let mut seen = tokens.load(Ordering::Relaxed);
     loop {

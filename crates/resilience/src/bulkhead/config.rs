@@ -3,20 +3,22 @@ use std::time::Duration;
 use super::LIMIT_MAX;
 use crate::ConfigError;
 
-/// How a [`Bulkhead`](super::Bulkhead) is built.
+/// Configuration for a [`Bulkhead`](crate::Bulkhead).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BulkheadConfig {
-    /// How many calls may be under way, 1 to 2^31 - 1. 64 by default. By Little's law, what a callee can take is its rate
-    /// times its latency.
+    /// Maximum calls in flight, 1 to 2^31 - 1. Size it as throughput times latency (Little's law). Default: 64.
     pub limit: u32,
-    /// How many may wait, at most 1,000,000; each partition has its share of the places by weight, rounded down, but one
-    /// at least. 64 by default; zero for none. A queue bridges bursts; one that is always used only adds latency.
+    /// Wait queue capacity, up to 1,000,000; zero disables waiting. Default: 64.
+    ///
+    /// Partitions split it by weight, rounded down, with at least one slot each. A queue absorbs bursts; under
+    /// sustained overload it only adds latency.
     pub queue: usize,
-    /// The partitions' weights, 1 to 1,000,000 each, at most 1,024 of them. Empty by default: one partition, with all.
+    /// Weights of up to 1,024 partitions, each 1 to 1,000,000. Default: empty, meaning one partition.
     pub weights: Vec<u32>,
-    /// How long a permit that a partition was refused of its own share is kept for it, once one comes back; at most an hour.
-    /// 1 s by default: as long as a refused caller takes to ask again. One that took longer, and is refused again, is waited
-    /// for up to twice as long as it took, and up to 60 times this. At zero, whoever asks first gets what comes back.
+    /// How long permits stay reserved for a partition that was rejected below its share, up to 1 hour. Default: 1 s.
+    ///
+    /// Set it to the clients' retry delay. For a partition that retries more slowly, the reservation grows to twice its
+    /// observed delay, up to 60 times this value. Zero disables reservations.
     pub reclaim: Duration,
 }
 
@@ -27,17 +29,17 @@ impl Default for BulkheadConfig {
 }
 
 impl BulkheadConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let weights = self.weights.len() <= 1_024 && self.weights.iter().all(|w| (1..=1_000_000).contains(w));
         ConfigError::first([
             ("limit", "1 to 2^31 - 1", (1..=LIMIT_MAX).contains(&self.limit)),
             ("queue", "at most 1,000,000", self.queue <= 1_000_000),
-            ("weights", "at most 1,024 of 1 to 1,000,000 each", weights),
+            ("weights", "at most 1,024 values, each 1 to 1,000,000", weights),
             ("reclaim", "at most an hour", self.reclaim <= Duration::from_secs(3600)),
         ])
     }

@@ -12,16 +12,14 @@ use super::{Bulkhead, WAITING};
 use crate::sync::Ordering;
 use crate::{Rejected, RejectedBy};
 
-/// Waits for a permit of a [`Bulkhead`], in turn.
+/// A future that waits for a [`Bulkhead`] permit.
 ///
-/// It resolves to the permit, or to [`RejectedBy::TooLate`] when [`Bulkhead::expire`] finds the deadline passed; that also
-/// lets in whom a permit was held back from for another partition that hasn't come for what it is owed. It reads
-/// no clock: either a task calls that at [`Bulkhead::deadline`], or the future is put under a timer of the runtime and
-/// dropped. [`Bulkhead::acquire`] is the form that has a timer of its own.
+/// It has no timer: it fails with [`RejectedBy::TooLate`] only when [`Bulkhead::expire`] finds it overdue. Call that at
+/// [`Bulkhead::deadline`], wrap this future in a runtime timeout, or use [`Bulkhead::acquire`], which has a timer.
 ///
 /// # Cancel safety
 ///
-/// Dropping it leaves the queue; a permit that it had been given passes to the next.
+/// Dropping the future leaves the queue. A permit already granted to it passes to the next waiter.
 #[must_use = "a future does nothing unless it is awaited"]
 pub struct Entering<B: Deref<Target = Bulkhead> + Clone> {
     bulkhead: B,
@@ -43,12 +41,12 @@ impl<B: Deref<Target = Bulkhead> + Clone> Entering<B> {
         Ok(Self { bulkhead, partition, turn: place.map_or(Turn::Come, Turn::Waiting) })
     }
 
-    /// Whether it still waits.
+    /// Returns whether the call was queued and this future has not yet resolved.
     pub fn is_waiting(&self) -> bool {
         matches!(self.turn, Turn::Waiting(_))
     }
 
-    /// The partition that it waits in.
+    /// Returns the partition index.
     pub fn partition(&self) -> usize {
         self.partition
     }

@@ -1,4 +1,4 @@
-//! Waiting in line, for futures and for calls of pipelines.
+//! The wait queue interface shared by futures and pipeline calls.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::sync::{Ordering, hold};
 use crate::{Caller, Ended, Gate, Pass, Rejected, RejectedBy, Turn};
 
 impl Bulkhead {
-    /// Takes a permit, and returns none, or a place in the line.
+    /// Takes a permit (`None`) or returns a queue slot.
     pub(super) fn line_up(
         &self,
         now: Time,
@@ -30,7 +30,7 @@ impl Bulkhead {
         }
     }
 
-    /// What there is for a place. An answer is found once.
+    /// Polls a queue slot. Returning its result frees the slot.
     pub(super) fn look_from(&self, at: u32, context: &mut Context<'_>) -> Option<Answer> {
         let found = hold(&self.waiters).look(at, context);
         match found {
@@ -45,7 +45,7 @@ impl Bulkhead {
         }
     }
 
-    /// Whoever has that place goes away. A permit that it was given passes to the next.
+    /// Cancels a waiter, passing on any permit it was granted.
     pub(super) fn vacate(&self, at: u32, partition: usize) {
         let (answer, waker) = {
             let mut waiters = hold(&self.waiters);
@@ -56,28 +56,28 @@ impl Bulkhead {
         drop(waker);
         match answer {
             Some(Answer::Granted) => self.give_back(partition),
-            // Whoever comes next in line may be of a partition that need not wait.
+            // The next waiter may belong to a partition that can proceed.
             Some(Answer::TooLate) | None => self.serve_if_waiting(),
         }
     }
 }
 
-/// A [`Bulkhead`] whose calls wait for their turn instead of being refused, as a stage of
-/// [pipelines](crate::Stages::bulkhead_line).
+/// A [`Bulkhead`] stage with a wait queue, for [`Stages::bulkhead_line`](crate::Stages::bulkhead_line).
 ///
-/// They wait in the bulkhead's queue, with whoever else does, and no longer than the timeouts outside of this stage, and their
-/// deadline, let them. Others may use the same bulkhead without waiting.
+/// Calls wait in the bulkhead's queue until their deadline or an enclosing timeout. Other users of the same bulkhead
+/// can still acquire without waiting.
+#[doc(alias("wait queue"))]
 #[derive(Clone)]
 pub struct BulkheadLine(Arc<Bulkhead>);
 
 impl BulkheadLine {
-    /// Calls wait for a permit of `bulkhead`.
+    /// Creates a stage that waits for permits of `bulkhead`.
     pub fn new(bulkhead: Arc<Bulkhead>) -> Self {
         Self(bulkhead)
     }
 }
 
-/// A call waits in the partition whose number its [tenant](Caller::tenant) is, or the last.
+/// [`Caller::tenant`] is the partition index. An out-of-range index selects the last partition.
 impl Gate for BulkheadLine {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -132,7 +132,7 @@ fn come(partition: usize) -> Turn {
     Turn::Come(Pass { ticket: partition as u64, ..Pass::default() })
 }
 
-/// A place, and its partition: there are at most 1,024.
+/// Splits a ticket into its queue slot and partition.
 fn place(ticket: u64) -> (u32, usize) {
     (ticket as u32, (ticket >> 32) as usize)
 }

@@ -1,4 +1,4 @@
-//! What partitions are owed that were refused their own share.
+//! Permit reservations for partitions that were rejected below their share.
 
 use quorate_core::Time;
 
@@ -6,18 +6,18 @@ use super::{Bulkhead, LIMIT_SHIFT, WAITING};
 use crate::onward::APART_NANOS;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
-/// What a partition is owed.
+/// A partition's reservation.
 #[derive(Default)]
 pub(super) struct Debt {
-    /// How many permits; they are no more than it lacks of its share.
+    /// Reserved permits, capped on use by the partition's unused share.
     permits: AtomicU32,
     /// When it was last refused one, in nanoseconds; zero for never.
     since: AtomicU64,
-    /// Until when it is owed, in nanoseconds; zero for not.
+    /// Expiry in nanoseconds; zero if there is no reservation.
     until: AtomicU64,
 }
 
-/// By how many times the time to reclaim a debt can outlast it.
+/// Maximum reservation time, as a multiple of `reclaim`.
 const LONGEST: u32 = 60;
 
 impl Debt {
@@ -29,8 +29,8 @@ impl Debt {
         self.until.load(Ordering::Acquire)
     }
 
-    /// Whether it holds; where nobody knows how late it is, whether it did and has not been forgotten. What began later than
-    /// now comes from before time went back, and counts for nothing.
+    /// Whether the reservation is active; without `now`, whether it is still set. One that starts in the future
+    /// predates a clock step and is ignored.
     fn holds(&self, now: Option<Time>) -> bool {
         let until = self.until();
         until != 0
@@ -41,8 +41,8 @@ impl Debt {
 }
 
 impl Bulkhead {
-    /// A partition was refused its own. If it has taken longer to come back than it was waited for, it is waited for twice as
-    /// long as that, within reason: otherwise whoever asks seldom would never get anything.
+    /// Reserves a permit after a rejection. It lasts twice the partition's last retry delay, within bounds, so that
+    /// infrequent callers do not starve.
     pub(super) fn owe(&self, at: usize, now: Time) {
         let reclaim = self.config.reclaim;
         if reclaim.is_zero() {
@@ -60,7 +60,7 @@ impl Bulkhead {
         debt.until.store(if held { until.max(debt.until()) } else { until }, Ordering::Release);
     }
 
-    /// A partition has got one of its own.
+    /// Consumes one reserved permit.
     pub(super) fn pay(&self, at: usize) {
         let debt = &self.partitions[at].debt;
         if debt.until() == 0 {
@@ -77,13 +77,13 @@ impl Bulkhead {
         self.partitions[at].debt.holds(Some(now))
     }
 
-    /// Whether a permit must not go to a partition, because so few are free that they are for others, who are owed them: for
-    /// all of these if it would borrow, and else for those who were refused before it was.
+    /// Whether all free permits are reserved for other partitions. A partition with its own reservation yields only to
+    /// older ones.
     pub(super) fn is_held_back(&self, at: usize, now: Option<Time>) -> bool {
         self.is_held_back_of(at, now, self.free())
     }
 
-    /// The same of so many that are free.
+    /// Like [`is_held_back`](Self::is_held_back), for a given number of free permits.
     pub(super) fn is_held_back_of(&self, at: usize, now: Option<Time>, free: u32) -> bool {
         if self.partitions.len() == 1 {
             return false;
@@ -104,8 +104,7 @@ impl Bulkhead {
         kept > 0 && u64::from(free) <= kept
     }
 
-    /// When a permit that is free, while some wait, is held back no longer; never, if none is. Nothing is owed for longer
-    /// than it ever was from `now` on.
+    /// When the first reservation that blocks a waiter expires, at most its original length after `now`.
     pub(super) fn lapse(&self, now: Time) -> Time {
         let waiting = self.word.load(Ordering::Acquire) & WAITING != 0;
         if self.partitions.len() == 1 || !waiting || self.free() == 0 {
@@ -123,7 +122,7 @@ impl Bulkhead {
         ends.min().unwrap_or(Time::MAX)
     }
 
-    /// Forgets what is owed no longer, and lets those in who had to wait for it.
+    /// Clears expired reservations and admits the waiters they blocked.
     pub(super) fn forgive(&self, now: Time) {
         let mut forgotten = false;
         for partition in &self.partitions {

@@ -3,9 +3,10 @@ use std::ops::Deref;
 
 use super::Bulkhead;
 
-/// The right to one call under way, given by a [`Bulkhead`]. Dropping it gives it back: keep it until the work is wholly
-/// over, which for a streamed body is when its last byte was sent.
-#[must_use = "a permit that is dropped lets the next call in"]
+/// A permit for one call from a [`Bulkhead`], released on drop.
+///
+/// Hold it until the work is complete. For a streamed body, that is after the last byte.
+#[must_use = "dropping the permit releases it"]
 pub struct BulkheadPermit<B: Deref<Target = Bulkhead>> {
     bulkhead: B,
     partition: usize,
@@ -17,7 +18,7 @@ impl<B: Deref<Target = Bulkhead>> BulkheadPermit<B> {
         Self { bulkhead, partition }
     }
 
-    /// The partition that it counts in.
+    /// Returns the partition index.
     pub fn partition(&self) -> usize {
         self.partition
     }

@@ -1,4 +1,4 @@
-//! Letting those in who wait.
+//! Granting permits to waiters.
 
 use std::task::Waker;
 
@@ -8,17 +8,17 @@ use super::waiters::Waiters;
 use super::{Bulkhead, Overtaking, WAITING};
 use crate::sync::{Ordering, hold};
 
-/// What became of one look at those who wait.
+/// The result of trying to admit one waiter.
 enum Served {
-    /// One was let in.
+    /// A waiter was admitted.
     One(Option<Waker>),
-    /// A permit is free, and held back from the one who is first. They are to look when it no longer is.
+    /// The permit is reserved. The first waiter must set a timer for the reservation's expiry.
     HeldBack(Option<Waker>),
     Nobody,
 }
 
 impl Bulkhead {
-    /// Gives what is free to those who wait.
+    /// Grants free permits to waiters.
     #[cold]
     pub(super) fn serve(&self, now: Option<Time>) {
         loop {
@@ -57,18 +57,18 @@ impl Bulkhead {
         Served::One(waker)
     }
 
-    /// Takes a permit (`None`), or a place in the line (its number), or finds that there is none.
+    /// Returns `None` for a permit, `Some(Some(slot))` if queued, or `Some(None)` if the queue is full.
     pub(super) fn enter_line(&self, now: Time, partition: usize, deadline: Time) -> Option<Option<u32>> {
         let (place, woken) = {
             let mut waiters = hold(&self.waiters);
-            // Nobody waits, so nobody need be asked to stand aside.
+            // Fast path: there are no waiters to overtake.
             if waiters.len() == 0 && self.take(now, partition).is_ok() {
                 return None;
             }
             self.word.fetch_or(WAITING, Ordering::AcqRel);
             let at = waiters.push(partition, deadline);
             self.partitions[partition].waiting.fetch_add(1, Ordering::AcqRel);
-            // A permit may have come back before anybody was seen to wait.
+            // A permit may have been released before the waiting flag was set.
             let mut woken = Vec::new();
             loop {
                 match self.serve_one(&mut waiters, Some(now)) {
@@ -104,7 +104,7 @@ impl Bulkhead {
         (partition.out.load(Ordering::Acquire), partition.weight)
     }
 
-    /// A partition's line has changed. Newcomers need not wait if nobody else does. Called with the queue held.
+    /// Publishes a partition's queue length and clears the waiting flag if possible. Requires the queue lock.
     pub(super) fn settle(&self, waiters: &Waiters, partition: usize) {
         let len = u32::try_from(waiters.len_of(partition)).unwrap_or(u32::MAX);
         self.partitions[partition].waiting.store(len, Ordering::Release);

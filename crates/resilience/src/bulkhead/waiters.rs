@@ -4,14 +4,13 @@ use quorate_core::Time;
 
 use crate::heap::Heap;
 
-/// Those who wait for a permit of a bulkhead, and those who have been answered and don't know it yet.
+/// Slots for waiters, kept until each has collected its result or cancelled.
 ///
-/// It is changed with the lock held, and whatever waker it hands out is woken, or dropped, once that isn't held any more:
-/// a waker runs others' code, which may come back here.
+/// Wake or drop returned wakers only after releasing the lock: they run user code that may re-enter.
 pub(super) struct Waiters {
     places: Vec<Place>,
     free: Vec<u32>,
-    /// By partition, in the order of their coming.
+    /// One FIFO list per partition.
     lines: Box<[Line]>,
     deadlines: Heap<Time>,
     tickets: u64,
@@ -39,12 +38,12 @@ pub(super) enum Answer {
     TooLate,
 }
 
-/// What somebody who waits finds.
+/// The result of polling a waiter.
 pub(super) enum Found {
     Answer(Answer),
-    /// Nothing, and the waker that is kept is the right one.
+    /// Pending; the stored waker is current.
     Nothing,
-    /// Nothing, and another waker is to be kept.
+    /// Pending; the waker must be replaced.
     OtherWaker,
 }
 
@@ -71,7 +70,7 @@ impl Waiters {
         self.lines[partition].len
     }
 
-    /// A newcomer's place.
+    /// Enqueues a waiter and returns its slot.
     pub(super) fn push(&mut self, partition: usize, deadline: Time) -> u32 {
         self.tickets += 1;
         let before = self.lines[partition].tail;
@@ -99,8 +98,7 @@ impl Waiters {
         at
     }
 
-    /// Whose turn it is, of those who may: the partition that has least for its weight, and of equals the one whose first
-    /// came first.
+    /// The eligible partition with the fewest permits per weight. The oldest waiter breaks ties.
     pub(super) fn next(
         &self,
         standing: impl Fn(usize) -> (u32, u32),
@@ -117,17 +115,17 @@ impl Waiters {
         first.map(|(at, _)| at)
     }
 
-    /// Lets the first of a partition in.
+    /// Admits a partition's first waiter.
     pub(super) fn grant(&mut self, partition: usize) -> Option<Waker> {
         self.answer(self.lines[partition].head, Answer::Granted)
     }
 
-    /// The waker of the first of a partition, who is to look again.
+    /// Takes the waker of a partition's first waiter.
     pub(super) fn rouse(&mut self, partition: usize) -> Option<Waker> {
         self.places.get_mut(self.lines[partition].head as usize)?.waker.take()
     }
 
-    /// Answers the one who has waited too long for longest, if any has.
+    /// Rejects the most overdue waiter, if any.
     pub(super) fn expire_one(&mut self, now: Time) -> Option<Option<Waker>> {
         let (_, at) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         Some(self.answer(at, Answer::TooLate))
@@ -137,7 +135,7 @@ impl Waiters {
         self.deadlines.first().map(|(deadline, _)| deadline)
     }
 
-    /// What there is for a place. An answer is found once: the place is somebody else's then.
+    /// Polls a queue slot. Returning its result frees the slot.
     pub(super) fn look(&mut self, at: u32, context: &Context<'_>) -> Found {
         let place = &self.places[at as usize];
         match place.answer {
@@ -152,7 +150,7 @@ impl Waiters {
         }
     }
 
-    /// Keeps another waker for a place, and returns the one that it had; or finds that the place was answered meanwhile.
+    /// Replaces a slot's waker, unless its result has arrived. Returns the waker to drop.
     pub(super) fn keep(&mut self, at: u32, waker: Waker) -> (Option<Answer>, Option<Waker>) {
         let place = &mut self.places[at as usize];
         if place.answer.is_some() {
@@ -162,7 +160,7 @@ impl Waiters {
         (None, place.waker.replace(waker))
     }
 
-    /// Whether a place was let in; it is nobody's any more if so.
+    /// Frees the slot if it was granted a permit.
     pub(super) fn take_granted(&mut self, at: u32) -> bool {
         let granted = self.places[at as usize].answer == Some(Answer::Granted);
         if granted {
@@ -171,7 +169,7 @@ impl Waiters {
         granted
     }
 
-    /// Forgets a place whose holder goes away: the answer that it had, if any, and its waker.
+    /// Frees a cancelled waiter's slot, returning its result and waker.
     pub(super) fn leave(&mut self, at: u32) -> (Option<Answer>, Option<Waker>) {
         let answer = self.places[at as usize].answer;
         let waker = if answer.is_none() { self.unlink(at) } else { None };
@@ -184,7 +182,7 @@ impl Waiters {
         self.unlink(at)
     }
 
-    /// Takes a place out of its line.
+    /// Unlinks a slot from its queue.
     fn unlink(&mut self, at: u32) -> Option<Waker> {
         self.deadlines.remove(at);
         let place = &mut self.places[at as usize];

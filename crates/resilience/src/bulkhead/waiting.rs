@@ -10,10 +10,11 @@ use super::{Bulkhead, BulkheadPermit, Entering};
 use crate::{Deadline, Rejected, Timer};
 
 impl Bulkhead {
-    /// Takes a permit of a partition, now or in turn, and waits no longer than until `deadline` of that clock.
+    /// Waits for a permit in `partition` until `deadline`, as measured by `clock`.
     ///
     /// ```
-    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use std::time::Duration;
     /// use quorate_resilience::{Bulkhead, BulkheadConfig, Clock, Deadline, ManualClock};
     ///
@@ -27,12 +28,12 @@ impl Bulkhead {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::TooLate`](crate::RejectedBy::TooLate) once the deadline has passed,
-    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if as many wait as may.
+    /// [`RejectedBy::TooLate`](crate::RejectedBy::TooLate) once the deadline passes, or
+    /// [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull).
     ///
     /// # Cancel safety
     ///
-    /// Dropping it leaves the queue; a permit that it had been given passes to the next.
+    /// Dropping the future leaves the queue. A permit already granted to it passes to the next waiter.
     pub async fn acquire<C: Timer>(
         &self,
         clock: &C,
@@ -43,15 +44,15 @@ impl Bulkhead {
         wait(self, entering, clock, deadline).await
     }
 
-    /// As [`acquire`](Self::acquire), for a permit that can be kept for as long as one likes.
+    /// Like [`acquire`](Self::acquire), but the permit holds an `Arc` instead of a borrow.
     ///
     /// # Errors
     ///
-    /// As [`acquire`](Self::acquire).
+    /// See [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
     ///
-    /// As [`acquire`](Self::acquire).
+    /// See [`acquire`](Self::acquire).
     pub async fn acquire_owned<C: Timer>(
         self: Arc<Self>,
         clock: &C,
@@ -80,7 +81,7 @@ async fn wait<B: Deref<Target = Bulkhead> + Clone + Unpin, C: Timer>(
             if let Poll::Ready(turn) = Pin::new(&mut entering).poll(context) {
                 return Poll::Ready(Some(turn));
             }
-            // A permit may be held back for another partition only since it was looked last.
+            // A reservation made since the timer was set may expire sooner.
             if deadline.time().min(bulkhead.lapse(now)) < until {
                 return Poll::Ready(None);
             }

@@ -5,9 +5,9 @@ use quorate_core::Time;
 use super::{Clock, SystemClock};
 use crate::sync::{AtomicU64, Ordering};
 
-/// A clock that is read once and then told to many: reading it is one load, and it goes on when it is
-/// [told to](Self::tick), for example once a turn of an event loop. It is as late as the last tick is long ago, and what
-/// it says never goes back.
+/// A cached monotonic clock that advances only on [`tick`](Self::tick). Reading it is one atomic load.
+///
+/// Tick it regularly, for example once per event-loop iteration.
 ///
 /// ```
 /// use quorate_resilience::{Clock, CoarseClock, ManualClock};
@@ -17,17 +17,18 @@ use crate::sync::{AtomicU64, Ordering};
 /// let clock = CoarseClock::of(source.clone());
 /// let before = clock.now();
 /// source.advance(Duration::from_millis(5));
-/// assert_eq!(clock.now(), before, "until it is told");
+/// assert_eq!(clock.now(), before, "unchanged until the next tick");
 /// clock.tick();
 /// assert_eq!(clock.now().since(before), Duration::from_millis(5));
 /// ```
+#[doc(alias("cached clock"))]
 pub struct CoarseClock<C = SystemClock> {
     source: C,
     nanos: AtomicU64,
 }
 
 impl CoarseClock {
-    /// The system's clock, read when told to.
+    /// Creates a cache of [`SystemClock`].
     pub fn new() -> Self {
         Self::of(SystemClock)
     }
@@ -40,13 +41,13 @@ impl Default for CoarseClock {
 }
 
 impl<C: Clock> CoarseClock<C> {
-    /// Another clock, read when told to.
+    /// Creates a cache of `source`.
     pub fn of(source: C) -> Self {
         let nanos = AtomicU64::new(source.now().as_nanos());
         Self { source, nanos }
     }
 
-    /// Reads the clock, for all.
+    /// Refreshes the cached time from the source and returns it.
     pub fn tick(&self) -> Time {
         let now = self.source.now().as_nanos();
         Time::from_nanos(now.max(self.nanos.fetch_max(now, Ordering::Relaxed)))

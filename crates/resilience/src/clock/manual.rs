@@ -9,22 +9,23 @@ use quorate_core::Time;
 
 use super::{Clock, Timer};
 
-/// A clock that goes on only when it is [told to](Self::advance), for tests: an hour of waiting takes no time, and the
-/// same test always sees the same moments. Clones are the same clock.
+/// A mock clock for deterministic tests. It moves only on [`advance`](Self::advance) or [`set`](Self::set). Clones
+/// share the same time.
 ///
 /// ```
 /// use std::time::Duration;
 /// use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Clock, ManualClock};
 ///
 /// let clock = ManualClock::new();
-/// let breaker = Breaker::new(BreakerConfig::default()).expect("the defaults are right");
+/// let breaker = Breaker::new(BreakerConfig::default()).expect("valid config");
 /// for _ in 0..20 {
 ///     breaker.acquire(clock.now()).expect("it is closed").failure(clock.now());
 /// }
 /// assert_eq!(breaker.state(clock.now()), BreakerState::Open);
 /// clock.advance(Duration::from_secs(60));
-/// assert!(breaker.would_admit(clock.now()), "the break is over");
+/// assert!(breaker.would_admit(clock.now()), "the open period has ended");
 /// ```
+#[doc(alias("mock clock", "FakeClock"))]
 #[derive(Clone, Default)]
 pub struct ManualClock {
     shared: Arc<Mutex<Shared>>,
@@ -44,25 +45,25 @@ struct Sleeper {
 }
 
 impl ManualClock {
-    /// A clock that says zero.
+    /// Creates a clock at time zero.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A clock that says `now`.
+    /// Creates a clock at `now`.
     pub fn at(now: Time) -> Self {
         let clock = Self::new();
         clock.set(now);
         clock
     }
 
-    /// Goes on by so much, and wakes whoever has waited for that.
+    /// Advances the clock and wakes the timers that are due.
     pub fn advance(&self, by: Duration) {
         let now = self.now() + by;
         self.set(now);
     }
 
-    /// Says `now` from here on, be it later or earlier, and wakes whoever has waited for that.
+    /// Sets the clock, forwards or backwards, and wakes the timers that are due.
     pub fn set(&self, now: Time) {
         let mut due = Vec::new();
         let mut shared = self.lock();
@@ -76,17 +77,17 @@ impl ManualClock {
             }
         }
         drop(shared);
-        // Those who are awake first were due first; with nothing held, since a waker runs others' code.
+        // Wake in deadline order, outside the lock because wakers run user code.
         due.sort_by_key(|sleeper| (sleeper.until, sleeper.id));
         due.into_iter().for_each(|sleeper| sleeper.waker.wake());
     }
 
-    /// When the next sleeper is due: where a test has to advance to.
+    /// Returns when the earliest pending timer is due.
     pub fn next_due(&self) -> Option<Time> {
         self.lock().sleepers.iter().map(|sleeper| sleeper.until).min()
     }
 
-    /// How many are waiting.
+    /// Returns the number of pending timers that have been polled.
     pub fn sleepers(&self) -> usize {
         self.lock().sleepers.len()
     }
@@ -119,7 +120,7 @@ impl fmt::Debug for ManualClock {
     }
 }
 
-/// A wait for a [`ManualClock`].
+/// The sleep future of a [`ManualClock`].
 #[derive(Debug)]
 #[must_use = "it waits only while it is polled"]
 pub struct ManualSleep {
@@ -132,7 +133,7 @@ impl Future for ManualSleep {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // Cloned, and what it replaces dropped, with nothing held, since a waker runs others' code.
+        // Clone and drop wakers outside the lock, because they run user code.
         let waker = cx.waker().clone();
         let mut shared = self.clock.lock();
         if shared.now >= self.until {

@@ -6,33 +6,33 @@ use quorate_core::Time;
 use super::{Clock, SystemClock};
 use crate::sync::{AtomicU64, Ordering};
 
-/// The processor's own counter, calibrated by the `quanta` crate: about half as dear as the system's clock, and as right
-/// as that counter is. On machines whose cores disagree about it, readings may go back by a little, which costs nothing
-/// more than precision here; [`monotonic`](Self::monotonic) rules it out for one atomic operation a reading.
+/// A clock that reads the CPU's timestamp counter through `quanta`. It is cheaper to read than [`SystemClock`].
 ///
-/// All of a process say the same, whenever they were made. From the system's clock they drift away, by up to half a minute a
-/// day where the machine was busy while they were calibrated: what several pipelines share must be used by this clock in all of
-/// them, or in none.
+/// If cores disagree about the counter, readings can step back slightly. Policies tolerate that, and
+/// [`monotonic`](Self::monotonic) prevents it.
+///
+/// All instances in a process agree. They can drift from the system clock by up to 30 s per day if calibrated on a busy
+/// machine, so do not use both kinds of clock with one policy.
+#[doc(alias("tsc"))]
 pub struct QuantaClock {
     clock: quanta::Clock,
     scale: Scale,
-    /// What is added, so that it says what the system's clock does.
+    /// Aligns readings with the system clock.
     offset: u64,
     newest: Option<AtomicU64>,
 }
 
-/// The nanoseconds that a step of the counter takes: whole ones, and the rest in units of 2⁻⁶⁴, so that those of many steps are
-/// the upper half of a product, as it stands.
+/// Nanoseconds per counter tick in 64.64 fixed point, so that scaling needs no division.
 #[derive(Clone, Copy)]
 struct Scale {
     whole: u64,
     part: u64,
 }
 
-/// The offset of all of them, since they share the counter and its scale.
+/// Shared by all instances, so that they agree.
 static OFFSET: OnceLock<u64> = OnceLock::new();
 
-/// Enough for a scale that is right to a part in a hundred thousand million, and few enough for any counter.
+/// Gives a scale accurate to 10⁻¹¹ without overflowing for slow counters.
 const STEPS_BITS: u32 = 40;
 
 impl Scale {
@@ -49,10 +49,10 @@ impl Scale {
 }
 
 impl QuantaClock {
-    /// Calibrates, which takes up to a fifth of a second the first time in a process.
+    /// Creates a clock. The first call in a process calibrates the counter, which takes up to 200 ms.
     pub fn new() -> Self {
         let clock = quanta::Clock::new();
-        // Asked once, rather than with each reading: it is the same for all.
+        // Compute the scale once instead of on each reading.
         let scale = Scale::new(clock.delta_as_nanos(0, 1 << STEPS_BITS));
         let offset =
             *OFFSET.get_or_init(|| SystemClock.now().as_nanos().wrapping_sub(scale.nanos(clock.raw())));
@@ -65,7 +65,7 @@ impl QuantaClock {
         Time::from_nanos(now.max(newest.fetch_max(now, Ordering::Relaxed)))
     }
 
-    /// What it says never goes back.
+    /// Makes readings non-decreasing, at the cost of one atomic operation each.
     #[must_use]
     pub fn monotonic(mut self) -> Self {
         self.newest = Some(AtomicU64::new(0));
@@ -82,7 +82,7 @@ impl Default for QuantaClock {
 impl Clock for QuantaClock {
     #[inline]
     fn now(&self) -> Time {
-        // Nothing is up for 584 years, so this doesn't overflow; and checking for it can be felt at this price.
+        // Overflow would take 584 years of uptime, and checking for it has a measurable cost.
         let now = self.scale.nanos(self.clock.raw()).wrapping_add(self.offset);
         match &self.newest {
             None => Time::from_nanos(now),
@@ -112,7 +112,7 @@ mod tests {
     fn a_counter_that_starts_anew_is_no_leap_ahead() {
         let mut clock = QuantaClock::new();
         let before = clock.now();
-        // As after a thousand days.
+        // Simulate a counter reset after 1,000 days.
         clock.offset = clock.offset.wrapping_sub(1_000 * 86_400 * 1_000_000_000);
         assert!(clock.now() < before);
     }

@@ -7,17 +7,18 @@ use quorate_core::Time;
 
 use super::Clock;
 
-/// The operating system's monotonic clock (`CLOCK_MONOTONIC` on Linux), which stands still while the machine is
-/// suspended: a break or a deadline lasts for as much longer. All of them share a start, ten years before the first
-/// reading, so that no moment is so early that a window before it would be cut.
+/// The operating system's monotonic clock (`CLOCK_MONOTONIC` on Linux).
 ///
-/// It can't be waited for: that takes a runtime's clock.
+/// On Linux it stops during suspend, which extends open periods and deadlines. Its origin is ten years before the
+/// process's first reading, so windows do not underflow.
+///
+/// It is not a [`Timer`](crate::Timer). For async pipelines use `TokioClock` (feature `tokio`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SystemClock;
 
-/// When all clocks of the process say [`BEFORE`].
+/// The instant at which the process's clocks read [`BEFORE`].
 pub(super) static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-/// Ten years, in nanoseconds: longer than a processor's counter has run that starts anew after the machine slept.
+/// Ten years in nanoseconds, so that a CPU counter that resets after suspend does not underflow.
 pub(super) const BEFORE: u64 = 3_650 * 24 * 3_600 * 1_000_000_000;
 
 impl Clock for SystemClock {

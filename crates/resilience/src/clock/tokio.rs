@@ -6,25 +6,26 @@ use tokio::time::{Instant, Sleep};
 use super::system::{BEFORE, START};
 use super::{Clock, Timer};
 
-/// The clock of tokio, which tests can pause (`tokio::time::pause`), and its timers.
+/// Tokio's clock and timers. It respects `tokio::time::pause`.
 ///
-/// Whenever and wherever they are made, all of them say the same, and the same as [`SystemClock`](super::SystemClock) but
-/// while tokio's is paused.
+/// Instances from [`new`](Self::new) agree with each other, and with [`SystemClock`](crate::SystemClock) unless Tokio's
+/// time has been paused.
 #[derive(Clone, Copy, Debug)]
 pub struct TokioClock {
-    /// A moment, and what this says then.
+    /// The instant at which this clock reads `says`.
     start: Instant,
     says: Time,
 }
 
 impl TokioClock {
-    /// The clock of all pipelines in a process.
+    /// Creates a clock with the process-wide origin.
     pub fn new() -> Self {
         Self { start: Instant::from_std(*START), says: Time::from_nanos(BEFORE) }
     }
 
-    /// A clock of its own that says `now`, for tests: under a paused clock it says the same in every run. Make it inside the
-    /// runtime, and give copies of it to all who share anything.
+    /// Creates a test clock that currently reads `now`. It is deterministic under paused time.
+    ///
+    /// Create it inside the runtime, and give copies to all users of a shared policy.
     pub fn at(now: Time) -> Self {
         Self { start: Instant::now(), says: now }
     }
@@ -42,7 +43,7 @@ impl Clock for TokioClock {
         let now = Instant::now();
         match now.checked_duration_since(self.start) {
             Some(after) => self.says + after,
-            // Tokio's was paused before anybody read the system's.
+            // Tokio's clock was paused before the system clock was first read.
             None => Time::ZERO + self.says.since(Time::ZERO).saturating_sub(self.start - now),
         }
     }
@@ -53,7 +54,7 @@ impl Timer for TokioClock {
 
     /// # Panics
     ///
-    /// As `tokio::time::sleep`: outside of a runtime with time enabled.
+    /// Outside a Tokio runtime with time enabled, like `tokio::time::sleep`.
     fn sleep(&self, duration: Duration) -> Sleep {
         tokio::time::sleep(duration)
     }

@@ -1,4 +1,4 @@
-//! Questions that are open, of which only those are polled that were woken.
+//! Concurrent health checks, polled only when woken.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use super::HealthQuestion;
 use crate::heap::Heap;
 use crate::sync::{Mutex, hold};
 
-/// The answers to come. Places are kept for the next questions.
+/// Pending checks, in reusable slots.
 pub(super) struct Asking<Answer> {
     places: Vec<Place<Answer>>,
     free: Vec<u32>,
@@ -25,17 +25,17 @@ struct Place<Answer> {
     open: Option<(HealthQuestion, Pin<Box<Answer>>)>,
 }
 
-/// Those that are to be polled, each once, and who polls them.
+/// The slots to poll and the driver's waker.
 #[derive(Default)]
 struct Woken {
     places: Vec<u32>,
     driver: Option<Waker>,
 }
 
-/// Wakes one place.
+/// The waker of one slot.
 struct Bell {
     place: u32,
-    /// Whether the place is among those that are to be polled.
+    /// Whether the slot is already queued for polling.
     has_rung: AtomicBool,
     woken: Arc<Mutex<Woken>>,
 }
@@ -59,7 +59,7 @@ impl<Answer: Future<Output = bool>> Asking<Answer> {
         Self { places: Vec::new(), free: Vec::new(), deadlines: Heap::new(), woken: Arc::default() }
     }
 
-    /// A question is asked. Its answer is polled with the next [`take`](Self::take).
+    /// Adds a check, to be polled by the next [`take`](Self::take).
     pub(super) fn ask(&mut self, question: HealthQuestion, answer: Answer) {
         let at = self.free.pop().unwrap_or_else(|| {
             let place = self.places.len() as u32;
@@ -73,12 +73,12 @@ impl<Answer: Future<Output = bool>> Asking<Answer> {
         place.bell.clone().wake();
     }
 
-    /// Tells what was answered, and forgets what is too late for it.
+    /// Drops timed-out checks and reports completed ones.
     pub(super) fn take(&mut self, now: Time, driver: &Waker, mut tell: impl FnMut(HealthQuestion, bool)) {
         while let Some((_, late)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) {
             self.close(late);
         }
-        // Whoever wakes from here on wakes the driver. Wakers are cloned and dropped with nothing held.
+        // Later wake-ups reach the driver. Wakers are cloned and dropped outside the lock.
         let driver = driver.clone();
         let (woken, before) = {
             let mut woken = hold(&self.woken);

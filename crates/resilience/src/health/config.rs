@@ -2,62 +2,65 @@ use std::time::Duration;
 
 use crate::{ConfigError, Rate};
 
-/// How a [`Health`](super::Health) judges.
+/// Configuration for [`Health`](crate::Health) and [`SharedHealth`](crate::SharedHealth).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HealthConfig {
-    /// How endpoints are asked; `None` if they aren't, and count as well until calls to them say otherwise. Asked by
-    /// default.
+    /// Active health checks, enabled by default. With `None`, endpoints are usable unless ejected.
     pub checks: Option<CheckConfig>,
-    /// How endpoints are ejected for what calls to them do.
+    /// Passive outlier detection.
     pub outliers: OutlierConfig,
-    /// Over what time an endpoint that comes (back) goes from a tenth of its weight to all of it, at most an hour. 30 s by
-    /// default; zero for at once.
+    /// Time for a new or recovered endpoint to ramp from 10 % to full weight, up to 1 hour. Zero disables slow start.
+    /// Default: 30 s.
     pub slow_start: Duration,
-    /// Below which share of usable endpoints all are used, as the judgement, or the network, must be what is wrong. 50 %
-    /// by default; zero for never.
+    /// Panic threshold: if a smaller fraction of endpoints is usable, all are used, on the assumption that the checks
+    /// or the network are at fault. Zero disables it. Default: 50 %.
+    #[doc(alias("panic threshold"))]
     pub panic_below: Rate,
-    /// How many endpoints there may be, 1 to 100,000. 10,000 by default.
+    /// Maximum endpoints, 1 to 100,000. Default: 10,000.
     pub endpoints_max: usize,
-    /// Where chance comes from; `None`, the default, for a seed that nobody else has. Simulations give one.
+    /// RNG seed. Default: `None`, a random seed, so that processes do not synchronize. Set it in tests.
     pub seed: Option<u64>,
 }
 
-/// How endpoints are asked whether they are well.
+/// Configuration for active health checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CheckConfig {
-    /// How long from one question to the next, 1 ms to an hour, less up to a tenth by chance. 5 s by default.
+    /// Check interval, 1 ms to 1 hour, minus up to 10 % jitter. Default: 5 s.
     pub every: Duration,
-    /// How long an answer may take, 1 ms to an hour. 1 s by default.
+    /// Check timeout, 1 ms to 1 hour. Default: 1 s.
     pub timeout: Duration,
-    /// How many good answers in a row make an endpoint well, 1 to 1,000. 2 by default. The very first answer decides alone.
+    /// Consecutive passes to become healthy, 1 to 1,000. An endpoint's first check decides alone. Default: 2.
     pub rise: u32,
-    /// How many bad answers in a row make it unwell, 1 to 1,000. 3 by default.
+    /// Consecutive failures to become unhealthy, 1 to 1,000. Default: 3.
     pub fall: u32,
 }
 
-/// How endpoints are ejected for what calls to them do (Envoy's outlier detection).
+/// Configuration for outlier detection, which ejects endpoints whose calls fail. It is modelled on Envoy's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OutlierConfig {
-    /// How many failures in a row eject, at most 1,000,000. 5 by default; zero for none.
+    /// Consecutive failures that eject an endpoint, up to 1,000,000. Zero disables the rule. Default: 5.
     pub consecutive: u32,
-    /// How often the rates are looked at, 1 ms to an hour. 10 s by default.
+    /// Interval between rate evaluations, 1 ms to 1 hour. Default: 10 s.
     pub every: Duration,
-    /// The share of failures, since the last look, that ejects. 85 % by default; [`Rate::ZERO`] for none.
+    /// Failure rate per interval that ejects an endpoint. [`Rate::ZERO`] disables the rule. Default: 85 %.
     pub failure_rate: Rate,
-    /// How many standard deviations below the mean success rate of all endpoints eject, in thousandths, at most 10,000.
-    /// 1,900 by default; zero for none. It takes five endpoints with enough calls.
+    /// Distance below the mean success rate that ejects an endpoint, in thousandths of a standard deviation, up to
+    /// 10,000. Needs five endpoints with `minimum_calls`. Zero disables the rule. Default: 1,900.
     pub deviations: u32,
-    /// How far below that mean an endpoint must be in any case, to be ejected for deviating. 5 % by default: where all others
-    /// are perfect, the deviation is next to nothing, and a single failure would be beyond it.
+    /// Minimum distance below the mean for the `deviations` rule. It prevents ejection for a single failure when all
+    /// other endpoints are perfect. Default: 5 %.
     pub least_distance: Rate,
-    /// How many calls since the last look an endpoint must have had for its rates to count, at least 1. 100 by default.
+    /// Calls per interval that an endpoint needs for the rate rules to apply, at least 1. Default: 100.
     pub minimum_calls: u64,
-    /// How long the first ejection lasts, 1 ms to the longest; the second twice as long, the third thrice. 30 s by
-    /// default. Each look without one takes one off.
+    /// Base ejection time, 1 ms to `eject_max`. Default: 30 s.
+    ///
+    /// It is multiplied by a count that rises with each ejection and falls at each evaluation that finds the endpoint
+    /// in service. Rate-based ejections happen at such an evaluation, so repeating them does not lengthen the time.
     pub eject_for: Duration,
-    /// How long an ejection lasts at most, up to a day. 5 min by default.
+    /// Maximum ejection time, up to 1 day. Default: 5 minutes.
     pub eject_max: Duration,
-    /// The largest share of endpoints that is ejected at once, rounded down, but at least one of several. 10 % by default.
+    /// Maximum fraction of endpoints ejected at once, rounded down. A non-zero value allows at least one ejection if
+    /// there are two or more endpoints. Default: 10 %.
     pub ejected_max: Rate,
 }
 
@@ -97,11 +100,11 @@ impl Default for OutlierConfig {
 }
 
 impl HealthConfig {
-    /// Whether every field is in its range.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the first field that isn't.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         let (least, hour, day) =
             (Duration::from_millis(1), Duration::from_secs(3600), Duration::from_secs(24 * 3600));
@@ -119,7 +122,7 @@ impl HealthConfig {
             ("outliers.eject_max", "at most a day", outliers.eject_max <= day),
             (
                 "outliers.eject_for",
-                "1 ms to the longest",
+                "1 ms to `outliers.eject_max`",
                 (least..=outliers.eject_max).contains(&outliers.eject_for),
             ),
             ("slow_start", "at most an hour", self.slow_start <= hour),

@@ -9,26 +9,25 @@ use crate::Rate;
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
     pub(super) standing: Standing,
-    /// Good answers in a row, or bad ones.
+    /// Consecutive passed or failed checks.
     streak: u32,
     streak_is_good: bool,
-    /// When it is asked next.
+    /// Next check time.
     pub(super) ask_at: Time,
-    /// The question that is open, and until when its answer counts.
+    /// Number and deadline of the pending check.
     pub(super) open: Option<(u64, Time)>,
     pub(super) ejected_until: Option<Time>,
-    /// How often it was ejected, less the looks without.
+    /// Ejection multiplier.
     pub(super) ejections: u32,
     pub(super) failures_in_a_row: u32,
     pub(super) calls: u64,
     pub(super) failures: u64,
-    /// Since when it is usable without a break.
+    /// Start of slow start.
     pub(super) usable_since: Option<Time>,
     pub(super) noted: Noted,
 }
 
-/// What is noted of an endpoint in the lists of what is due: when it is to be asked, and when its answer, or the end of
-/// its ejection, is due.
+/// An endpoint's entries in the timer indexes: its next check, and its check timeout or ejection end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Noted {
     pub(super) ask_at: Option<Time>,
@@ -60,7 +59,7 @@ impl Endpoint {
         }
     }
 
-    /// What should be noted of it.
+    /// The index entries that the current state requires.
     pub(super) fn to_note(&self, is_asked: bool) -> Noted {
         let answer = self.open.map(|(_, deadline)| deadline);
         Noted {
@@ -73,7 +72,7 @@ impl Endpoint {
         self.standing == Standing::Well && self.ejected_until.is_none()
     }
 
-    /// Takes an answer to a question in.
+    /// Applies a check result.
     pub(super) fn answered(&mut self, now: Time, good: bool, checks: &CheckConfig) {
         self.open = None;
         self.streak = if good == self.streak_is_good { self.streak.saturating_add(1) } else { 1 };

@@ -1,4 +1,4 @@
-//! Health that asks by itself.
+//! An async driver for health checks.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -13,20 +13,19 @@ use super::{Health, HealthConfig, HealthQuestion, HealthView};
 use crate::sync::{Mutex, hold};
 use crate::{ConfigError, Readiness, ReadinessPublisher, Timer, readiness};
 
-/// A [`Health`] that is shared by those who call, while its [driver](HealthDriver) asks the endpoints and publishes who may
-/// be called. Clones are the same.
+/// A cloneable handle to [`Health`], with a [`HealthDriver`] that runs the health checks and publishes the results.
 ///
 /// ```
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_core::NodeId;
-/// use quorate_resilience::{EndpointChanges, HealthConfig, ManualClock, SharedHealth};
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_resilience::{EndpointChanges, HealthConfig, ManualClock, NodeId, SharedHealth};
 /// # async fn ping(_: NodeId) -> std::io::Result<()> { Ok(()) }
 ///
 /// let (health, driver) = SharedHealth::new(HealthConfig::default(), ManualClock::new())?;
 /// tokio::spawn(driver.run(|node| async move { ping(node).await.is_ok() }));
 /// health.insert(NodeId::new(7));
 /// let for_a_balancer = EndpointChanges::new(health.follow());
-/// // ... and what calls to it do:
+/// // Report call results for outlier detection.
 /// health.record(NodeId::new(7), true);
 /// # let _ = for_a_balancer;
 /// # Ok(())
@@ -35,21 +34,21 @@ use crate::{ConfigError, Readiness, ReadinessPublisher, Timer, readiness};
 ///
 /// # Cost
 ///
-/// That of [`Health`], under a short lock. The driver polls only the questions that were woken, and makes a view only when there
-/// is something new to tell.
+/// That of [`Health`], under a short lock. The driver polls only woken checks, and builds a view only after a change.
+#[doc(alias("health check"))]
 pub struct SharedHealth<C> {
     handle: Arc<Handle<C>>,
     views: Readiness<HealthView>,
 }
 
-/// Asks the endpoints of a [`SharedHealth`], when it is [run](Self::run).
-#[must_use = "endpoints are asked only while it runs"]
+/// The task that runs the health checks of a [`SharedHealth`]. Spawn or await [`run`](Self::run).
+#[must_use = "health checks run only while `run` is polled"]
 pub struct HealthDriver<C> {
     shared: Arc<Shared<C>>,
     publisher: ReadinessPublisher<HealthView>,
 }
 
-/// What all clones hold, so that the driver ends with the last.
+/// Stops the driver when the last clone is dropped.
 struct Handle<C>(Arc<Shared<C>>);
 
 struct Shared<C> {
@@ -64,11 +63,11 @@ struct State {
 }
 
 impl<C: Timer> SharedHealth<C> {
-    /// Without endpoints, and what is to ask them.
+    /// Creates a handle with no endpoints, and its driver.
     ///
     /// # Errors
     ///
-    /// If the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: HealthConfig, clock: C) -> Result<(Self, HealthDriver<C>), ConfigError> {
         let (publisher, views) = readiness(HealthView::default());
         let state = State { health: Health::new(config)?, driver: None, is_over: false };
@@ -77,17 +76,17 @@ impl<C: Timer> SharedHealth<C> {
         Ok((Self { handle: Arc::new(Handle(shared)), views }, driver))
     }
 
-    /// An endpoint is there; one that was already stays as it is. False if there are as many as may be.
+    /// Adds an endpoint unless it is already present. Returns `false` if that would exceed `endpoints_max`.
     pub fn insert(&self, node: NodeId) -> bool {
         self.change(|health, now| health.insert(now, node))
     }
 
-    /// An endpoint is gone.
+    /// Removes an endpoint.
     pub fn remove(&self, node: NodeId) {
         self.change(|health, _| health.remove(node));
     }
 
-    /// A call to an endpoint has ended. Leave out what was cancelled, or refused before it was sent.
+    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls.
     pub fn record(&self, node: NodeId, good: bool) {
         self.change(|health, now| health.record(now, node, good));
     }
@@ -106,21 +105,22 @@ impl<C: Timer> SharedHealth<C> {
 }
 
 impl<C> SharedHealth<C> {
-    /// Which endpoints to use, as the driver publishes it. It ends with the driver.
+    /// Subscribes to the driver's health snapshots. The channel closes when the driver stops.
+    #[doc(alias("subscribe"))]
     pub fn follow(&self) -> Readiness<HealthView> {
         self.views.clone()
     }
 }
 
 impl<C: Timer> HealthDriver<C> {
-    /// Asks endpoints with `ask`, which says whether one is well, and publishes who may be called, until the last
-    /// [`SharedHealth`] is gone. What isn't answered in time is dropped.
+    /// Runs health checks and publishes snapshots until the last [`SharedHealth`] is dropped.
     ///
-    /// All endpoints may be asked at once, and are when they are new.
+    /// `ask` checks one endpoint and resolves to `true` if it is healthy. Checks that time out are dropped. Checks run
+    /// concurrently, up to one per endpoint; new endpoints are checked immediately.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it drops the questions that are open, and ends what is followed.
+    /// Dropping the future cancels pending checks and closes the snapshot channel.
     pub async fn run<Ask, Answer>(self, mut ask: Ask)
     where
         Ask: FnMut(NodeId) -> Answer,
@@ -152,9 +152,9 @@ impl<C: Timer> HealthDriver<C> {
         .await;
     }
 
-    /// Publishes what is new. Whom to ask now, and when to look again; `None` if nobody is interested any more.
+    /// Publishes changes. Returns the due checks and the next wake-up time, or `None` if all handles are gone.
     fn look(&self, now: Time, context: &mut Context<'_>) -> Option<(Vec<HealthQuestion>, Time)> {
-        // Cloned, and the one before dropped, with nothing held, since a waker runs others' code.
+        // Clone and drop wakers outside the lock, because they run user code.
         let waker = context.waker().clone();
         let (questions, view, due, before) = {
             let mut state = hold(&self.shared.state);

@@ -1,4 +1,4 @@
-//! The one word of a limiter's state.
+//! GCRA state in one atomic word.
 
 use std::time::Duration;
 
@@ -8,16 +8,15 @@ use super::terms::{EPOCH_MASK, Fresh, Newest, Term, Terms};
 use crate::sync::{AtomicU64, Lost, Ordering};
 use crate::{Rejected, RejectedBy};
 
-/// When the next permit would come if there were no burst (the theoretical arrival time), in the ticks of the quota, which
-/// wrap, and the epoch of that quota.
+/// The theoretical arrival time in wrapping quota ticks, tagged with the quota's epoch.
 ///
-/// Only its distance from now matters, and that is at most the burst and what can be owed, since time never goes back
-/// [here](Terms::moment). All else is a moment in the past: also what nobody has touched for half the wrap (six days under
-/// the finest quota, decades under most), and looks far ahead.
+/// [`Terms::moment`] is monotonic, so a valid arrival is at most the burst plus the reservations ahead of now. Any
+/// other value is in the past, including one left idle for half the wrap (six days for the finest quota, decades for
+/// most).
 #[derive(Default)]
 pub(super) struct Cell(AtomicU64);
 
-/// What a cell is asked by.
+/// The context of one operation on a cell.
 #[derive(Clone, Copy)]
 pub(super) struct Asked<'a> {
     pub(super) terms: &'a Terms,
@@ -32,33 +31,33 @@ impl Asked<'_> {
     }
 }
 
-/// What was taken.
+/// A grant of permits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Taken {
-    /// After how long it is there.
+    /// Delay until they may be used.
     pub(super) wait: Duration,
     /// The word right after it was taken.
     pub(super) word: u64,
 }
 
-/// What an arrival is that was never written, or where what was given back leads to.
+/// The arrival time of an unused or fully refunded cell.
 const NEVER_USED: u64 = 0;
 
-/// An arrival as it is written: one that the wrap makes zero would be forgiven, so it is the next.
+/// Moves an arrival that wraps to zero up one step, so that it does not read as unused.
 #[inline]
 fn written(arrival: u64) -> u64 {
     if arrival == NEVER_USED { EPOCH_MASK + 1 } else { arrival }
 }
 
 impl Cell {
-    /// Whether it is as good as new.
+    /// Whether the burst has fully refilled.
     pub(super) fn is_fresh(&self, asked: Asked<'_>) -> bool {
         let word = self.0.load(Ordering::Acquire);
         let (epoch, term) = asked.terms.current();
         used(asked.terms, word, epoch, term, asked.moment()) == 0
     }
 
-    /// How much of the burst is there.
+    /// The available permits.
     pub(super) fn left(&self, asked: Asked<'_>) -> u32 {
         let word = self.0.load(Ordering::Acquire);
         let (epoch, term) = asked.terms.current();
@@ -66,15 +65,14 @@ impl Cell {
         u32::try_from(term.whole().saturating_sub(used) / term.interval()).unwrap_or(u32::MAX)
     }
 
-    /// Takes one permit if it is there now, and returns the word right after that: what nearly all checks do, with nothing
-    /// that they don't need.
+    /// Fast path for one permit without waiting. Returns the updated word.
     #[inline]
     pub(super) fn take_one(&self, asked: Asked<'_>) -> Result<u64, Rejected> {
         let word = self.0.load(Ordering::Acquire);
         let (epoch, term) = asked.terms.current();
         let moment = asked.moment();
         let here = term.ticks_of(moment);
-        // Of another epoch, it is no multiple of what an epoch takes.
+        // The low bits are non-zero if the epochs differ.
         let arrival = word ^ epoch;
         let used = arrival.wrapping_sub(here);
         let is_past = (used as i64) < 0;
@@ -121,7 +119,7 @@ impl Cell {
         }
     }
 
-    /// Takes `permits` of a word that is as good as new, and of no other.
+    /// Takes `permits` only if the burst has fully refilled.
     pub(super) fn take_if_fresh(&self, asked: Asked<'_>, permits: u32) -> bool {
         let word = self.0.load(Ordering::Acquire);
         let (epoch, term) = asked.terms.current();
@@ -134,7 +132,7 @@ impl Cell {
         self.0.compare_exchange(word, next, Ordering::AcqRel, Ordering::Relaxed).is_ok()
     }
 
-    /// Undoes the taking of permits that were somebody else's.
+    /// Refunds permits that were taken from another key's cell.
     pub(super) fn undo(&self, terms: &Terms, permits: u32) {
         let mut word = self.0.load(Ordering::Acquire);
         loop {
@@ -146,14 +144,15 @@ impl Cell {
         }
     }
 
-    /// Gives back what was taken at `began` and isn't used, as far as that makes room for others.
+    /// Refunds an unused grant made at `began`, as far as is safe.
     ///
-    /// If nobody came after, all is as if it had not been taken. What others wait behind stays, since they go no sooner without
-    /// it. Otherwise all who came after have gone by now, and it is worth what time has not brought back since it was to be
-    /// had: with that much more left at any moment since, no more would have passed than may.
+    /// With no later grant, the refund is complete. If later grants still wait, there is none, because they would not
+    /// start sooner. Otherwise the refund is the part that time has not already refilled, which keeps all intervals
+    /// within the limit.
     ///
-    /// While somebody waits, nothing takes the word below what it was after them; so if it is what it was after this one, who
-    /// still waits, nobody does behind. Of one who doesn't wait that says nothing: others may have come and been cancelled.
+    /// While a grant waits, the word cannot fall below its value after that grant, so an unchanged word proves that
+    /// nothing waits behind it. For a grant that is not waiting this proves nothing: others may have come and
+    /// cancelled.
     pub(super) fn give_back(&self, asked: Asked<'_>, (began, taken): (Time, u64), permits: u32) {
         let Asked { terms, newest, now } = asked;
         let (term, here, took_at) = (terms.of(taken), asked.moment(), terms.read(began));
@@ -165,7 +164,7 @@ impl Cell {
         loop {
             let somebody_waits = waits(word, here) > 0;
             let back = if (word ^ taken) & EPOCH_MASK != 0 {
-                0 // Under another quota nobody knows what it would be worth.
+                0 // The cost cannot be converted to another quota.
             } else if word == taken && (somebody_waits || newest.is_from(took_at)) {
                 cost
             } else if somebody_waits {
@@ -184,7 +183,7 @@ impl Cell {
         }
     }
 
-    /// Brings the word into the epoch that runs.
+    /// Converts the word to the current epoch.
     pub(super) fn renew(&self, asked: Asked<'_>) {
         let mut word = self.0.load(Ordering::Acquire);
         loop {
@@ -213,7 +212,7 @@ fn limited(term: &Term, after: u64) -> Rejected {
     Rejected::new(RejectedBy::RateLimited, Some(term.time_of(after)))
 }
 
-/// How much of the burst, and of what can be owed, a word says is used up, in ticks of the quota that holds.
+/// Used burst plus reservations, in ticks of the current quota.
 fn used(terms: &Terms, word: u64, epoch: u64, term: &Term, moment: u64) -> u64 {
     if word & EPOCH_MASK == epoch {
         under(term, word & !EPOCH_MASK, moment)
@@ -222,13 +221,13 @@ fn used(terms: &Terms, word: u64, epoch: u64, term: &Term, moment: u64) -> u64 {
     }
 }
 
-/// The same under its own terms.
+/// Like [`used`], in ticks of `term`.
 fn under(term: &Term, arrival: u64, moment: u64) -> u64 {
     let ahead = arrival.wrapping_sub(term.ticks_of(moment));
     if arrival == NEVER_USED || ahead > term.farthest() { 0 } else { ahead }
 }
 
-/// The same for a word of an older epoch: as many permits are left, up to the new burst, and as many are owed.
+/// Like [`used`], for an older epoch. Preserves available permits (up to the new burst) and reserved permits.
 #[cold]
 fn converted(terms: &Terms, word: u64, to: &Term, moment: u64) -> u64 {
     let from = terms.of(word);
@@ -245,7 +244,7 @@ fn converted(terms: &Terms, word: u64, to: &Term, moment: u64) -> u64 {
     to.whole() - left + debt
 }
 
-/// Down to what a word holds beside its epoch.
+/// Rounds down to clear the epoch bits.
 fn round(ticks: u128) -> u64 {
     u64::try_from(ticks).unwrap_or(u64::MAX) & !EPOCH_MASK
 }

@@ -9,13 +9,12 @@ use super::terms::{Fresh, Newest, Terms};
 use crate::Rejected;
 use crate::sync::Apart;
 
-/// Lets a rate through, evenly, with a burst: the generic cell rate algorithm (ITU-T I.371, "virtual scheduling").
+/// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{Quota, RateLimiter};
+/// use quorate_resilience::{Quota, RateLimiter, Time};
 ///
-/// let limiter = RateLimiter::new(Quota::per_second(2, 5).expect("the quota is right"));
+/// let limiter = RateLimiter::new(Quota::per_second(2, 5).expect("valid config"));
 /// let now = Time::from_millis(0);
 /// for _ in 0..5 {
 ///     limiter.check(now).expect("the burst");
@@ -27,17 +26,17 @@ use crate::sync::Apart;
 ///
 /// # Guarantees
 ///
-/// - In any stretch of time at most the burst and the rate's share of that time pass, across all threads, also where
-///   reservations are [cancelled](Reservation::cancel) or the [quota changes](Self::change_quota).
-/// - Whoever is refused learns when the permits will be there, to the nanosecond, if nobody else takes them.
-/// - Time that goes back by up to a second stands still, so that threads whose clocks are that much apart share one limit,
-///   and none is refused what is there. When it goes back farther, all goes on from there. One reading that is far ahead is
-///   so much time that has passed: a burst at most.
+/// - In any interval, at most `burst + rate * interval` permits are granted across all threads, including around
+///   [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
+/// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller takes
+///   them.
+/// - A clock step grants at most one extra burst; see [`Clock`](crate::Clock).
 ///
 /// # Cost
 ///
-/// One compare-and-swap a check; a refusal writes nothing. It takes half a kilobyte, since what is written lies apart from
-/// the quota, which all who check read.
+/// A check is one compare-and-swap, and a rejection writes nothing. The limiter takes about 0.5 kB, because its state
+/// and its quota are on separate cache lines.
+#[doc(alias("rate limit", "rate_limit", "GCRA", "token bucket", "leaky bucket"))]
 pub struct RateLimiter {
     state: Apart<State>,
     terms: Terms,
@@ -50,43 +49,43 @@ struct State {
 }
 
 impl RateLimiter {
-    /// A limiter whose whole burst is there.
+    /// Creates a limiter with its full burst available.
     pub fn new(quota: Quota) -> Self {
         Self { state: Apart::default(), terms: Terms::new(quota, Fresh::KeepsWhatIsLeft) }
     }
 
-    /// Lets permits be [reserved](Self::reserve) up to `ahead_max` before they come; at most a day.
+    /// Lets [`reserve`](Self::reserve) take permits up to `ahead_max` in advance, capped at 1 day.
     #[must_use]
     pub fn with_reservations(self, ahead_max: Duration) -> Self {
         self.terms.set_ahead(ahead_max);
         self
     }
 
-    /// Reservations may be at least so long.
+    /// Raises the reservation horizon to at least `ahead`.
     pub(crate) fn allow_reservations(&self, ahead: Duration) {
         self.terms.raise_ahead(ahead);
     }
 
-    /// Changes the quota, for all who share this limiter, while they use it.
+    /// Changes the quota while the limiter is in use.
     ///
-    /// What is left of the burst is left, up to the new burst, and what was reserved is still owed: a change, and any
-    /// number of changes, grants nothing at once and takes nothing away.
+    /// Remaining permits are kept, up to the new burst, and reserved permits stay charged. A change does not refill the
+    /// burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
         let _held = self.terms.change(quota);
         self.state.cell.renew(self.asked(now));
     }
 
-    /// The quota.
+    /// Returns the quota.
     pub fn quota(&self) -> Quota {
         self.terms.quota()
     }
 
-    /// How many permits are there now.
+    /// Returns the number of permits available now.
     pub fn remaining(&self, now: Time) -> u32 {
         self.state.cell.left(self.asked(now))
     }
 
-    /// Takes one permit.
+    /// Takes one permit, without waiting.
     ///
     /// # Errors
     ///
@@ -96,12 +95,12 @@ impl RateLimiter {
         self.state.cell.take_one(self.asked(now)).map(drop)
     }
 
-    /// Takes `permits` at once, or none. Zero is always granted.
+    /// Takes all `permits` or none. A request for zero succeeds.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until they will be there;
-    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst) for more than ever are.
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until they are available, or
+    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst) if `permits` exceeds the burst.
     pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
         if permits == 0 {
             return Ok(());
@@ -109,13 +108,26 @@ impl RateLimiter {
         self.take(now, permits, Duration::ZERO).map(drop)
     }
 
-    /// Takes `permits` now or in advance, if they come within `patience`, cut to what
-    /// [`with_reservations`](Self::with_reservations) allows. Wait for as long as the reservation says.
+    /// Reserves `permits` if they become available within `patience`. Sleep for [`Reservation::wait`] before using
+    /// them.
+    ///
+    /// `patience` is capped by [`with_reservations`](Self::with_reservations), which defaults to zero.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
+    ///
+    /// let (now, max_wait) = (SystemClock.now(), Duration::from_secs(1));
+    /// let limiter = RateLimiter::new(Quota::per_second(10, 1)?).with_reservations(max_wait);
+    /// limiter.check(now)?;
+    /// assert_eq!(limiter.reserve(now, 1, max_wait)?.wait(), Duration::from_millis(100));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time after which it would have been granted;
-    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until the reservation would succeed,
+    /// or [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
     pub fn reserve(&self, now: Time, permits: u32, patience: Duration) -> Result<Reservation<'_>, Rejected> {
         let taken = if permits == 0 {
             Taken { wait: Duration::ZERO, word: 0 }
@@ -134,7 +146,7 @@ impl RateLimiter {
         Asked { terms: &self.terms, newest: &self.state.newest, now }
     }
 
-    /// One permit: how long to wait for it, and by what to [give it back](Self::give_back_one).
+    /// Takes one permit. Returns the delay and a ticket for [`give_back_one`](Self::give_back_one).
     pub(crate) fn take_one(&self, now: Time, patience: Duration) -> Result<(Duration, u64), Rejected> {
         if patience.is_zero() {
             return self.state.cell.take_one(self.asked(now)).map(|word| (Duration::ZERO, word));
@@ -154,8 +166,8 @@ impl fmt::Debug for RateLimiter {
     }
 }
 
-/// Permits that were taken in advance. They are used up unless it is [cancelled](Self::cancel).
-#[must_use = "the permits are there only after the wait"]
+/// Permits reserved from a [`RateLimiter`]. Dropping it does not refund them; use [`cancel`](Self::cancel).
+#[must_use = "the permits may be used only after `wait` has elapsed"]
 #[derive(Debug)]
 pub struct Reservation<'a> {
     limiter: &'a RateLimiter,
@@ -165,16 +177,16 @@ pub struct Reservation<'a> {
 }
 
 impl Reservation<'_> {
-    /// How long after it was made the permits are there.
+    /// Returns the delay from the time of reservation until the permits may be used.
     pub fn wait(&self) -> Duration {
         self.taken.wait
     }
 
-    /// Gives the permits back, for those who come after.
+    /// Refunds the permits, as far as the rate limit allows.
     ///
-    /// If nobody came after, it is as if they had not been taken, and nearly so if nobody who did has to wait. What others
-    /// wait behind doesn't come back, since they wait no shorter: two of them would pass at once. Nothing comes back after a
-    /// change of quota either.
+    /// The refund is complete if no permit was taken since, and partial if later callers are not waiting. Nothing is
+    /// refunded while later reservations wait, because two calls could then share a time slot. Nothing is refunded
+    /// after a quota change.
     pub fn cancel(self, now: Time) {
         if self.permits > 0 {
             let (limiter, taken) = (self.limiter, (self.began, self.taken.word));

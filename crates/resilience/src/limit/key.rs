@@ -2,9 +2,9 @@ use std::net::IpAddr;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What a [`KeyedLimiter`](super::KeyedLimiter) can tell apart.
+/// A key for a [`KeyedLimiter`](crate::KeyedLimiter).
 pub trait LimiterKey {
-    /// 64 bits that differ for different keys, under a seed.
+    /// Returns a seeded 64-bit hash. Keys with equal hashes share a limit.
     fn hash(&self, seed: u64) -> u64;
 }
 
@@ -36,17 +36,16 @@ impl LimiterKey for u128 {
     }
 }
 
-/// A single address: where keys are strangers on the internet, take its [`IpPrefix`]. An IPv4 address and the same address
-/// mapped into IPv6 are the same key.
+/// Limits a single address; for internet clients use [`IpPrefix`]. An IPv4 address equals its IPv6-mapped form.
 impl LimiterKey for IpAddr {
     fn hash(&self, seed: u64) -> u64 {
         IpPrefix::new(*self, 32, 128).hash(seed)
     }
 }
 
-/// The network that an address is in.
+/// An IP network prefix, for rate limiting by client address.
 ///
-/// One subscriber commonly gets a whole IPv6 /64, and could fill a limiter that counts each of its addresses for itself.
+/// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses.
 ///
 /// ```
 /// use quorate_resilience::IpPrefix;
@@ -56,6 +55,7 @@ impl LimiterKey for IpAddr {
 /// assert_ne!(prefix("192.0.2.1"), prefix("192.0.2.2"), "each IPv4 address is its own");
 /// assert_eq!(prefix("192.0.2.1"), prefix("::ffff:192.0.2.1"));
 /// ```
+#[doc(alias("CIDR", "subnet"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct IpPrefix {
     bits: u128,
@@ -63,12 +63,12 @@ pub struct IpPrefix {
 }
 
 impl IpPrefix {
-    /// A whole IPv4 address, or the /64 of an IPv6 address.
+    /// Returns the /32 of an IPv4 address or the /64 of an IPv6 address.
     pub fn of(address: IpAddr) -> Self {
         Self::new(address, 32, 64)
     }
 
-    /// The first so many bits of an IPv4 address (at most 32), or of an IPv6 address (at most 128).
+    /// Returns the prefix of length `v4_bits` (capped at 32) or `v6_bits` (capped at 128).
     pub fn new(address: IpAddr, v4_bits: u8, v6_bits: u8) -> Self {
         const V4_AT: u8 = 96;
         let (bits, length) = match address.to_canonical() {

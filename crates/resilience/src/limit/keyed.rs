@@ -10,14 +10,13 @@ use super::{Quota, RateLimiter};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
-/// One [`RateLimiter`] a key, in memory that is bounded from the start.
+/// A per-key rate limiter with fixed memory. Each key behaves like its own [`RateLimiter`].
 ///
 /// ```
-/// use quorate_core::Time;
-/// use quorate_resilience::{KeyedLimiter, Quota};
+/// use quorate_resilience::{KeyedLimiter, Quota, Time};
 ///
-/// let quota = Quota::per_second(1, 1).expect("the quota is right");
-/// let limiter = KeyedLimiter::new(quota, 10_000, 42).expect("the number of keys is in range");
+/// let quota = Quota::per_second(1, 1).expect("valid config");
+/// let limiter = KeyedLimiter::new(quota, 10_000, 42).expect("valid config");
 /// let now = Time::from_millis(0);
 /// assert!(limiter.check(now, "alice").is_ok());
 /// assert!(limiter.check(now, "alice").is_err());
@@ -26,70 +25,70 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - Memory never grows. A key gives its place up only when it is as good as new, so forgetting it forgives nothing.
-/// - A new key that finds no such place is dealt with as [`KeysFull`] says; keys that have one aren't touched.
-/// - Keys are told apart by 64 bits of a hash under the seed that is given. Two keys with the same share a limit: among
-///   a million keys that happens with a chance of 3 in 100 million. Draw the seed at random where keys come from
-///   strangers.
-/// - Time that goes back does to each key what it does to a [`RateLimiter`].
+/// - The table does not grow. A key is evicted only after its burst has fully refilled, so eviction grants no extra
+///   permits.
+/// - [`KeysFull`] sets how a new key is handled when it finds no slot. Existing keys are unaffected.
+/// - Keys are identified by a seeded 64-bit hash. Colliding keys share a limit; among a million keys, the probability
+///   of any collision is about 3 in 100 million.
+/// - Clock steps are handled as described on [`Clock`](crate::Clock).
 ///
 /// # Cost
 ///
-/// 32 bytes for each key that is to fit, and seven places for each four of them. A check hashes the key, looks at one or two
-/// sets of seven places, and does one compare-and-swap; a refusal writes nothing. No lock is held but for a new key, for as
-/// long as it takes to find it a place.
+/// 32 bytes per key of capacity, giving seven slots per four keys. A check hashes the key, scans one or two sets of
+/// seven slots and does one compare-and-swap. Only a new key takes a short spin lock.
+#[doc(alias("rate limit", "KeyedRateLimiter"))]
 pub struct KeyedLimiter {
     terms: Terms,
     seed: u64,
     sets: Box<[Set]>,
     full: KeysFull,
-    /// For those who find no place, where they share one.
+    /// The overflow limiter for [`KeysFull::ShareOne`].
     others: RateLimiter,
 }
 
-/// What is done with a key that is new to a [`KeyedLimiter`] all of whose places are in use.
+/// How a [`KeyedLimiter`] handles a new key that finds no free slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum KeysFull {
-    /// It is refused, as [`RejectedBy::TooManyKeys`]. The default: whoever makes keys up gains nothing by it.
+    /// Rejects it with [`RejectedBy::TooManyKeys`] (fail closed). This is the default.
     #[default]
     Refuse,
-    /// It is let through and not counted, where a stranger who is turned away is worse than one too many.
+    /// Admits it without a limit (fail open).
     Admit,
-    /// All such keys together have the quota of one.
+    /// Applies one shared quota to all such keys.
     ShareOne,
 }
 
-/// Places that are searched together, each hash beside its cell: two cache lines, which processors fetch as a pair.
+/// A set of slots that fills two cache lines, which CPUs fetch as a pair.
 #[repr(align(128))]
 #[derive(Default)]
 struct Set {
     places: [Place; WAYS],
     newest: Newest,
-    /// Held by whoever gives a place of this set away.
+    /// Held while reassigning a slot.
     latch: Latch,
 }
 
 #[derive(Default)]
 struct Place {
-    /// Whose place it is: a hash, or [`NOBODY`], or [`CHANGING_HANDS`].
+    /// The key's hash, [`NOBODY`] or [`CHANGING_HANDS`].
     hash: AtomicU64,
     cell: Cell,
 }
 
-/// Loom looks at every order of so many loads, so it gets fewer.
+/// Smaller under loom, to bound the state space.
 const WAYS: usize = if cfg!(quorate_loom) { 1 } else { 7 };
-/// How many keys there is a set for: few enough that each finds a place in one of its two sets.
+/// Nominal keys per set, low enough that a key finds a slot in one of its two sets.
 const KEYS_A_SET: usize = if cfg!(quorate_loom) { 1 } else { 4 };
-/// A set with so many free places takes a new key, even if the other has more: most keys are found at once then.
+/// The first set is preferred while it has this many free slots, so most lookups scan one set.
 const ENOUGH: usize = WAYS.div_ceil(2);
 const KEYS_MAX: usize = 1 << 28;
 const NOBODY: u64 = 0;
 const CHANGING_HANDS: u64 = 1;
 
-/// How it ended for a key that had no place.
+/// The result of inserting a key.
 enum Settled {
-    /// It has one, and what it asked for.
+    /// The key got a slot and its permits.
     Granted,
     /// Another thread with the same key was faster.
     Known,
@@ -97,11 +96,11 @@ enum Settled {
 }
 
 impl KeyedLimiter {
-    /// A limiter for `keys` keys in use at once, 1 to 2^28, and some more.
+    /// Creates a limiter sized for `keys` active keys, 1 to 2^28. Use a random `seed` if keys are untrusted.
     ///
     /// # Errors
     ///
-    /// If `keys` is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(quota: Quota, keys: usize, seed: u64) -> Result<Self, ConfigError> {
         ConfigError::first([("keys", "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
         let sets = keys.div_ceil(KEYS_A_SET).max(2);
@@ -114,17 +113,16 @@ impl KeyedLimiter {
         })
     }
 
-    /// What is done with new keys while all places are in use.
+    /// Sets how new keys are handled when the table is full.
     #[must_use]
     pub fn when_full(mut self, full: KeysFull) -> Self {
         self.full = full;
         self
     }
 
-    /// Changes the quota of all keys, while they are used.
+    /// Changes the quota of all keys while the limiter is in use. This scans the whole table.
     ///
-    /// What is left to a key is left, up to the new burst, and what it owes it still owes; one that is as good as new has
-    /// the new burst, as if it came now. It looks at every place.
+    /// Active keys keep their remaining permits, up to the new burst. Fully refilled keys get the new burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
         let _held = self.terms.change(quota);
         for set in &self.sets {
@@ -133,26 +131,26 @@ impl KeyedLimiter {
         self.others.change_quota(now, quota);
     }
 
-    /// The quota of each key.
+    /// Returns the per-key quota.
     pub fn quota(&self) -> Quota {
         self.terms.quota()
     }
 
-    /// Takes one permit of `key`.
+    /// Takes one permit for `key`, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`], with the time until the key's next permit, or [`RejectedBy::TooManyKeys`].
+    /// [`RejectedBy::RateLimited`] with the time until the key's next permit, or [`RejectedBy::TooManyKeys`].
     #[inline]
     pub fn check<K: LimiterKey + ?Sized>(&self, now: Time, key: &K) -> Result<(), Rejected> {
         self.check_hash(now, key.hash(self.seed), 1)
     }
 
-    /// Takes `permits` of `key` at once, or none. Zero is always granted.
+    /// Takes all `permits` for `key` or none. A request for zero succeeds.
     ///
     /// # Errors
     ///
-    /// As [`check`](Self::check), and [`RejectedBy::AboveBurst`] for more than ever are there.
+    /// Those of [`check`](Self::check), or [`RejectedBy::AboveBurst`] if `permits` exceeds the burst.
     pub fn check_n<K: LimiterKey + ?Sized>(&self, now: Time, key: &K, permits: u32) -> Result<(), Rejected> {
         if permits == 0 { Ok(()) } else { self.check_hash(now, key.hash(self.seed), permits) }
     }
@@ -173,8 +171,8 @@ impl KeyedLimiter {
                 1 => place.cell.take_one(asked).map(drop),
                 _ => place.cell.take(asked, permits, Duration::ZERO).map(drop),
             };
-            // The place may have gone to another key just before; then what was taken, or found, is that key's. That key
-            // has written the cell after the hash was changed, so whoever saw the cell sees that.
+            // The slot may have just been reassigned. The new key changes the hash before writing the cell, so
+            // rechecking the hash detects that.
             if place.hash.load(Ordering::Acquire) == hash {
                 return taken;
             }
@@ -184,12 +182,12 @@ impl KeyedLimiter {
         }
     }
 
-    /// How many keys are not as good as new. It looks at every place.
+    /// Returns the number of keys whose burst has not fully refilled. This scans the whole table.
     pub fn keys_in_use(&self, now: Time) -> usize {
         self.sets.iter().map(|set| WAYS - self.fresh(set, now)).sum()
     }
 
-    /// How many places there are.
+    /// Returns the number of slots in the table.
     pub fn places(&self) -> usize {
         self.sets.len() * WAYS
     }
@@ -225,20 +223,19 @@ impl KeyedLimiter {
         })
     }
 
-    /// How many places of a set are free, their keys being as good as new.
+    /// The number of fully refilled, and therefore evictable, slots.
     fn fresh(&self, set: &Set, now: Time) -> usize {
         set.places.iter().filter(|place| place.cell.is_fresh(self.asked(set, now))).count()
     }
 
-    /// Gives the key a place whose own key is as good as new, and what it asks for.
+    /// Inserts a key into an evictable slot and takes its permits.
     #[cold]
     fn settle(&self, sets: [usize; 2], hash: u64, now: Time, permits: u32) -> Result<Settled, Rejected> {
         if u64::from(permits) > self.terms.current().1.burst() {
             return Err(Rejected::new(RejectedBy::AboveBurst, None));
         }
         let [first, second] = sets;
-        // All of its places stand still from here on, whoever else may have them. In their order, so that nobody waits in a
-        // circle.
+        // Lock both sets in index order, to avoid deadlock.
         let _low = self.sets[first.min(second)].latch.hold();
         let _high = self.sets[first.max(second)].latch.hold();
         if self.find(sets, hash).is_some() {
@@ -254,13 +251,12 @@ impl KeyedLimiter {
         Ok(Settled::Full)
     }
 
-    /// Gives a place away, together with the first permits, if its own key is as good as new. Called with the latch of its
-    /// set held.
+    /// Reassigns an evictable slot and takes the first permits. Requires the set's latch.
     fn hand_over(&self, set: &Set, place: &Place, hash: u64, now: Time, permits: u32) -> bool {
         if !place.cell.is_fresh(self.asked(set, now)) {
             return false;
         }
-        // From here on nobody finds the place. Who found it before, and takes from the cell after what follows, sees it.
+        // Hide the slot. Threads that already found it notice when they recheck the hash.
         let before = place.hash.swap(CHANGING_HANDS, Ordering::AcqRel);
         let taken = place.cell.take_if_fresh(self.asked(set, now), permits);
         place.hash.store(if taken { hash } else { before }, Ordering::Release);
@@ -269,8 +265,7 @@ impl KeyedLimiter {
 }
 
 impl Set {
-    /// The place of that hash. It looks at all of them: a processor can't foresee where to stop, and guessing wrong costs
-    /// more than going on.
+    /// Finds a hash. Scanning all slots is cheaper than a mispredicted early exit.
     #[inline]
     fn find(&self, hash: u64) -> Option<&Place> {
         let mut found = WAYS;
@@ -281,7 +276,7 @@ impl Set {
     }
 }
 
-/// Lets one thread in at a time, for as long as it takes to look at two cache lines.
+/// A spin lock for short critical sections.
 #[derive(Default)]
 struct Latch(AtomicU64);
 

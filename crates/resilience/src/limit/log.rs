@@ -8,17 +8,13 @@ use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
-/// Lets so many permits through in any window of time, exactly: the sliding window log.
-///
-/// It keeps the moment of each of the last `limit` permits; one more is granted when the oldest of them has left the
-/// window.
+/// An exact sliding-window-log rate limiter. It stores the times of the last `limit` permits.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::SlidingLog;
+/// use quorate_resilience::{SlidingLog, Time};
 ///
-/// let limiter = SlidingLog::new(2, Duration::from_secs(1)).expect("the limit is in range");
+/// let limiter = SlidingLog::new(2, Duration::from_secs(1)).expect("valid config");
 /// assert!(limiter.check(Time::from_millis(0)).is_ok());
 /// assert!(limiter.check(Time::from_millis(900)).is_ok());
 /// let rejected = limiter.check(Time::from_millis(950)).expect_err("two within the second");
@@ -28,14 +24,15 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - No window, wherever it begins, holds more than `limit` permits, across all threads. A permit leaves the window at
-///   the nanosecond at which it is a window old.
-/// - Time that goes back by up to a second, or a window if that is more, counts as time that stands still at the newest
-///   permit. From farther back it goes on from there.
+/// - No window contains more than `limit` permits, across all threads. A permit expires when it is exactly one window
+///   old.
+/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one window, whichever
+///   is longer.
 ///
 /// # Cost
 ///
-/// 8 bytes for each permit of the limit, and two compare-and-swaps a check, whatever the limit; a refusal writes nothing.
+/// 8 bytes per permit of the limit. A check is two compare-and-swaps, and a rejection writes nothing.
+#[doc(alias("sliding window"))]
 pub struct SlidingLog {
     /// Nanoseconds.
     window: u64,
@@ -47,11 +44,11 @@ pub struct SlidingLog {
 }
 
 impl SlidingLog {
-    /// At most `limit` permits (1 to 1,000,000) in any `window` (1 ms to a day).
+    /// Creates a limiter for `limit` permits (1 to 1,000,000) per `window` (1 ms to 1 day).
     ///
     /// # Errors
     ///
-    /// If one of them is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(limit: u32, window: Duration) -> Result<Self, ConfigError> {
         ConfigError::first([
             ("limit", "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
@@ -61,11 +58,11 @@ impl SlidingLog {
         Ok(Self { window: nanos(window), gone_back: GoneBack::default(), head: AtomicU64::new(0), slots })
     }
 
-    /// Takes one permit.
+    /// Takes one permit, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`], with the time until one is there if nobody else takes it.
+    /// [`RejectedBy::RateLimited`], with the time until the next permit.
     pub fn check(&self, now: Time) -> Result<(), Rejected> {
         let limit = self.slots.len() as u64;
         loop {
@@ -73,8 +70,7 @@ impl SlidingLog {
             let slot = &self.slots[(head % limit) as usize];
             let oldest = slot.load(Ordering::Acquire);
             let newest = self.slots[((head + limit - 1) % limit) as usize].load(Ordering::Acquire);
-            // What was read belongs together only if nobody has moved on meanwhile: the slot of a permit is written
-            // before the head passes it.
+            // The loads are consistent only if the head has not moved: a slot is written before the head passes it.
             if self.head.load(Ordering::Acquire) != head {
                 continue;
             }
@@ -100,7 +96,7 @@ impl SlidingLog {
         }
     }
 
-    /// How many permits there are in all.
+    /// Returns the number of permits per window.
     pub fn limit(&self) -> usize {
         self.slots.len()
     }

@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use crate::ConfigError;
 
-/// So many permits in so much time, of which so many at once.
+/// A rate limit: a sustained rate and a burst size.
 ///
-/// The burst is part of it and has no default: a limiter that allows as much at once as in a whole second lets almost
-/// twice its rate pass in the first one.
+/// The burst has no default, because a burst equal to the per-second rate admits almost twice that rate in the first
+/// second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Quota {
     permits: u32,
@@ -19,60 +19,59 @@ pub struct Quota {
 /// Into how many ticks a nanosecond is divided at most. Time in ticks wraps; for the finest, after 13 days. A
 /// limiter that was idle for half of that or longer may refuse its first check, once.
 const TICKS_MAX: u64 = 1 << 12;
-/// An interval is near enough if it is off by at most one part in so many.
+/// Target relative error of the interval, as a reciprocal.
 const NEAR_ENOUGH: u128 = 1_000_000_000;
-/// It is refused if it is off by more than one part in so many.
+/// Maximum relative error of the interval, as a reciprocal.
 const FAR_OFF: u128 = 1_000;
 
 impl Quota {
-    /// `permits` in each `per`, evenly, of which `burst` may come at once after a time without any.
+    /// Creates a quota of `permits` per period `per`, with bursts of up to `burst`.
     ///
-    /// The interval between two permits is a fraction of nanoseconds, kept exactly where its denominator is at most 4,096
-    /// (600 million a second is 5/3 ns), and else to within a billionth of itself up to a million a second, one part in
-    /// ten thousand up to a hundred million, and one in a thousand above.
+    /// The interval between permits is stored in nanoseconds, as a fraction with a denominator of at most 4,096: 600
+    /// million per second is exactly 5/3 ns. The relative error is at most 10⁻⁹ up to a million per second, 10⁻⁴ up to
+    /// 100 million, and 10⁻³ above.
     ///
     /// # Errors
     ///
-    /// Unless `permits` and `burst` are at least 1, `per` is 1 ns to a day, and a burst's worth of permits takes at most
-    /// a day to come back; and for a rate beyond some permits a nanosecond that can't be kept to within one part in a
-    /// thousand.
+    /// [`ConfigError`] if `permits` or `burst` is zero, `per` is outside 1 ns to 1 day, the burst takes over a day to
+    /// refill, or the rate is too high to represent within 0.1 %.
     pub fn new(permits: u32, per: Duration, burst: u32) -> Result<Self, ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let whole = per.as_nanos() * u128::from(burst) / u128::from(permits.max(1));
         ConfigError::first([
             ("permits", "at least 1", permits > 0),
             ("per", "1 ns to a day", !per.is_zero() && per <= DAY),
-            ("burst", "at least 1, and what comes back within a day", burst > 0 && whole <= DAY.as_nanos()),
+            ("burst", "at least 1 and able to refill within a day", burst > 0 && whole <= DAY.as_nanos()),
         ])?;
         let nanos = u64::try_from(per.as_nanos()).unwrap_or(u64::MAX);
         let (interval, ticks) = fraction(nanos, u64::from(permits));
         let (exact, kept) =
             (u128::from(nanos) * u128::from(ticks), u128::from(interval) * u128::from(permits));
         let near = exact.abs_diff(kept) * FAR_OFF <= exact;
-        ConfigError::first([("permits", "a rate that can be kept to one part in a thousand", near)])?;
+        ConfigError::first([("permits", "low enough to represent the rate within 0.1 %", near)])?;
         Ok(Self { permits, per, burst, ticks, interval })
     }
 
-    /// `permits` a second, of which `burst` may come at once.
+    /// Creates a quota of `permits` per second, with bursts of up to `burst`.
     ///
     /// # Errors
     ///
-    /// As [`Quota::new`].
+    /// See [`Quota::new`].
     pub fn per_second(permits: u32, burst: u32) -> Result<Self, ConfigError> {
         Self::new(permits, Duration::from_secs(1), burst)
     }
 
-    /// How many permits in each [`per`](Self::per).
+    /// Returns the number of permits per period.
     pub fn permits(&self) -> u32 {
         self.permits
     }
 
-    /// The time for so many permits.
+    /// Returns the period.
     pub fn per(&self) -> Duration {
         self.per
     }
 
-    /// How many permits at once.
+    /// Returns the burst size.
     #[inline]
     pub fn burst(&self) -> u32 {
         self.burst

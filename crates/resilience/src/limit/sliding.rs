@@ -7,18 +7,18 @@ use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 
-/// Lets so many permits through in any window of time, nearly: the sliding window counter.
+/// An approximate sliding-window-counter rate limiter.
 ///
-/// It counts in the window that runs and weighs the count of the one before by the share of it that a window ending now
-/// still covers. A plain fixed window lets twice its limit through around a boundary; this one doesn't, as long as the
-/// window before was evenly filled, and is at most twice the limit off however it was filled.
+/// It adds the current fixed window's count to the previous one's, weighted by their overlap with the sliding window.
+/// This avoids a fixed window's double burst at a boundary. The estimate assumes evenly spread traffic; at worst, twice
+/// the limit passes in one window. Use [`RateLimiter`](crate::RateLimiter) for even spacing or
+/// [`SlidingLog`](crate::SlidingLog) for an exact limit.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Time;
-/// use quorate_resilience::SlidingCounter;
+/// use quorate_resilience::{SlidingCounter, Time};
 ///
-/// let limiter = SlidingCounter::new(100, Duration::from_secs(1)).expect("the limit is in range");
+/// let limiter = SlidingCounter::new(100, Duration::from_secs(1)).expect("valid config");
 /// assert!(limiter.check_n(Time::from_millis(999), 100).is_ok());
 /// assert!(limiter.check(Time::from_millis(1_000)).is_err(), "the boundary changes nothing");
 /// assert!(limiter.check_n(Time::from_millis(1_500), 50).is_ok(), "half of the window before is gone");
@@ -26,14 +26,14 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// # Guarantees
 ///
-/// - Across all threads, what is granted never makes the weighed count exceed the limit; the arithmetic is exact.
-/// - Time that goes back by up to a second, or eight windows if that is more, finds the newest window as if it had just
-///   begun, so that threads whose clocks are that much apart share one limit. From farther back it goes on from there.
+/// - The weighted count stays within the limit across all threads. The arithmetic is exact.
+/// - A reading before the current window counts as its start. After a step back of more than both 1 s and eight
+///   windows, time is measured onward from the new reading.
 ///
 /// # Cost
 ///
-/// 32 bytes and one compare-and-swap a check; a refusal writes nothing. Use [`RateLimiter`](crate::RateLimiter) where
-/// permits should come evenly, and [`SlidingLog`](crate::SlidingLog) where the limit must be exact.
+/// 32 bytes. A check is one compare-and-swap, and a rejection writes nothing.
+#[doc(alias("sliding window"))]
 pub struct SlidingCounter {
     limit: u64,
     /// Nanoseconds.
@@ -46,9 +46,9 @@ pub struct SlidingCounter {
 const COUNT_BITS: u32 = 20;
 const COUNT_MASK: u64 = (1 << COUNT_BITS) - 1;
 const NUMBER_MASK: u64 = (1 << 24) - 1;
-/// A distance between numbers from which on it is one backward.
+/// Wrapping distances of at least this much are negative.
 const HALF: u64 = 1 << 23;
-/// How far clocks may be apart, in windows, if that is more than a second.
+/// Clock skew tolerance in windows, if that exceeds 1 s.
 const APART_WINDOWS: u64 = 8;
 
 /// What a [`SlidingCounter`] counts at a moment: the window's number, the counts, and how much of the window is over.
@@ -61,11 +61,11 @@ struct Seen {
 }
 
 impl SlidingCounter {
-    /// At most `limit` permits (1 to 1,000,000) in each `window` (1 ms to a day).
+    /// Creates a limiter for `limit` permits (1 to 1,000,000) per `window` (1 ms to 1 day).
     ///
     /// # Errors
     ///
-    /// If one of them is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(limit: u32, window: Duration) -> Result<Self, ConfigError> {
         ConfigError::first([
             ("limit", "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
@@ -79,21 +79,21 @@ impl SlidingCounter {
         })
     }
 
-    /// Takes one permit.
+    /// Takes one permit, without waiting.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`], with the time until one is there if nobody else takes it.
+    /// [`RejectedBy::RateLimited`], with the time until the next permit.
     pub fn check(&self, now: Time) -> Result<(), Rejected> {
         self.check_n(now, 1)
     }
 
-    /// Takes `permits` at once, or none. Zero is always granted.
+    /// Takes all `permits` or none. A request for zero succeeds.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`], with the time until they are there; [`RejectedBy::AboveBurst`] for more than the
-    /// limit.
+    /// [`RejectedBy::RateLimited`] with the time until they are available, or [`RejectedBy::AboveBurst`] if `permits`
+    /// exceeds the limit.
     pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
         let wanted = u64::from(permits);
         if wanted > self.limit {
@@ -116,7 +116,7 @@ impl SlidingCounter {
         }
     }
 
-    /// How many permits are there now.
+    /// Returns the number of permits available now.
     pub fn remaining(&self, now: Time) -> u32 {
         let seen = self.look(self.word.load(Ordering::Relaxed), now);
         let left = self.whole().saturating_sub(self.weighed(seen)) / u128::from(self.window);
@@ -144,8 +144,8 @@ impl SlidingCounter {
         }
     }
 
-    /// The newest window begins so much after now. If that is too much for two clocks, or after so long without calls that
-    /// it can't be told from it, time goes on from where that window began.
+    /// Handles a window that starts `by` after now. Beyond the skew tolerance, time resumes from that start. An idle
+    /// period that wraps the window number looks the same.
     #[cold]
     fn go_back(&self, by: u64, so_far: u64) {
         if by > APART_NANOS.max(APART_WINDOWS * self.window) {

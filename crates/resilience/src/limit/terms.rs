@@ -1,4 +1,4 @@
-//! The quota that holds, in the form that checks use.
+//! Quotas in precomputed form.
 
 use std::sync::atomic::AtomicU64 as PlainU64;
 use std::time::Duration;
@@ -9,21 +9,20 @@ use super::Quota;
 use crate::onward::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 
-/// The quota that holds, and the last ones before it.
+/// The current quota and its recent predecessors.
 ///
-/// A word of state carries, in its lowest bits, the epoch of the quota that it was written under, so that one compare and
-/// swap also finds out that the quota has changed meanwhile.
+/// A cell's low bits hold its quota's epoch, so one compare-and-swap also detects a quota change.
 pub(super) struct Terms {
     epoch: AtomicU64,
     gone_back: GoneBack,
     slots: [Term; EPOCHS as usize],
     quota: Mutex<Quota>,
-    /// Whether a word that is as good as new is so under the next quota too, or has what was left to it.
+    /// Whether a fully refilled cell gets the new burst after a quota change, or keeps its permit count.
     fresh: Fresh,
 }
 
-/// The moment of the newest permit of a limiter, or of a few keys whose places lie together. It is noted before the permit is
-/// taken, and any value that it ever had is safe, so that a plain atomic does here as well.
+/// Time of the latest grant by a limiter or set of keys, stored before the grant. Stale values are safe, so loom need
+/// not model it.
 #[derive(Default)]
 pub(super) struct Newest(PlainU64);
 
@@ -39,21 +38,21 @@ impl Newest {
     }
 }
 
-/// What a change of quota makes of a word that is as good as new.
+/// Whether a fully refilled cell gets the new burst after a quota change, or keeps its permit count.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fresh {
     StaysFresh,
     KeepsWhatIsLeft,
 }
 
-/// A quota in ticks, on a cache line. It is written before its epoch begins, and not again before three others have passed,
-/// so that a plain atomic does, of which loom need not know; but for how far ahead permits can be reserved, which may grow.
+/// A quota in ticks, on one cache line. It is written before its epoch and reused only after three more, so loom need
+/// not model it. Only the reservation horizon changes in between.
 #[derive(Default)]
 #[repr(align(64))]
 pub(super) struct Term {
     ticks: PlainU64,
     interval: PlainU64,
-    /// How much of the burst may be used up for one permit more.
+    /// Maximum used ticks that still leave one permit.
     room: PlainU64,
     burst: PlainU64,
     whole: PlainU64,
@@ -82,11 +81,11 @@ impl Terms {
     pub(super) fn set_ahead(&self, ahead_max: Duration) {
         let quota = hold(&self.quota);
         let (_, term) = self.current();
-        // What was reserved under a longer one is still owed.
+        // Reservations made under a longer horizon remain charged.
         term.set(&quota, ahead_max, term.reach());
     }
 
-    /// Allows reservations of at least so long, also while others use the limiter.
+    /// Raises the reservation horizon. Safe during concurrent use.
     pub(super) fn raise_ahead(&self, ahead: Duration) {
         let (_, term) = self.current();
         if term.time_of(term.ahead()) < ahead.min(AHEAD_MAX) {
@@ -98,20 +97,20 @@ impl Terms {
         *hold(&self.quota)
     }
 
-    /// The epoch that runs, with its terms. It is not older than that of any word that was loaded before.
+    /// The current epoch and quota, at least as new as any previously loaded cell.
     #[inline]
     pub(super) fn current(&self) -> (u64, &Term) {
         let epoch = self.epoch.load(Ordering::Acquire);
         (epoch, &self.slots[(epoch & EPOCH_MASK) as usize])
     }
 
-    /// The moment of a reading, in nanoseconds: not before the newest permit, as whoever has a clock that is behind would be
-    /// refused what is there. To be asked after the word was loaded that it is compared with.
+    /// Adjusted time in nanoseconds, clamped to the latest grant so that a lagging clock causes no false rejection.
+    /// Call it after loading the cell.
     #[inline]
     pub(super) fn moment(&self, newest: &Newest, now: Time) -> u64 {
         let (so_far, newest) = (self.gone_back.so_far(), newest.0.load(Ordering::Relaxed));
         let moment = now.as_nanos().wrapping_add(so_far);
-        // Ticks wrap, and so may moments: what is ahead by more than half of that is behind.
+        // Compare in wrapping order.
         let behind = newest.wrapping_sub(moment);
         if behind as i64 <= 0 {
             return moment;
@@ -122,7 +121,7 @@ impl Terms {
         newest
     }
 
-    /// A reading as it is, in the same nanoseconds.
+    /// Adjusted time without clamping.
     pub(super) fn read(&self, now: Time) -> u64 {
         self.gone_back.moment(now)
     }
@@ -137,7 +136,7 @@ impl Terms {
         self.fresh
     }
 
-    /// Begins a new epoch. As long as what is returned is held, none follows: bring all words into it meanwhile.
+    /// Starts a new epoch. Convert all cells before releasing the returned guard.
     pub(super) fn change(&self, quota: Quota) -> MutexGuard<'_, Quota> {
         let mut held = hold(&self.quota);
         let (epoch, before) = self.current();
@@ -162,10 +161,10 @@ impl Term {
         self.whole.store(interval * u64::from(quota.burst()), Ordering::Relaxed);
         self.room.store(interval * u64::from(quota.burst() - 1), Ordering::Relaxed);
         let ahead = self.ticks_in(ahead_max.min(AHEAD_MAX));
-        // Rounded up to what a word holds beside its epoch.
+        // Round up to clear the epoch bits.
         let reach = (reach.min(REACH_MAX) + EPOCH_MASK) & !EPOCH_MASK;
         self.reach.store(reach.max(ahead), Ordering::Relaxed);
-        // Whoever sees that so much can be reserved must see that so much can be owed.
+        // Release: a thread that sees the new `ahead` must also see the new `reach`.
         self.ahead.store(ahead, Ordering::Release);
     }
 
@@ -197,13 +196,13 @@ impl Term {
         self.ahead.load(Ordering::Acquire)
     }
 
-    /// How much can be owed, in ticks: what can be reserved, or what could be under the quotas before, whichever is more.
+    /// Maximum outstanding reservations in ticks, including those made under earlier quotas.
     #[inline]
     pub(super) fn reach(&self) -> u64 {
         self.reach.load(Ordering::Relaxed)
     }
 
-    /// How far ahead of now an arrival can be, in ticks: by what is used up and owed, and by how far clocks may be apart.
+    /// Maximum distance of a valid arrival from now: burst, reservations and skew tolerance.
     #[inline]
     pub(super) fn farthest(&self) -> u64 {
         self.whole() + self.reach() + APART_NANOS * self.ticks.load(Ordering::Relaxed)
@@ -229,5 +228,5 @@ impl Term {
 
 /// How far ahead permits can be reserved at most.
 const AHEAD_MAX: Duration = Duration::from_secs(24 * 3600);
-/// How much can be owed at most, in ticks: with a burst, and what a check takes, less than half the wrap.
+/// Caps reservations so that, with a burst and a request, they stay below half the wrap.
 const REACH_MAX: u64 = 1 << 61;

@@ -8,26 +8,24 @@ use super::{ByResult, CallContext, CallError, Judge, Pipeline};
 use crate::{Caller, Clock, Deadline};
 
 impl<C: Clock> Pipeline<C> {
-    /// Calls `op` through the stages on this thread, and waits between attempts with `wait`, for example
-    /// `std::thread::sleep`.
+    /// Runs a blocking operation through the stages. `wait` performs delays; pass `std::thread::sleep`.
     ///
-    /// What runs can't be stopped from outside, so timeouts and deadlines are told to the operation
-    /// ([`CallContext::deadline`]), which has to keep to them; an answer that is late is an answer. There are no hedges. Where
-    /// a gate lets calls wait for their turn, it looks each millisecond whether that has come.
+    /// The pipeline cannot interrupt `op`, which must enforce [`CallContext::deadline`] itself, for example with socket
+    /// timeouts. A late success is still returned. No hedges are sent. Wait queues are polled every millisecond.
     ///
     /// ```
     /// use std::sync::Arc;
     /// use quorate_resilience::{Breaker, BreakerConfig, Pipeline, Stages, SystemClock};
     ///
-    /// let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("the defaults are right"));
-    /// let disk = Pipeline::new("disk", SystemClock, Stages::new().breaker(breaker)).expect("it makes sense");
+    /// let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));
+    /// let disk = Pipeline::new("disk", SystemClock, Stages::new().breaker(breaker)).expect("valid stages");
     /// let read = disk.call_blocking(|_| Ok::<_, std::io::Error>(b"bytes"), std::thread::sleep);
     /// assert_eq!(read.expect("nothing failed"), b"bytes");
     /// ```
     ///
     /// # Errors
     ///
-    /// [`CallError`] says how the last attempt failed.
+    /// [`CallError`] describes the last attempt's failure.
     pub fn call_blocking<T, E>(
         &self,
         op: impl FnMut(CallContext) -> Result<T, E>,
@@ -36,11 +34,11 @@ impl<C: Clock> Pipeline<C> {
         self.call_blocking_with((Caller::default(), Deadline::NEVER), op, ByResult, wait)
     }
 
-    /// The same on somebody's behalf and by a deadline, with results that are judged.
+    /// Like [`call_blocking`](Self::call_blocking), with a caller, a deadline and a result classifier.
     ///
     /// # Errors
     ///
-    /// [`CallError`] says how the last attempt failed.
+    /// [`CallError`] describes the last attempt's failure.
     pub fn call_blocking_with<T, E>(
         &self,
         terms: (Caller, Deadline),
@@ -106,5 +104,5 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
     }
 }
 
-/// Nobody wakes a blocking call that waits in a line, so it looks by itself.
+/// Polling interval for a queued blocking call, which has no waker.
 const LOOK_EVERY: Duration = Duration::from_millis(1);

@@ -12,25 +12,24 @@ use super::sleeping::{is_over, set_sleep, wakes_at};
 use super::{CallContext, CallError, Judge, Pipeline, Verdict};
 use crate::{Caller, Deadline, Timer};
 
-/// What is called: a closure that takes a [`CallContext`] and returns a future of a result. It is called once for each
-/// attempt and each hedge.
+/// An async operation, started once per attempt or hedge. Closures from [`CallContext`] to a future of a `Result`
+/// implement it.
 pub trait Operation {
-    /// What it returns.
+    /// The success type.
     type Output;
-    /// How it fails.
+    /// The error type.
     type Error;
-    /// One attempt.
+    /// The future of one attempt.
     type Future: Future<Output = Result<Self::Output, Self::Error>>;
 
-    /// Begins an attempt.
+    /// Starts an attempt.
     fn start(&mut self, context: CallContext) -> Self::Future;
 
-    /// The first attempt doesn't begin at once, though the operation was ready for it: whatever it reserves for that, others
-    /// can have meanwhile. Only [services](crate::PipelineService) are told.
+    /// Releases capacity reserved for the first attempt when that is delayed or rejected. Only the tower services call
+    /// this.
     fn stand_back(&mut self) {}
 
-    /// Whether it can be begun only once, because what it is made from can't be had again. Then there are no retries once
-    /// it was begun, and no hedges, whatever the stages.
+    /// Returns whether the operation can start only once. If so, it is not hedged, nor retried after it has started.
     fn is_once(&self) -> bool {
         false
     }
@@ -51,11 +50,11 @@ where
 }
 
 pin_project! {
-    /// A call through a [`Pipeline`], made by [`Pipeline::call`]. Nothing happens before it is polled.
+    /// The future returned by [`Pipeline::call`]. It does nothing until polled.
     ///
     /// # Cancel safety
     ///
-    /// Dropping it drops the operation first, and then leaves every gate without a vote.
+    /// Dropping it drops the operation, then releases each admission policy without recording a result.
     #[must_use = "nothing happens before it is polled"]
     pub struct Call<P, C, Op, J>
     where
@@ -63,7 +62,7 @@ pin_project! {
         C: Timer,
         Op: Operation,
     {
-        // In the order in which they are dropped: permits are given back once nothing runs any more.
+        // Field order is drop order: operations stop before their permits are released.
         #[pin]
         racer: Option<Op::Future>,
         hedges: Vec<Pin<Box<Op::Future>>>,
@@ -74,7 +73,7 @@ pin_project! {
         judge: J,
         phase: Phase,
         settled: Option<Result<Op::Output, CallError<Op::Error>>>,
-        // The last error of the operation that wasn't the end.
+        // The latest error from an earlier attempt.
         earlier: Option<Op::Error>,
         flow: Flow<P, C>,
     }
@@ -83,7 +82,7 @@ pin_project! {
 #[derive(Clone, Copy)]
 enum Phase {
     New,
-    /// In the line of a gate.
+    /// Waiting in a gate's queue.
     InLine,
     /// Before an attempt passes its gates.
     Pausing,
@@ -123,8 +122,7 @@ where
         }
     }
 
-    /// Passes the gates and begins the first attempt now, if nothing holds it back, rather than when it is first polled. `of`
-    /// says on whose behalf it is, and until when.
+    /// Starts the call before its first poll. `of` supplies the caller and deadline.
     #[cfg(feature = "tower")]
     pub(crate) fn begin(&mut self, of: impl FnOnce(&Op, Time) -> (Caller, Deadline)) {
         (self.flow.caller, self.flow.deadline) = of(&self.op, self.flow.now());
@@ -163,7 +161,7 @@ where
         self.flow.let_time_pass();
     }
 
-    /// What a fallback is told once the call has returned an answer that was judged a failure.
+    /// The error for a fallback, if an `Ok` response was classified as a failure.
     pub(crate) fn bad_answer(self: Pin<&mut Self>) -> Option<CallError<Op::Error>> {
         self.project().flow.bad_answer()
     }
@@ -180,19 +178,50 @@ where
         self.sleep = Some(self.flow.clock().sleep(wait));
     }
 
-    /// The call is to be over by `deadline`, by the pipeline's clock: hand on what the caller's caller has set.
+    /// Sets a deadline on the pipeline's clock, typically the one received from upstream.
+    #[doc(alias("with_deadline"))]
     pub fn until(mut self, deadline: Deadline) -> Self {
         self.flow.deadline = deadline;
         self
     }
 
-    /// On whose behalf the call is made, and how much it matters: gates that know of priorities and tenants go by it.
+    /// Sets the tenant and priority that admission policies use.
+    #[doc(alias("with_tenant"))]
     pub fn on_behalf_of(mut self, caller: Caller) -> Self {
         self.flow.caller = caller;
         self
     }
 
-    /// Judges results by `judge`: which of them are failures, of what kind, and which say nothing about the callee.
+    /// Sets a closure as the result classifier.
+    ///
+    /// Return [`Verdict::Neither`] for client errors, so that bad requests do not open a circuit breaker.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_resilience::{
+    ///     Breaker, BreakerConfig, Clock, Failure, Outcome, Pipeline, Stages, TokioClock, Verdict,
+    /// };
+    ///
+    /// fn classify(result: &Result<String, u16>) -> Verdict {
+    ///     match result {
+    ///         Ok(_) => Verdict::Success,
+    ///         Err(429) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
+    ///         Err(400..=499) => Verdict::Neither,
+    ///         Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
+    ///     }
+    /// }
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let breaker = Arc::new(Breaker::new(BreakerConfig::default())?);
+    /// let users = Pipeline::new("users", TokioClock::new(), Stages::new().breaker(breaker.clone()))?;
+    /// let result = users.call(|_| async { Err(404) }).judged(classify).await;
+    /// assert_eq!(result.unwrap_err().into_inner(), Some(404));
+    /// assert_eq!(breaker.counts(users.clock().now()).failed, 0);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[doc(alias("classify", "retry_if"))]
     pub fn judged<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -200,7 +229,8 @@ where
         self.judged_by(judge)
     }
 
-    /// The same by any [`Judge`], such as [`ByCallError`](crate::ByCallError). A closure would have to say here what it takes.
+    /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For closures,
+    /// [`judged`](Self::judged) infers the argument type.
     pub fn judged_by<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Judge<Op::Output, Op::Error>,
@@ -209,17 +239,18 @@ where
         Call { racer, hedges, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
     }
 
-    /// Answers with what `fallback` makes of the error: something computed, or the [last good](crate::LastGood) answer.
-    /// An answer that was judged a failure is [one too](super::CallErrorKind::BadAnswer). It may decline, and return the error. For all calls of a pipeline, see
-    /// [`with_fallback`](Pipeline::with_fallback).
+    /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::LastGood) lookup.
+    ///
+    /// The fallback also runs for [`CallErrorKind::BadAnswer`](crate::CallErrorKind::BadAnswer). It declines by
+    /// returning the error. To cover all calls, use [`Pipeline::with_fallback`].
     ///
     /// # Cancel safety
     ///
-    /// As the call itself; the fallback is called only once that is over.
+    /// See [`Call`]. The fallback runs only after the call has finished.
     ///
     /// # Errors
     ///
-    /// What `fallback` returns.
+    /// The error returned by `fallback`.
     pub async fn or_else<F>(self, fallback: F) -> Result<Op::Output, CallError<Op::Error>>
     where
         F: FnOnce(CallError<Op::Error>) -> Result<Op::Output, CallError<Op::Error>>,
@@ -227,16 +258,17 @@ where
         self.or_else_async(|error| std::future::ready(fallback(error))).await
     }
 
-    /// The same with a fallback that takes its time: another replica, a cache across the network. Nothing here limits
-    /// it: call it through a pipeline of its own.
+    /// Like [`or_else`](Self::or_else), with an async fallback, such as another replica or a remote cache.
+    ///
+    /// This pipeline's timeouts do not apply to the fallback, so give it its own pipeline.
     ///
     /// # Cancel safety
     ///
-    /// As the call itself, and then as the fallback.
+    /// That of [`Call`], then that of the fallback.
     ///
     /// # Errors
     ///
-    /// What `fallback` returns.
+    /// The error returned by `fallback`.
     pub async fn or_else_async<F, Fut>(self, fallback: F) -> Result<Op::Output, CallError<Op::Error>>
     where
         F: FnOnce(CallError<Op::Error>) -> Fut,
@@ -269,7 +301,7 @@ where
 
     /// # Panics
     ///
-    /// If it is polled again after it is over.
+    /// If polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let polled = self.as_mut().go_on(cx);
         if polled.is_pending() {
@@ -329,9 +361,9 @@ where
                 },
                 Phase::Settled => match this.settled.take() {
                     Some(result) => Next::Over(result),
-                    None => panic!("a call was polled after it was over"),
+                    None => panic!("`Call` polled after completion"),
                 },
-                Phase::Over => panic!("a call was polled after it was over"),
+                Phase::Over => panic!("`Call` polled after completion"),
             };
             let mut this = self.as_mut().project();
             match next {
@@ -357,7 +389,7 @@ where
         }
     }
 
-    /// Goes on with all that race, until one has something to say, or all wait.
+    /// Polls the request and its hedges until one finishes or all are pending.
     fn race(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Next<Op::Output, Op::Error>> {
         loop {
             let mut this = self.as_mut().project();
@@ -377,7 +409,7 @@ where
                 drop(this.hedges.swap_remove(index));
                 return Poll::Ready(self.settle(Some(index), result));
             }
-            // All wait, so time may pass: before the next look at the clock, and until this is polled again.
+            // All requests are pending, so the cached time becomes stale.
             this.flow.let_time_pass();
             let wake_at = this.flow.wake_at(this.racer.is_some());
             if !wakes_at(&mut this.sleep, this.sleep_until, this.flow, wake_at, cx) {
@@ -403,14 +435,14 @@ where
         let verdict = this.judge.judge(&result);
         let others = this.racer.is_some() || !this.hedges.is_empty();
         if !matches!(verdict, Verdict::Failure(_)) {
-            // The others have lost: they stop before their gates are told.
+            // Cancel the losing requests before releasing their gates.
             this.racer.set(None);
             this.hedges.clear();
         }
         this.flow.settle(hedge, result, verdict, others)
     }
 
-    /// Cuts off one that is out of time, if any is.
+    /// Cancels one timed-out request, if any.
     fn cut(mut self: Pin<&mut Self>) -> Option<Next<Op::Output, Op::Error>> {
         let mut this = self.as_mut().project();
         if this.racer.is_some() && this.flow.is_due(None) {

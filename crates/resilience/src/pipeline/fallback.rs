@@ -13,13 +13,12 @@ use super::{ByResult, Call, CallContext, CallError, CallErrorKind, Judge, Operat
 use crate::{Caller, Clock, Deadline, Timer};
 
 impl<C> Pipeline<C> {
-    /// The pipeline with a fallback around it, for all its calls: whatever it fails with, after all retries and whoever
-    /// refused it, also with an answer that was [judged a failure](CallErrorKind::BadAnswer), `fallback` answers, or declines by
-    /// returning the error. On whose behalf, and until when, the error
-    /// [says](CallError::deadline).
+    /// Wraps the pipeline with a fallback for all its calls.
     ///
-    /// It stands outside of everything else, where it sees a call once and hides nothing from breakers and budgets.
-    /// [`LastGood`](crate::LastGood) keeps an answer for it.
+    /// The fallback runs once, after retries, for any error, including rejections and [`CallErrorKind::BadAnswer`].
+    /// Circuit breakers and budgets still see the failures. It returns a substitute, for example from
+    /// [`LastGood`](crate::LastGood), or declines by returning the error. The error carries the caller and the
+    /// deadline.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -29,7 +28,7 @@ impl<C> Pipeline<C> {
     /// let clock = ManualClock::new();
     /// let good = LastGood::new(Duration::from_secs(60));
     /// good.store(clock.now(), Arc::new(1.07));
-    /// let rates = Arc::new(Pipeline::new("rates", clock.clone(), Stages::new()).expect("it makes sense"));
+    /// let rates = Arc::new(Pipeline::new("rates", clock.clone(), Stages::new()).expect("valid stages"));
     /// let rates = rates.with_fallback(|error| good.get(clock.now()).ok_or(error));
     /// let answer = rates.call_blocking(|_| Err::<Arc<f64>, _>("no answer"), |_| {});
     /// assert_eq!(answer.as_deref(), Ok(&1.07));
@@ -39,23 +38,23 @@ impl<C> Pipeline<C> {
     }
 }
 
-/// A [`Pipeline`] with a fallback, made by [`Pipeline::with_fallback`].
+/// A [`Pipeline`] with a fallback, created by [`Pipeline::with_fallback`].
 pub struct WithFallback<C, F> {
     pipeline: Arc<Pipeline<C>>,
     fallback: F,
 }
 
 impl<C: Clock, F> WithFallback<C, F> {
-    /// The pipeline inside.
+    /// Returns the wrapped pipeline.
     pub fn pipeline(&self) -> &Arc<Pipeline<C>> {
         &self.pipeline
     }
 
-    /// As [`Pipeline::call_blocking`], and then the fallback.
+    /// Runs [`Pipeline::call_blocking`], then the fallback on failure.
     ///
     /// # Errors
     ///
-    /// What the fallback returns.
+    /// The error returned by the fallback.
     pub fn call_blocking<T, E>(
         &self,
         op: impl FnMut(CallContext) -> Result<T, E>,
@@ -67,11 +66,11 @@ impl<C: Clock, F> WithFallback<C, F> {
         self.call_blocking_with((Caller::default(), Deadline::NEVER), op, ByResult, wait)
     }
 
-    /// As [`Pipeline::call_blocking_with`], and then the fallback.
+    /// Runs [`Pipeline::call_blocking_with`], then the fallback on failure.
     ///
     /// # Errors
     ///
-    /// What the fallback returns.
+    /// The error returned by the fallback.
     pub fn call_blocking_with<T, E>(
         &self,
         terms: (Caller, Deadline),
@@ -99,16 +98,18 @@ impl<C: Clock, F> WithFallback<C, F> {
 }
 
 impl<C: Timer, F> WithFallback<C, F> {
-    /// As [`Pipeline::call`], and then the fallback, which returns a result at once; for one that takes its time see
-    /// [`call_async`](Self::call_async). What is returned can be told a deadline, a caller and a judge, as a [`Call`] can.
+    /// Runs [`Pipeline::call`], then a synchronous fallback on failure. For an async fallback use
+    /// [`call_async`](Self::call_async).
+    ///
+    /// The returned [`FallbackCall`] accepts a deadline, a caller and a classifier.
     ///
     /// # Cancel safety
     ///
-    /// As [`Pipeline::call`]; the fallback is called only once that is over.
+    /// See [`Pipeline::call`]. The fallback runs only after the call has finished.
     ///
     /// # Errors
     ///
-    /// What the fallback returns.
+    /// The error returned by the fallback.
     pub fn call<Op, Fut, T, E>(&self, op: Op) -> CallOrAnswer<'_, C, Op, F, T, E>
     where
         Op: FnMut(CallContext) -> Fut,
@@ -118,15 +119,15 @@ impl<C: Timer, F> WithFallback<C, F> {
         FallbackCall::new(self.pipeline.call(op), AtOnce(&self.fallback))
     }
 
-    /// As [`Pipeline::call`], and then the fallback, which returns a future.
+    /// Runs [`Pipeline::call`], then an async fallback on failure.
     ///
     /// # Cancel safety
     ///
-    /// As [`Pipeline::call`], and then as the fallback.
+    /// That of [`Pipeline::call`], then that of the fallback.
     ///
     /// # Errors
     ///
-    /// What the fallback's future returns.
+    /// The error returned by the fallback.
     pub fn call_async<Op, Fut, Other, T, E>(
         &self,
         op: Op,
@@ -141,7 +142,7 @@ impl<C: Timer, F> WithFallback<C, F> {
     }
 }
 
-/// What a call returns whose fallback said this: one that declines lets an answer pass that was judged a failure.
+/// Returns the fallback's result, or the original response if the fallback declined to replace it.
 pub(super) fn or_answer<T, E>(other: Result<T, CallError<E>>, answer: Option<T>) -> Result<T, CallError<E>> {
     match (other, answer) {
         (Err(error), Some(answer)) if matches!(error.kind, CallErrorKind::BadAnswer) => Ok(answer),
@@ -149,10 +150,9 @@ pub(super) fn or_answer<T, E>(other: Result<T, CallError<E>>, answer: Option<T>)
     }
 }
 
-/// Answers in place of a call that failed: any closure from the [`CallError`] to a future of a result, or [`AtOnce`] around
-/// one to a result.
+/// Produces a substitute result for a failed call. [`AtOnce`] and closures from [`CallError`] to a future implement it.
 pub trait Fallback<E, Fut> {
-    /// Begins to answer.
+    /// Starts the fallback.
     fn answer(&self, error: CallError<E>) -> Fut;
 }
 
@@ -169,7 +169,7 @@ type Answer<T, E> = Ready<Result<T, CallError<E>>>;
 type CallOrAnswer<'a, C, Op, F, T, E> =
     FallbackCall<&'a Pipeline<C>, C, Op, ByResult, AtOnce<&'a F>, Answer<T, E>>;
 
-/// A fallback that needs no time.
+/// Adapts a synchronous closure to [`Fallback`].
 #[derive(Clone, Copy, Debug)]
 pub struct AtOnce<F>(pub F);
 
@@ -183,11 +183,11 @@ where
 }
 
 pin_project! {
-    /// A [`Call`], and then a fallback if it fails.
+    /// A future that runs a [`Call`], then a fallback on failure.
     ///
     /// # Cancel safety
     ///
-    /// As [`Call`], and then as the fallback.
+    /// That of [`Call`], then that of the fallback.
     #[must_use = "nothing happens before it is polled"]
     pub struct FallbackCall<P, C, Op, J, F, Fut>
     where
@@ -200,7 +200,7 @@ pin_project! {
         #[pin]
         other: Option<Fut>,
         fallback: F,
-        // One that was judged a failure.
+        // A response classified as a failure.
         answer: Option<Op::Output>,
     }
 }
@@ -216,17 +216,17 @@ where
         Self { call, other: None, fallback, answer: None }
     }
 
-    /// The call is to be over by `deadline`: see [`Call::until`]. The fallback learns it from the error.
+    /// Sets a deadline; see [`Call::until`]. The fallback can read it from the error.
     pub fn until(self, deadline: Deadline) -> Self {
         Self { call: self.call.until(deadline), ..self }
     }
 
-    /// On whose behalf the call is made: see [`Call::on_behalf_of`]. The fallback learns it from the error.
+    /// Sets the tenant and priority; see [`Call::on_behalf_of`]. The fallback can read them from the error.
     pub fn on_behalf_of(self, caller: Caller) -> Self {
         Self { call: self.call.on_behalf_of(caller), ..self }
     }
 
-    /// Judges results by `judge`: see [`Call::judged`].
+    /// Sets a closure as the result classifier; see [`Call::judged`].
     pub fn judged<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -234,7 +234,7 @@ where
         self.judged_by(judge)
     }
 
-    /// Judges results by any [`Judge`]: see [`Call::judged_by`].
+    /// Sets any [`Judge`] as the result classifier; see [`Call::judged_by`].
     pub fn judged_by<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Judge<Op::Output, Op::Error>,

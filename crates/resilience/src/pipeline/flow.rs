@@ -1,4 +1,4 @@
-//! How far a call is: everything but its futures, so that async and blocking calls are one.
+//! The call state machine shared by async and blocking calls.
 
 mod beginning;
 mod ending;
@@ -16,34 +16,34 @@ use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use crate::retry::RetryState;
 use crate::{Caller, Clock, Deadline, Event, EventKind, Failure, Hint, NoRetry, Rejected};
 
-/// It leaves, when dropped, whatever gates it still has passed.
+/// The state of one call. Dropping it releases any gates still held.
 pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     pipeline: P,
     plan: Guard<Arc<Plan>>,
-    /// Whether the plan is held as by anybody, or borrowed in one of the few ways that a thread has to do that quickly.
+    /// Whether `plan` owns an `Arc`, rather than using one of arc-swap's few per-thread borrow slots.
     owns_plan: bool,
     pub(super) deadline: Deadline,
     pub(super) caller: Caller,
-    /// The moment that was read last, and whether time may have passed since.
+    /// The cached clock reading; `is_stale` forces a new one.
     now: Time,
     is_stale: bool,
-    /// Whether an operation has run, or was left to somebody to be polled, since: if it has succeeded, few need to know when.
+    /// Whether the operation ran since that reading. A success often needs no new one.
     has_run_on: bool,
     call: Passage,
     attempt: Passage,
-    /// The first of the calls that race, and those that hedge it.
+    /// The attempt's original request.
     racer: Passage,
     hedges: Vec<Passage>,
     retry: RetryState,
     hedges_made: u32,
     hedge_at: Time,
-    /// What was said of retrying by those of the race that have failed.
+    /// Combined retry hints from the attempt's failed requests.
     hint: Option<Hint>,
     /// Whether an attempt may have had an effect that isn't known.
     unknown: bool,
     /// How the call failed, and why it wasn't retried, if its answer was judged a failure.
     bad_answer: Option<(Failure, Option<NoRetry>)>,
-    /// Whether any attempt has started, and whether the one of now has.
+    /// Whether any attempt has started; `is_running` covers the current one.
     started: bool,
     is_running: bool,
     /// Whether what is called can be called once only.
@@ -58,7 +58,7 @@ enum State {
     Finished,
 }
 
-/// How each level is left when an attempt has failed.
+/// The result reported to each level's gates after a failed attempt.
 type Endings = [Ended; 3];
 
 /// How an attempt ended without an answer.
@@ -67,21 +67,21 @@ pub(super) enum Tried<T, E> {
     Failed(Result<T, E>),
     /// A gate refused it.
     Refused(&'static str, Rejected),
-    /// It took so long, and was cut off.
+    /// Timed out after this long.
     Cut(Duration),
 }
 
-/// What follows.
+/// The next step for the driver.
 pub(super) enum Next<T, E> {
-    /// The gates of an attempt, at that time or now, after one that may have failed with an error.
+    /// Enter an attempt's gates at this time. Carries the previous attempt's error.
     Again(Time, Option<E>),
-    /// Its operation, at that time or now.
+    /// Start the operation at this time.
     Start(Time),
-    /// A gate lets it wait for its turn.
+    /// Waiting in a gate's queue.
     Line,
     /// The call is over.
     Over(Result<T, CallError<E>>),
-    /// Others still race with one that may have failed with an error.
+    /// One request failed while others are in flight.
     Wait(Option<E>),
 }
 
@@ -118,7 +118,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         &self.pipeline.clock
     }
 
-    /// The moment, read anew if time may have passed. It doesn't go back within a call.
+    /// The current time, reread if stale. It is monotonic within a call.
     #[inline]
     pub(super) fn now(&mut self) -> Time {
         if self.is_stale || self.has_run_on {
@@ -128,12 +128,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.now
     }
 
-    /// An operation runs on, and this learns of it only once it is over, or polled.
+    /// Notes that the operation ran since the last clock reading.
     pub(super) fn run_on(&mut self) {
         self.has_run_on = true;
     }
 
-    /// It waits, and others begin meanwhile.
+    /// Frees the arc-swap borrow slot before the call suspends.
     pub(super) fn wait(&mut self) {
         if !self.owns_plan {
             self.plan = Guard::from_inner(Arc::clone(&self.plan));
@@ -141,12 +141,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// Time may pass before this goes on.
+    /// Invalidates the cached time.
     pub(super) fn let_time_pass(&mut self) {
         self.is_stale = true;
     }
 
-    /// It is at least so late, whatever the clock says: a timer has said so.
+    /// Advances the cached time to that of a timer that fired.
     pub(super) fn is_at_least(&mut self, at: Time) {
         self.is_stale = true;
         self.now = self.now.max(at);
@@ -165,19 +165,19 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// When something is to be done next: a hedge, or cutting something off.
+    /// The next hedge or timeout.
     pub(super) fn wake_at(&self, racing: bool) -> Time {
         let ends = self.hedges.iter().map(Passage::end).chain(racing.then_some(self.racer.end));
         ends.min().unwrap_or(Time::MAX).min(self.hedge_at)
     }
 
-    /// Whether the first of the race, or a hedge, is out of time.
+    /// Whether the original request or the given hedge has timed out.
     pub(super) fn is_due(&mut self, hedge: Option<usize>) -> bool {
         let end = hedge.map_or(self.racer.end, |index| self.hedges[index].end);
         self.now() >= end
     }
 
-    /// Decides on a hedge if it is time for one: where its operation begins.
+    /// Returns the context for a new hedge if one is due and allowed.
     pub(super) fn hedge(&mut self) -> Option<CallContext> {
         let now = self.now();
         let policy = self.plan.hedge.clone()?;
@@ -189,7 +189,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             return None;
         }
         let mut passage = Passage::of_hedge();
-        // The gates are asked first: what they refuse must not be charged.
+        // Check the gates first, so that a rejected hedge is not charged.
         let entered = passage.enter(&self.plan.levels[RACER], &self.caller, now, self.attempt.end);
         let is_free = entered == Ok(Progress::Through) && passage.free_at() <= now;
         if !is_free || !policy.charge(now) {
@@ -207,7 +207,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         Some(self.context(self.hedges_made, end))
     }
 
-    /// One of the race has a result. `others` still race.
+    /// Handles a request's result. `others` says whether more are in flight.
     pub(super) fn settle<T, E>(
         &mut self,
         hedge: Option<usize>,
@@ -215,7 +215,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         verdict: Verdict,
         others: bool,
     ) -> Next<T, E> {
-        // A success at once, where nothing measures, is as good as at the moment it began.
+        // Skip the clock read for an immediate success if nothing measures latency.
         let is_dated = verdict != Verdict::Success || self.plan.measures_now();
         self.is_stale |= is_dated;
         self.has_run_on &= is_dated || self.plan.dates;
@@ -242,7 +242,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         };
         self.leave_failed(hedge, now, endings[RACER], &failure);
         if let Some(hint) = failure.hint() {
-            // It holds for the whole attempt, whoever else fails, and a hedge would be a call against it.
+            // The hint applies to the whole attempt, so send no more hedges.
             self.hint = Some(self.hint.map_or(hint, |before| before.and(hint)));
             self.hedge_at = Time::MAX;
         }
@@ -252,7 +252,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.failed_attempt(Tried::Failed(result), failure, endings)
     }
 
-    /// One of the race is out of time. `others` still race.
+    /// Handles a request's timeout. `others` says whether more are in flight.
     pub(super) fn cut<T, E>(&mut self, hedge: Option<usize>, others: bool) -> Next<T, E> {
         let now = self.now();
         self.unknown = true;
@@ -285,7 +285,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// For fallbacks: the error that an answer is which was judged a failure.
+    /// The error for a fallback, if an `Ok` response was classified as a failure.
     pub(super) fn bad_answer<E>(&self) -> Option<CallError<E>> {
         let (failure, not_retried) = self.bad_answer?;
         Some(self.error(CallErrorKind::BadAnswer, Verdict::Failure(failure), not_retried))
@@ -324,7 +324,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Drop for Flow<P, C> {
         let ended = |started| if started { Ended::Abandoned } else { Ended::NotStarted };
         self.is_stale = true;
         let now = self.now();
-        // An attempt that its gates still hold back has not started, whatever became of those before it.
+        // An attempt still delayed by its gates has not started, even if earlier ones did.
         self.leave_rest(now, ended(self.is_running));
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, ended(self.is_running));
         self.call.leave(&self.plan.levels[CALL], now, ended(self.started));

@@ -9,149 +9,173 @@ use crate::{
     Rejected, RejectedBy, SlidingCounter, SlidingLog,
 };
 
-/// What a call passes before it begins, and leaves when it has ended: a breaker, a limiter, a bulkhead, or something of
-/// your own.
+/// An admission policy in a pipeline, such as a circuit breaker, rate limiter or bulkhead.
 ///
-/// It decides at once. Where a call is to be held back rather than refused, the [`Pass`] says for how long; and where nobody
-/// knows that, the gate [has a line](Self::has_line), in which calls wait for their turn.
+/// Its methods must not block. To delay a call by a known time, set [`Pass::wait`]. To queue calls, implement
+/// [`has_line`](Self::has_line), [`line_up`](Self::line_up), [`look`](Self::look) and [`step_out`](Self::step_out).
+///
+/// ```
+/// use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
+/// use quorate_resilience::{Ended, Gate, Pass, Pipeline, Rejected, RejectedBy, Stages, SystemClock, Time};
+///
+/// struct Maintenance(AtomicBool);
+///
+/// impl Gate for Maintenance {
+///     fn enter(&self, _now: Time) -> Result<Pass, Rejected> {
+///         if self.0.load(Ordering::Relaxed) {
+///             return Err(Rejected::new(RejectedBy::OwnGate, None));
+///         }
+///         Ok(Pass::default())
+///     }
+///     fn leave(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) {}
+/// }
+///
+/// let stages = Stages::new().gate("maintenance", Arc::new(Maintenance(AtomicBool::new(true))));
+/// let pipeline = Pipeline::new("users", SystemClock, stages)?;
+/// assert!(pipeline.call_blocking(|_| Ok::<_, ()>(()), std::thread::sleep).is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("admission policy"))]
 pub trait Gate: Send + Sync + 'static {
-    /// A call wants to begin.
+    /// Requests admission for a call.
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if it may not.
+    /// [`Rejected`] if the call may not start.
     fn enter(&self, now: Time) -> Result<Pass, Rejected>;
 
-    /// The same for a call of which it is known on whose behalf it is made. Gates that treat all alike leave it as it is.
+    /// Requests admission for a given tenant and priority. The default calls [`enter`](Self::enter).
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if it may not.
+    /// [`Rejected`] if the call may not start.
     fn enter_for(&self, now: Time, caller: &Caller) -> Result<Pass, Rejected> {
         let _ = caller;
         self.enter(now)
     }
 
-    /// A call that passed at `began`, with this ticket, has ended. It comes exactly once for each pass.
+    /// Reports the end of an admitted call that started at `began`. It is called exactly once per [`Pass`].
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended);
 
-    /// Whether calls wait for their turn here. Then they [line up](Self::line_up) instead of asking to [enter](Self::enter),
-    /// but for hedges, which don't wait.
+    /// Returns whether this policy has a wait queue. If so, calls use [`line_up`](Self::line_up), except hedges, which
+    /// do not wait.
     fn has_line(&self) -> bool {
         false
     }
 
-    /// A call wants to begin, and waits for its turn if it has to, but not until `deadline`.
+    /// Admits a call, or queues it until `deadline` at the latest.
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if it may neither begin nor wait.
+    /// [`Rejected`] if the call can neither start nor wait.
+    #[doc(alias("enqueue"))]
     fn line_up(&self, now: Time, caller: &Caller, deadline: Time) -> Result<Turn, Rejected> {
         let _ = deadline;
         self.enter_for(now, caller).map(Turn::Come)
     }
 
-    /// A call that waits looks whether its turn has come: when it was woken, or it is time to. Once it has, or the call is
-    /// refused, the ticket is no more.
+    /// Polls a queued call after a wake-up or at its `look_at` time. Admission or rejection consumes the ticket.
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if it may wait no longer.
+    /// [`Rejected`] if the call may not wait any longer.
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
         let _ = (ticket, now, context);
         Err(Rejected::new(RejectedBy::OwnGate, None))
     }
 
-    /// A call that waits goes away.
+    /// Removes a cancelled or expired call from the wait queue.
     fn step_out(&self, ticket: u64, now: Time) {
         let _ = (ticket, now);
     }
 
-    /// Whether it measures how long calls take; where no stage does, the clock is not read again for a call that
-    /// succeeds at once. It is asked when stages are put together, and a [breaker](GateKind::Breaker) that says no then again
-    /// with each call that succeeds.
+    /// Returns whether this policy needs call latency. If no stage does, an immediate success skips a clock read.
+    ///
+    /// It is queried when the pipeline is built. A [`GateKind::Breaker`] that returned `false` is queried again on each
+    /// success.
     fn measures_time(&self) -> bool {
         false
     }
 
-    /// Whether it matters to it at what moment a call that succeeds is [left](Self::leave). Where it does to no stage, the
-    /// clock is not read again for a call that has succeeded when it is first polled.
+    /// Returns whether [`leave`](Self::leave) needs an accurate `now` for successes. If no stage does, a success on the
+    /// first poll skips a clock read.
     fn dates_successes(&self) -> bool {
         true
     }
 
-    /// What it is, for the checks of whoever puts stages together.
+    /// Returns the kind of policy, used to validate stage order.
     fn kind(&self) -> GateKind {
         GateKind::Other
     }
 
-    /// Where what it decides by lies, if that isn't the gate itself: two gates of one place are the same gate twice.
+    /// Returns the address of the underlying policy, used to detect
+    /// [`StageError::SameGateTwice`](crate::StageError::SameGateTwice). Wrappers should override it.
     fn place(&self) -> *const () {
         std::ptr::from_ref(self).cast()
     }
 }
 
-/// What a [`Gate`] is.
+/// The kind of an admission policy ([`Gate`]).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum GateKind {
-    /// It stops calls while they fail.
+    /// A circuit breaker.
     Breaker,
-    /// It limits their rate.
+    /// A rate limiter.
     Limiter,
-    /// Something else.
+    /// Any other policy.
     Other,
 }
 
-/// A call may begin.
+/// An admission granted by a [`Gate`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Pass {
-    /// Whatever the gate wants to be told when the call has ended.
+    /// An opaque value passed back to [`Gate::leave`].
     pub ticket: u64,
-    /// How long the call has to wait before it begins.
+    /// The delay before the call may start.
     pub wait: Duration,
 }
 
-/// What a call finds at a [`Gate`] with a line.
+/// The status of a call at a [`Gate`] with a wait queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Turn {
-    /// It may begin.
+    /// The call is admitted.
     Come(Pass),
-    /// It waits.
+    /// The call is queued.
     Waits {
-        /// By what the gate knows it.
+        /// Identifies the call to [`Gate::look`] and [`Gate::step_out`].
         ticket: u64,
-        /// When it is to look again, even if nobody wakes it; [`Time::MAX`] for never.
+        /// When to poll again without a wake-up; [`Time::MAX`] for no timer.
         look_at: Time,
     },
 }
 
-/// How a call ended, for a gate that it has passed.
+/// The result of an admitted call, as reported to [`Gate::leave`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Ended {
-    /// It did what it should.
+    /// The call succeeded.
     Success,
-    /// It failed, and the callee is to blame.
+    /// The server or network failed.
     Failure,
-    /// The callee [refused it for load](crate::Failure::for_load).
+    /// The server rejected the call for overload ([`Failure::for_load`](crate::Failure::for_load)).
     Overload,
-    /// It took too long, and was cut off.
+    /// The call timed out.
     TimedOut,
-    /// It was cancelled, lost against a hedge, or ended in a way that says nothing about the callee.
+    /// The call was cancelled, lost to a hedge, or had a result that says nothing about server health.
     Abandoned,
-    /// It never began: a later gate refused it, or there was no time left.
+    /// The call did not start: it was rejected by a later stage, expired or was cancelled first.
     NotStarted,
 }
 
-/// Every result counts, but for those that say nothing.
+/// Failures, overload rejections and timeouts count as failed. Abandoned and unstarted calls are not counted.
 impl Gate for Breaker {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         Ok(Pass { ticket: self.enter_epoch(now)?.into(), wait: Duration::ZERO })
     }
 
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
-        // An epoch has 29 bits.
+        // The ticket was widened from this type, so the cast is lossless.
         let epoch = ticket as u32;
         match ended {
             Ended::Success => self.leave_epoch(epoch, began, now, false),
@@ -173,7 +197,8 @@ impl Gate for Breaker {
     }
 }
 
-/// A call takes one permit, and gives it back only if it never began.
+/// Each call takes one permit. A call that does not start is refunded as by
+/// [`Reservation::cancel`](crate::Reservation::cancel).
 impl Gate for RateLimiter {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         let (wait, ticket) = self.take_one(now, Duration::ZERO)?;
@@ -195,10 +220,10 @@ impl Gate for RateLimiter {
     }
 }
 
-/// A gate of a window that slides: what was let through stays in it until that has passed.
+/// Implements `Gate` for a sliding-window limiter.
 macro_rules! sliding_gate {
     ($window:ty) => {
-        /// A call takes one permit, and keeps it also if it never began.
+        /// Each call takes one permit, which is not refunded if the call does not start.
         impl Gate for $window {
             fn enter(&self, now: Time) -> Result<Pass, Rejected> {
                 self.check(now).map(|()| Pass::default())
@@ -220,9 +245,11 @@ macro_rules! sliding_gate {
 sliding_gate!(SlidingCounter);
 sliding_gate!(SlidingLog);
 
-/// A call takes a permit of the partition whose number its [tenant](Caller::tenant) is, or the last, if there is one now,
-/// and gives it back when it has ended. The future of a streamed response ends with its head: where the body counts too,
-/// take an owned permit inside instead. A [`BulkheadLine`](crate::BulkheadLine) lets calls wait for one.
+/// Each call holds a permit in partition [`Caller::tenant`], or in the last if that is out of range.
+/// [`BulkheadLine`](crate::BulkheadLine) adds waiting.
+///
+/// The permit is released when the call's future completes. To cover a streamed body, acquire an owned permit inside
+/// the operation instead.
 impl Gate for Bulkhead {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -235,7 +262,7 @@ impl Gate for Bulkhead {
     }
 
     fn leave(&self, ticket: u64, _began: Time, _now: Time, _ended: Ended) {
-        // It was the number of a partition when it was given.
+        // The ticket was widened from this type, so the cast is lossless.
         self.give_back(ticket as usize);
     }
 
@@ -244,7 +271,7 @@ impl Gate for Bulkhead {
     }
 }
 
-/// A call takes one permit of its [tenant](Caller::tenant), and keeps it also if it never began.
+/// Each call takes one permit for [`Caller::tenant`], which is not refunded if the call does not start.
 impl Gate for KeyedLimiter {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -265,8 +292,7 @@ impl Gate for KeyedLimiter {
     }
 }
 
-/// Lets in by the call's [level](Caller::level). How long calls queue behind it is for the server to
-/// [tell](Dagor::queued).
+/// Admits by [`Caller::level`]. The server must still report queueing delay with [`Dagor::queued`].
 impl Gate for Dagor {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -279,8 +305,8 @@ impl Gate for Dagor {
     fn leave(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) {}
 }
 
-/// Successes are samples; what was cut off, or refused for load, is a drop; other failures, which may be much quicker than
-/// what they fail to do, are neither.
+/// Successes are latency samples. Timeouts and overload rejections are drops. Other failures are ignored, because fast
+/// errors would distort latency.
 impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -292,7 +318,7 @@ impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
     }
 
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
-        // It was 32 bits wide when it was given.
+        // The ticket was widened from this type, so the cast is lossless.
         let sample = |dropped| LimitSample { began, now, in_flight: ticket as u32, dropped };
         self.end(match ended {
             Ended::Success => Some(sample(false)),
@@ -306,7 +332,12 @@ impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
     }
 }
 
-/// A limiter that holds calls back, up to a patience, instead of refusing them.
+/// A rate-limiting stage that delays calls instead of rejecting them, for [`Stages::paced`](crate::Stages::paced).
+///
+/// A call cancelled while later calls wait still uses its time slot. If callers give up sooner than `patience`,
+/// sustained overload can reduce throughput to almost zero. Keep `patience` below their timeout, or use
+/// [`SharedThrottle`](crate::SharedThrottle).
+#[doc(alias("pacing", "traffic shaping"))]
 #[derive(Clone, Debug)]
 pub struct PacedLimiter {
     limiter: Arc<RateLimiter>,
@@ -314,8 +345,9 @@ pub struct PacedLimiter {
 }
 
 impl PacedLimiter {
-    /// Calls wait for up to `patience`, at most a day. From now on the limiter allows
-    /// [reservations](RateLimiter::with_reservations) for as long, if it didn't.
+    /// Creates a stage that delays calls by up to `patience`, capped at 1 day, and rejects the rest.
+    ///
+    /// This raises the limiter's [`RateLimiter::with_reservations`] setting to `patience` if needed.
     pub fn new(limiter: Arc<RateLimiter>, patience: Duration) -> Self {
         limiter.allow_reservations(patience);
         Self { limiter, patience }

@@ -9,24 +9,24 @@ use super::plan::{GATES_MAX, Level};
 use super::{Ended, gate::Pass, gate::Turn};
 use crate::{Caller, Rejected, RejectedBy};
 
-/// A call, an attempt, or one of those that race, in its level. It is kept small, since calls are moved before they are polled.
+/// Progress through one level's gates. It is kept small because futures are moved before polling.
 pub(super) struct Passage {
-    /// Of the gates that were passed, and of the one in whose line it waits.
+    /// Tickets of the gates passed, and of the one being waited on.
     tickets: [u64; GATES_MAX],
-    /// When the last of the gates that hold it back lets it go on.
+    /// When the delays imposed by gates end.
     free_at: Time,
-    /// When it came to the gates, and when it was let go on: what callees take is measured from there.
+    /// Arrival at this level. Server latency is measured from `began` instead.
     entered: Time,
     pub(super) began: Time,
-    /// When it is cut off.
+    /// The effective deadline.
     pub(super) end: Time,
     passed: u8,
-    /// How many gates there are up to the last that holds it back; zero if none does.
+    /// One-based index of the last gate that delayed the call; zero if none did.
     held_by: u8,
     is_in_line: bool,
-    /// Whether it may wait in lines: hedges don't.
+    /// Whether it may queue. Hedges may not.
     may_wait: bool,
-    /// Whether it is a limit of its own level that cuts it off.
+    /// Whether `end` comes from this level's own timeout.
     pub(super) has_own_end: bool,
 }
 
@@ -37,7 +37,7 @@ pub(super) type Refusal = (&'static str, Rejected);
 pub(super) enum Progress {
     /// It has passed all gates, and goes on when the last of them [lets it](Passage::free_at).
     Through,
-    /// It waits for its turn, and looks again at that time at the latest.
+    /// Queued; poll again by this time.
     InLine(Time),
 }
 
@@ -136,7 +136,7 @@ impl Passage {
         self.is_in_line
     }
 
-    /// Looks whether its turn has come, and goes on if so.
+    /// Polls the wait queue and continues if admitted.
     pub(super) fn look(
         &mut self,
         level: &Level,
@@ -178,13 +178,12 @@ impl Passage {
         }
     }
 
-    /// Until when it waits in the line of the next gate.
+    /// The deadline for waiting at the next gate.
     fn line_end(&self, level: &Level, outer_end: Time) -> Time {
         level.line_end(self.gate(), self.held_by.into(), self.entered, self.free_at).min(outer_end)
     }
 
-    /// It goes on, after whatever it has waited for here or further inside. What it waited for is no time of the callee's;
-    /// but limits outside of the gate that held it back count it.
+    /// Resumes after a wait. The wait is not server latency, but counts towards timeouts outside the delaying gate.
     pub(super) fn go_on(&mut self, level: &Level, now: Time, outer_end: Time) {
         self.began = now;
         self.set_end(level, if self.held_by == 0 { self.entered } else { now }, outer_end);
@@ -196,7 +195,7 @@ impl Passage {
         self.end = own.min(outer_end);
     }
 
-    /// Leaves the line that it waits in, and what was passed, the last first.
+    /// Leaves the wait queue, then releases the gates in reverse order.
     #[inline]
     pub(super) fn leave(&mut self, level: &Level, now: Time, ended: Ended) {
         if self.passed > 0 || self.is_in_line {
@@ -217,7 +216,7 @@ impl Passage {
         self.entered
     }
 
-    /// When it may go on, if it has to wait for that.
+    /// When the delays imposed by gates end.
     pub(super) fn free_at(&self) -> Time {
         self.free_at
     }

@@ -9,16 +9,16 @@ use super::gate::{Gate, GateKind};
 use super::stages::{Limit, Stage, StageError, StageWarning, Stages};
 use crate::{Budget, HedgePolicy, Observer, RetryPolicy};
 
-/// What a call works with.
+/// An immutable, validated form of the stages.
 pub(super) struct Plan {
     pub(super) levels: [Level; 3],
     pub(super) retry: Option<Arc<RetryPolicy>>,
     pub(super) hedge: Option<Arc<HedgePolicy>>,
-    /// Where a call deposits, each once.
+    /// The distinct budgets that a call credits.
     pub(super) budgets: Vec<Budget>,
     /// Whether any stage measures how long calls take.
     pub(super) measures: bool,
-    /// Those that don't, but can be told to while they are used.
+    /// Breakers that may start measuring latency after reconfiguration.
     breakers: Vec<Arc<dyn Gate>>,
     /// Whether any stage needs to know when a call has ended, even if it went well.
     pub(super) dates: bool,
@@ -31,15 +31,15 @@ pub(super) struct Plan {
 pub(super) const CALL: usize = 0;
 /// Each attempt, with its hedges.
 pub(super) const ATTEMPT: usize = 1;
-/// Each of the calls that race.
+/// Each concurrent request: the original or a hedge.
 pub(super) const RACER: usize = 2;
 
 /// The stages that are applied equally often.
 #[derive(Default)]
 pub(super) struct Level {
-    /// Each with its name, and whether calls wait there for their turn.
+    /// Name, gate, and whether it has a wait queue.
     pub(super) gates: Vec<(&'static str, Arc<dyn Gate>, bool)>,
-    /// Each with how many of the gates stand outside of it.
+    /// Timeouts, each with the number of gates outside it.
     pub(super) limits: Vec<(usize, Limit)>,
     /// The shortest of them, in nanoseconds, if all are fixed.
     shortest: Option<u64>,
@@ -112,7 +112,7 @@ impl Plan {
         self.measures || self.breakers.iter().any(|breaker| breaker.measures_time())
     }
 
-    /// Tells the observer what is doubtful.
+    /// Reports the warnings to the observer.
     pub(super) fn warn(&self, name: &str) {
         if let Some(observer) = &self.observer {
             self.warnings.iter().for_each(|warning| observer.warn(name, *warning));
@@ -141,8 +141,7 @@ impl Level {
         self.gates.is_empty() && self.limits.is_empty()
     }
 
-    /// When what entered and went on at these moments is cut off: limits outside of the gate that held it back count from
-    /// when it entered.
+    /// The level's deadline. Timeouts outside the delaying gate run from `entered`, the others from `went_on`.
     #[inline]
     pub(super) fn end(&self, held_by: usize, entered: Time, went_on: Time) -> Time {
         match self.shortest {
@@ -157,15 +156,14 @@ impl Level {
         ends.min().unwrap_or(Time::MAX)
     }
 
-    /// Until when what entered, and was let go on, at these moments may wait in the line of a gate: limits inside of that
-    /// don't run yet.
+    /// The deadline for waiting at `gate`. Timeouts inside it have not started yet.
     pub(super) fn line_end(&self, gate: usize, held_by: usize, entered: Time, went_on: Time) -> Time {
         let from = |outside| if outside < held_by { entered } else { went_on };
         let outside = self.limits.iter().filter(|(outside, _)| *outside <= gate);
         outside.map(|(outside, limit)| limit.end(from(*outside))).min().unwrap_or(Time::MAX)
     }
 
-    /// What takes part in this level was answered after so long.
+    /// Records a latency in this level's adaptive timeouts.
     pub(super) fn record(&self, now: Time, took: Duration) {
         for (_, limit) in &self.limits {
             if let Limit::Adaptive(timeout) = limit {
@@ -174,7 +172,7 @@ impl Level {
         }
     }
 
-    /// It was cut off by a limit of this level, after so long.
+    /// Records an expiry in this level's adaptive timeouts.
     pub(super) fn record_cut(&self, now: Time, waited: Duration) {
         for (_, limit) in &self.limits {
             if let Limit::Adaptive(timeout) = limit {
@@ -185,7 +183,7 @@ impl Level {
 }
 
 impl Limit {
-    /// When what began at `from` is cut off.
+    /// The deadline for a start at `from`.
     fn end(&self, from: Time) -> Time {
         match self {
             Self::Fixed(timeout) => from + *timeout,
@@ -193,7 +191,7 @@ impl Limit {
         }
     }
 
-    /// The longest that it lets pass, and the shortest that it may come to.
+    /// The maximum and minimum timeout.
     fn bounds(&self) -> (Duration, Duration) {
         match self {
             Self::Fixed(timeout) => (*timeout, *timeout),
@@ -205,7 +203,7 @@ impl Limit {
 fn check(stages: &Stages) -> Result<(), StageError> {
     let (mut retry, mut hedge) = (None, None);
     let mut outer: Option<Duration> = None;
-    // The places of the gates that were passed, to find one that comes twice.
+    // Policy addresses, to detect duplicates.
     let mut gates: Vec<*const ()> = Vec::new();
     for stage in &stages.stages {
         match stage {

@@ -10,7 +10,7 @@ use super::Pipeline;
 use super::flow::Flow;
 use crate::Timer;
 
-/// Waits until `at`; for nothing, if it is so late.
+/// Arms the timer for `at`, or clears it if that time has passed.
 #[inline]
 pub(super) fn set_sleep<P, C>(
     sleep: &mut Pin<&mut Option<C::Sleep>>,
@@ -33,7 +33,7 @@ pub(super) fn set_sleep<P, C>(
     }
 }
 
-/// Whether it is so late. If not, it is woken then.
+/// Returns whether `wake_at` has passed; otherwise schedules a wake-up.
 pub(super) fn wakes_at<P, C>(
     sleep: &mut Pin<&mut Option<C::Sleep>>,
     until: &mut Time,
@@ -56,7 +56,7 @@ where
     is_over(sleep, wake_at, flow, cx)
 }
 
-/// Whether the wait is over; then it is gone.
+/// Polls the timer and clears it once it fires.
 #[inline]
 pub(super) fn is_over<P, C>(
     sleep: &mut Pin<&mut Option<C::Sleep>>,

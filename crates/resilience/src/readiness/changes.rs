@@ -6,24 +6,23 @@ use quorate_core::NodeId;
 use super::Readiness;
 use crate::{HealthView, Rate};
 
-/// What a load balancer is told of an endpoint.
+/// An update to a load balancer's endpoint set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum EndpointChange {
-    /// It may be used from now on, for this much of its usual share: one that has just come, or come back, starts slowly.
+    /// Add the endpoint, at this fraction of its normal weight. The fraction is low during slow start.
     Insert(NodeId, Rate),
-    /// It gets this much of its usual share from now on.
+    /// Change the endpoint's weight to this fraction.
     Weight(NodeId, Rate),
-    /// It must not be used any more.
+    /// Stop using the endpoint.
     Remove(NodeId),
 }
 
-/// The endpoints that come and go as views change, one after the other: what tower's `Discover` and other load balancers
-/// take.
+/// Converts health snapshots into incremental updates for a load balancer.
 ///
-/// With the feature `stream` it is a `Stream` of these changes, of which a `map` makes a `Discover`. Tower knows no weights, but
-/// calls whoever has the least `Load`: let that be the calls under way, over the weight, and insert a service anew when its
-/// weight changes.
+/// With the `stream` feature it is a `Stream`, which can be mapped to tower's `Discover`. Tower balances by `Load` and
+/// has no weights. Report in-flight calls divided by weight as the load, and reinsert a service when its weight
+/// changes. In outline:
 ///
 /// ```text
 /// let discover = changes.map(|change| Ok::<_, Infallible>(match change {
@@ -35,7 +34,8 @@ pub enum EndpointChange {
 /// let service = tower::balance::p2c::Balance::new(discover);
 /// ```
 ///
-/// Where views change faster than changes are taken, what came and went meanwhile is left out.
+/// A slow consumer skips intermediate snapshots.
+#[doc(alias("Discover"))]
 #[derive(Debug)]
 pub struct EndpointChanges {
     views: Readiness<HealthView>,
@@ -45,7 +45,7 @@ pub struct EndpointChanges {
 }
 
 impl EndpointChanges {
-    /// Begins with the endpoints that are usable now, as inserts.
+    /// Creates a sequence that starts with an insert for each usable endpoint.
     pub fn new(views: Readiness<HealthView>) -> Self {
         let first = views.current();
         let mut changes = Self { views, used: BTreeMap::new(), changes: VecDeque::new() };
@@ -53,7 +53,7 @@ impl EndpointChanges {
         changes
     }
 
-    /// The next change, once there is one; `None` when the publisher is gone and all was told.
+    /// Polls for the next update. Yields `None` once the publisher is dropped and all updates were delivered.
     pub fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Option<EndpointChange>> {
         loop {
             if let Some(change) = self.changes.pop_front() {
@@ -71,7 +71,7 @@ impl EndpointChanges {
         let usable = view.endpoints.iter().filter(|endpoint| endpoint.is_usable);
         let usable: BTreeMap<NodeId, Rate> =
             usable.map(|endpoint| (endpoint.node, endpoint.weight)).collect();
-        // Those who come first, so that there is always somebody to be used.
+        // Insert before removing, so that the balancer is not briefly empty.
         for (node, weight) in &usable {
             match self.used.get(node) {
                 None => self.changes.push_back(EndpointChange::Insert(*node, *weight)),

@@ -1,13 +1,14 @@
-//! What a callee says about when to come back.
+//! Parsing of the `Retry-After` header.
 
 use std::time::Duration;
 
 use super::Hint;
 
 impl Hint {
-    /// The value of a `Retry-After` header (RFC 9110, section 10.2.3): seconds, or a date in any of the three forms that
-    /// section 5.6.7 asks for. `wall_clock` is the time since the Unix epoch; a date that has passed means now. `None`
-    /// if it is none of these.
+    /// Parses a `Retry-After` value (RFC 9110, section 10.2.3). Returns `None` if it is malformed.
+    ///
+    /// It accepts seconds and the three date formats of section 5.6.7. `wall_clock` is the time since the Unix epoch. A
+    /// past date gives a zero delay.
     ///
     /// ```
     /// use std::time::Duration;
@@ -21,7 +22,7 @@ impl Hint {
     pub fn from_retry_after(value: &str, wall_clock: Duration) -> Option<Self> {
         let value = value.trim_matches([' ', '\t']);
         if !value.is_empty() && value.bytes().all(|digit| digit.is_ascii_digit()) {
-            // More seconds than fit are more than anybody waits.
+            // Saturate on overflow.
             return Some(Self::After(Duration::from_secs(value.parse().unwrap_or(u64::MAX))));
         }
         let date = Duration::from_secs(unix_seconds(value, wall_clock.as_secs())?);

@@ -2,14 +2,15 @@ use std::time::Duration;
 
 use quorate_core::Outcome;
 
-/// How an attempt failed, as far as retrying cares.
+/// A classified failure: its outcome, whether it is transient, and any retry hint. See
+/// [`Call::judged`](crate::Call::judged) for an example.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
     outcome: Outcome,
     cause: Cause,
     is_timeout: bool,
     is_for_load: bool,
-    /// The hint, and how long it names: a third smaller than with an `Option<Hint>`, because errors carry it.
+    /// The hint, split from its duration to keep errors a third smaller than with `Option<Hint>`.
     told: Told,
     pause: Duration,
 }
@@ -24,29 +25,31 @@ enum Told {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cause {
-    /// It may go better the next time.
+    /// A retry may succeed.
     Transient,
-    /// It will go the same way again.
+    /// A retry would fail the same way.
     Permanent,
-    /// A policy of one's own has refused it.
+    /// A local policy rejected the call.
     OwnRejection,
 }
 
-/// What the callee says of retrying.
+/// A server's instruction on when to retry.
+#[doc(alias("Retry-After", "pushback"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Hint {
-    /// Not before so long: `Retry-After` (RFC 9110, section 10.2.3). All who were told the same would come back at once, so
-    /// the pause that there would be without it is added, unless that has no [jitter](crate::RetryConfig::jitter).
+    /// Wait at least this long, as with HTTP `Retry-After`.
+    ///
+    /// If the backoff has jitter, its delay is added when the deadline allows, so that clients do not retry together.
     After(Duration),
-    /// After exactly so long: a pushback, which the callee chooses for each.
+    /// Wait exactly this long, as with gRPC pushback.
     Exactly(Duration),
-    /// Not at all: a negative pushback.
+    /// Do not retry, as with a negative gRPC pushback.
     Stop,
 }
 
 impl Hint {
-    /// Of what two callees said, or one said twice, that which satisfies both.
+    /// Returns the stricter of two hints.
     pub(crate) fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::After(one) | Self::Exactly(one), Self::After(two) | Self::Exactly(two)) => {
@@ -62,7 +65,7 @@ impl Hint {
 }
 
 impl Failure {
-    /// A failure that may go better the next time.
+    /// Creates a transient failure, which a retry may fix.
     pub const fn new(outcome: Outcome) -> Self {
         Self::by(Cause::Transient, outcome)
     }
@@ -72,12 +75,15 @@ impl Failure {
         Self { outcome, cause, is_timeout: false, is_for_load: false, told, pause }
     }
 
-    /// A failure that will be the same the next time: a wrong argument, a missing right.
+    /// Creates a server failure that a retry cannot fix.
+    ///
+    /// Circuit breakers still count it. For client errors, such as an invalid argument or a missing permission, use
+    /// [`Verdict::Neither`](crate::Verdict::Neither).
     pub const fn permanent(outcome: Outcome) -> Self {
         Self::by(Cause::Permanent, outcome)
     }
 
-    /// A refusal by a policy of one's own, before anything was sent.
+    /// Creates a failure for a rejection by a local policy, before anything was sent.
     pub const fn own_rejection(rejected: &crate::Rejected) -> Self {
         let failure = Self::by(Cause::OwnRejection, Outcome::NotDone);
         match rejected.retry_after {
@@ -86,18 +92,19 @@ impl Failure {
         }
     }
 
-    /// No answer came in time, so that nothing is known of its effect. Some budgets charge more for trying that again.
+    /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::TokenBudget) charges `timeout_cost` to
+    /// retry it.
     pub const fn timeout() -> Self {
         Self::new(Outcome::Unknown).for_want_of_time()
     }
 
-    /// The same, and what was called had no more time: budgets charge for it as for a [timeout](Self::timeout).
+    /// Marks the failure as a timeout.
     pub(crate) const fn for_want_of_time(mut self) -> Self {
         self.is_timeout = true;
         self
     }
 
-    /// What is known of its effect.
+    /// Returns whether the attempt took effect.
     pub const fn outcome(&self) -> Outcome {
         self.outcome
     }
@@ -106,27 +113,28 @@ impl Failure {
         self.cause
     }
 
-    /// Whether no answer came in time.
+    /// Returns whether this is a timeout.
     pub const fn is_timeout(&self) -> bool {
         self.is_timeout
     }
 
-    /// The same, and it is a refusal because there is too much: the callee is busy, or this caller asks too fast (HTTP's 429
-    /// and 503, gRPC's `RESOURCE_EXHAUSTED`). Adaptive limits take it for a drop, a [`CubicLimiter`](crate::CubicLimiter) for a
-    /// sign to slow down, and some budgets charge other prices for trying it again.
+    /// Marks the failure as an overload rejection, such as HTTP 429 or 503, or gRPC `RESOURCE_EXHAUSTED`.
+    ///
+    /// An [`AdaptiveLimiter`](crate::AdaptiveLimiter) counts it as a drop, a [`CubicLimiter`](crate::CubicLimiter)
+    /// slows down, and a [`TokenBudget`](crate::TokenBudget) charges `load_cost`.
+    #[doc(alias("overloaded"))]
     #[must_use]
     pub const fn for_load(mut self) -> Self {
         self.is_for_load = true;
         self
     }
 
-    /// Whether the callee refused it because there is too much.
+    /// Returns whether this is an overload rejection by the server.
     pub const fn is_for_load(&self) -> bool {
         self.is_for_load
     }
 
-    /// Whether it takes a token in gRPC's throttle (proposal A6): what could be tried again, and what the callee asks not
-    /// to try again.
+    /// Whether it costs a token under gRPC proposal A6: retryable failures and do-not-retry pushback do.
     pub(crate) const fn is_to_be_throttled(&self) -> bool {
         match self.cause {
             Cause::Transient => !matches!(self.outcome, Outcome::Done),
@@ -135,7 +143,7 @@ impl Failure {
         }
     }
 
-    /// The same of a whole call, which an earlier attempt may have done: that is more than a refusal of one's own.
+    /// Adjusts the failure for a call whose earlier attempt may have taken effect.
     pub(crate) const fn of_call_maybe_done(mut self) -> Self {
         if matches!(self.outcome, Outcome::NotDone) {
             self.outcome = Outcome::Unknown;
@@ -146,7 +154,7 @@ impl Failure {
         self
     }
 
-    /// What the callee said of retrying.
+    /// Returns the retry hint, if any.
     pub const fn hint(&self) -> Option<Hint> {
         match self.told {
             Told::Nothing => None,
@@ -156,12 +164,12 @@ impl Failure {
         }
     }
 
-    /// Whether a policy of one's own has refused the call. That says nothing about the callee.
+    /// Returns whether a local policy rejected the call.
     pub const fn is_own_rejection(&self) -> bool {
         matches!(self.cause, Cause::OwnRejection)
     }
 
-    /// The same with what the callee said.
+    /// Attaches the server's retry hint.
     #[must_use]
     pub const fn with_hint(mut self, hint: Hint) -> Self {
         (self.told, self.pause) = match hint {
@@ -172,7 +180,7 @@ impl Failure {
         self
     }
 
-    /// A pushback in milliseconds, as gRPC's `grpc-retry-pushback-ms` has it: negative says to stop.
+    /// Attaches a `grpc-retry-pushback-ms` value as the hint. A negative value means "do not retry".
     #[must_use]
     pub const fn with_pushback_millis(self, millis: i64) -> Self {
         self.with_hint(if millis < 0 {

@@ -5,24 +5,24 @@ use quorate_core::{Backoff, Rng};
 use super::{RetryConfig, SmoothBackoff, spread_pause};
 use crate::Rate;
 
-/// How the pauses between attempts grow, from [`first_pause`](RetryConfig::first_pause) up to
-/// [`longest_pause`](RetryConfig::longest_pause), which none exceeds.
+/// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap, [`RetryConfig::longest_pause`].
+#[doc(alias("backoff strategy"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum Pauses {
-    /// Each is twice the one before, with the configuration's [jitter](RetryConfig::jitter).
+    /// Exponential backoff with factor 2 and [`RetryConfig::jitter`].
     #[default]
     Doubling,
-    /// All are alike, but for this share of them either way.
+    /// A constant delay, varied randomly by up to this fraction in either direction.
     Constant(Rate),
-    /// Each is longer by the first, but for this share of it either way.
+    /// A delay that grows by `first_pause` each time, varied randomly by up to this fraction in either direction.
     Linear(Rate),
-    /// As [`SmoothBackoff`] has them, with the first pause as the median of the first.
+    /// [`SmoothBackoff`], with `first_pause` as the median first delay.
     Smooth,
 }
 
 impl Pauses {
-    /// Whether two calls pause differently.
+    /// Whether delays have jitter.
     pub(super) fn are_by_chance(self, config: &RetryConfig) -> bool {
         match self {
             Self::Doubling => config.jitter != quorate_core::Jitter::None,

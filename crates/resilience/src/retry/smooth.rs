@@ -4,17 +4,14 @@ use quorate_core::Rng;
 
 use crate::Rate;
 
-/// Pauses that grow and are spread evenly, without the clusters that jitter around doubling steps makes: Polly's
-/// "decorrelated jitter V2" (Robertson, after Crowe and others, 2019).
+/// Exponential backoff with Polly's "decorrelated jitter V2", which avoids clusters of retries at each doubling.
 ///
-/// The pause is how far a smooth curve of about doubling height goes from one random point to the next. The median of the
-/// first is about the `median` that is given; a pause may be zero, and none is above `longest`. Its arithmetic is that of
-/// `libm`, the same on every machine.
+/// Each delay is the rise of a smooth exponential curve between two random points. Delays range from zero to `longest`.
+/// The arithmetic uses `libm`, so results match across platforms.
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_core::Rng;
-/// use quorate_resilience::SmoothBackoff;
+/// use quorate_resilience::{Rng, SmoothBackoff};
 ///
 /// let longest = Duration::from_secs(10);
 /// let mut backoff = SmoothBackoff::new(Duration::from_millis(100), longest, Rng::from_seed(7));
@@ -35,19 +32,19 @@ const SCALE: f64 = 1.0 / 1.4;
 const ATTEMPTS_MAX: u32 = 1_000;
 
 impl SmoothBackoff {
-    /// Pauses around `median` at first, up to `longest`.
+    /// Creates a backoff whose first delay has a median of about `median`. Delays are capped at `longest`.
     pub fn new(median: Duration, longest: Duration, rng: Rng) -> Self {
         Self { median: median.as_secs_f64(), longest, attempt: 0, before: 0.0, rng }
     }
 
-    /// How long to wait before the next attempt.
+    /// Returns the delay before the next attempt and advances the backoff.
     pub fn next_pause(&mut self) -> Duration {
         // 53 bits are what a float holds.
         let share = (self.rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         self.next_at(share)
     }
 
-    /// The next pause for a chance that is given, from 0 to 1: for tests. What is outside counts as the nearer end.
+    /// Like [`next_pause`](Self::next_pause), but uses `share`, clamped to between 0 and 1, as the random value.
     pub fn next_at(&mut self, share: f64) -> Duration {
         let share = if share > 0.0 { share.min(1.0) } else { 0.0 };
         let at = f64::from(self.attempt) + share;
@@ -62,8 +59,9 @@ impl SmoothBackoff {
     }
 }
 
-/// A pause that is shorter or longer by up to `spread` of itself, for a chance of [`u64::MAX`]: the jitter for constant
-/// and linear pauses. It is cut to `longest`, after the jitter.
+/// Adds jitter of up to `spread` in either direction to `pause`, then caps the result at `longest`.
+///
+/// `share` is the random value: 0 gives the shortest delay and [`u64::MAX`] the longest.
 pub fn spread_pause(pause: Duration, spread: Rate, longest: Duration, share: u64) -> Duration {
     // Up to 292 years, so that twice as much times the share is no more than the type holds.
     let whole = pause.as_nanos().min(u128::from(u64::MAX / 2));

@@ -9,16 +9,16 @@ use crate::sync::{Mutex, hold};
 use crate::turns::Turns;
 use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, RejectedBy, Turn};
 
-/// Lets so many calls run at once, and the others wait in a [`ShedQueue`]: a stage of [pipelines](crate::Stages::shedding)
-/// that protect a server.
+/// Load shedding for a server: a concurrency limit with a [`ShedQueue`] as its wait queue, for
+/// [`Stages::shedding`](crate::Stages::shedding).
 ///
-/// Calls wait by their [priority](Caller::priority), and learn it when they are shed. How long a call takes, and so what
-/// can't be done by its deadline any more, it learns from those that end well: the median of the last half minute. While
-/// nothing runs, it goes by the last call if that was quicker, and tries one anyhow after as long as the median: a server that
-/// has recovered is soon found out.
+/// Calls queue by [`Caller::priority`] and get a rejection if they are shed. The expected service time is the median
+/// latency of successes over the last 30 to 60 s. To detect recovery while idle, it uses the last call's latency if
+/// that is lower, and admits a trial call after one median of idle time.
 ///
 /// ```
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
 /// use std::time::Duration;
 /// use quorate_resilience::{ManualClock, Pipeline, ShedLine, ShedQueueConfig, Stages};
@@ -34,7 +34,8 @@ use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, Re
 ///
 /// # Cost
 ///
-/// A short lock for whoever comes, goes or looks, and 16 KiB.
+/// 16 KiB plus the queue. Entering, polling and leaving each take a short lock.
+#[doc(alias("load shedding", "load_shedding", "LoadShed"))]
 pub struct ShedLine {
     shared: Mutex<Shared>,
     service_time: Quantile,
@@ -42,7 +43,7 @@ pub struct ShedLine {
 
 struct Shared {
     queue: ShedQueue<u32>,
-    /// What calls take, and what the last one took.
+    /// The median latency; `last_took` is the latest.
     service_time: Duration,
     last_took: Duration,
     /// When the last call ended.
@@ -53,11 +54,11 @@ struct Shared {
 }
 
 impl ShedLine {
-    /// At most `at_once` calls run, 1 at least.
+    /// Creates a stage that runs up to `at_once` calls concurrently, at least 1.
     ///
     /// # Errors
     ///
-    /// If it is zero, or the configuration has a field out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, ConfigError> {
         ConfigError::first([("at_once", "at least 1", at_once > 0)])?;
         let (queue, turns) = (ShedQueue::new(config)?, Turns::default());
@@ -67,27 +68,27 @@ impl ShedLine {
         Ok(Self { shared: Mutex::new(shared), service_time })
     }
 
-    /// Lets more, or fewer, run at once, 1 at least. Fewer stops none that runs.
+    /// Sets the concurrency limit, at least 1. Running calls are not cancelled.
     pub fn resize(&self, now: Time, at_once: u32) {
         self.change(now, |shared| shared.at_once = at_once.max(1));
     }
 
-    /// How many calls run.
+    /// Returns the number of calls in flight.
     pub fn running(&self) -> u32 {
         hold(&self.shared).running
     }
 
-    /// How many wait.
+    /// Returns the number of queued calls.
     pub fn queued(&self) -> usize {
         hold(&self.shared).queue.len()
     }
 
-    /// Whether so many have waited so long that the newest come first.
+    /// Returns whether the queue is overloaded and serving in LIFO order.
     pub fn is_overloaded(&self) -> bool {
         hold(&self.shared).queue.is_overloaded()
     }
 
-    /// Changes something, and lets those run who may then.
+    /// Applies a change, then admits waiters.
     fn change<R>(&self, now: Time, change: impl FnOnce(&mut Shared) -> R) -> R {
         let service_time = self.service_time.get(now).unwrap_or_default();
         let (result, mut woken) = {
@@ -104,14 +105,14 @@ impl ShedLine {
         result
     }
 
-    /// What there is for a place: an answer, and then it is its no more, or when to look again.
+    /// Polls a queue slot. A final result frees the slot.
     fn look_from(&self, at: u32, now: Time, waker: Option<Waker>) -> Result<Turn, Rejected> {
         let (answer, old) = {
             let mut shared = hold(&self.shared);
             let entry = shared.turns.entry(at);
             match shared.turns.answer(at) {
                 Some(answer) => (answer.map(|()| Turn::Come(Pass::default())), shared.turns.end(at)),
-                // Nobody is told that it is too late while none that run end.
+                // The queue is popped only when capacity frees up, so waiters check their own expiry.
                 None if shared.queue.is_too_late(now, entry) => {
                     shared.queue.take_out(entry);
                     (Err(Rejected::new(RejectedBy::TooLate, None)), shared.turns.end(at))
@@ -128,7 +129,7 @@ impl ShedLine {
 }
 
 impl Shared {
-    /// Tells the queue how long the next call will take. If nothing runs, nobody else would find out that it is less now.
+    /// Sets the expected service time. It is lowered while idle, because only a new call can show recovery.
     fn expect(&mut self, now: Time) {
         self.queue.set_service_time(if self.running > 0 {
             self.service_time
@@ -139,7 +140,7 @@ impl Shared {
         });
     }
 
-    /// Lets those run who may, up to the first who is to be woken for it, with nothing held; then there may be more.
+    /// Admits waiters until one needs waking. Wake it outside the lock, then call again.
     fn serve(&mut self, now: Time) -> Option<Waker> {
         loop {
             self.expect(now);
@@ -191,7 +192,7 @@ impl Gate for ShedLine {
     }
 
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
-        // Cloned with nothing held, since a waker runs others' code.
+        // Clone and drop wakers outside the lock, because they run user code.
         self.look_from(ticket as u32, now, Some(context.waker().clone()))
     }
 

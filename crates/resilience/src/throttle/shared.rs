@@ -16,11 +16,13 @@ use crate::{
     Timer, Turn,
 };
 
-/// A [`Throttle`] that is shared by tasks, and waits for them: each asks to be [admitted](Self::admit) for a tenant, and is
-/// when its turn comes, or learns at its deadline that it is too late.
+/// An async, thread-safe [`Throttle`]: tasks wait for rate-limit permits in a queue that is fair between tenants.
+///
+/// Await [`admit`](Self::admit), or use [`Stages::throttle`](crate::Stages::throttle) in a pipeline.
 ///
 /// ```
-/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
 /// use quorate_resilience::{Deadline, FairQueueConfig, ManualClock, Quota, SharedThrottle};
 ///
@@ -35,15 +37,13 @@ use crate::{
 ///
 /// # Guarantees
 ///
-/// Those of [`Throttle`], and that nobody waits past a deadline. No task of its own runs: of those who wait, one sleeps until
-/// the next may go, and passes that on when it goes itself. The others look once a second, so that a future that nobody polls
-/// keeps them for no longer.
-///
-/// In a [pipeline](crate::Stages::throttle), it is a stage in which calls wait for their turn.
+/// Those of [`Throttle`], with deadlines enforced by timers. There is no background task: one waiter sleeps until the
+/// next release or expiry and then hands that role on. The others check once per second, so a future that is no longer
+/// polled delays them by at most that long.
 ///
 /// # Cost
 ///
-/// A short lock for whoever comes, goes or wakes, and a timer each.
+/// One timer per waiter. Entering, polling and leaving each take a short lock.
 pub struct SharedThrottle<C> {
     clock: C,
     shared: Mutex<Shared>,
@@ -52,47 +52,49 @@ pub struct SharedThrottle<C> {
 struct Shared {
     throttle: Throttle<u32>,
     turns: Turns,
-    /// Who sleeps until the next may go, and until when.
+    /// The waiter that holds the release timer, which fires at `armed`.
     driver: Option<u32>,
     armed: Time,
 }
 
-/// What there is for somebody who waits.
+/// The result of polling a waiter.
 enum Looked {
     Answer(Result<(), Rejected>),
-    /// Nothing yet. They are to look again then.
+    /// Pending; poll again at this time.
     Until(Time),
 }
 
 impl<C: Timer> SharedThrottle<C> {
-    /// A throttle with its whole burst, and nobody waiting.
+    /// Creates an empty throttle with its full burst available.
     ///
     /// # Errors
     ///
-    /// If a bound is out of its range.
+    /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(clock: C, quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
         let throttle = Throttle::new(quota, bounds)?;
         let shared = Shared { throttle, turns: Turns::default(), driver: None, armed: Time::MAX };
         Ok(Self { clock, shared: Mutex::new(shared) })
     }
 
-    /// Waits until a call of a tenant, of a cost of so many permits, may go.
+    /// Waits until `tenant` is granted `cost` permits.
     ///
-    /// The future resolves to [`RejectedBy::TooLate`] once the deadline has passed, and at once to what
-    /// [`Throttle::push`] refuses.
+    /// # Errors
+    ///
+    /// The future fails with [`RejectedBy::TooLate`] at the deadline, or immediately with an error of
+    /// [`Throttle::push`].
     ///
     /// # Cancel safety
     ///
-    /// Dropping it leaves the queue, without a trace if its turn hasn't come; else what it was let go with is used up.
+    /// Dropping the future leaves the queue at no cost. Permits already granted to it are not refunded.
     pub fn admit(self: &Arc<Self>, tenant: u64, cost: u32, deadline: Deadline) -> Admit<C> {
         self.admit_weighted((tenant, 1), cost, deadline)
     }
 
-    /// The same for a tenant of a weight.
+    /// Like [`admit`](Self::admit), for a `(tenant, weight)` pair.
     ///
     /// # Cancel safety
     ///
-    /// As [`admit`](Self::admit).
+    /// See [`admit`](Self::admit).
     pub fn admit_weighted(self: &Arc<Self>, tenant: (u64, u32), cost: u32, deadline: Deadline) -> Admit<C> {
         Admit {
             sleep: None,
@@ -104,7 +106,7 @@ impl<C: Timer> SharedThrottle<C> {
         }
     }
 
-    /// Changes the quota, without granting anything at once.
+    /// Changes the quota without refilling the burst.
     pub fn change_quota(&self, quota: Quota) {
         let now = self.clock.now();
         let woken = {
@@ -115,12 +117,12 @@ impl<C: Timer> SharedThrottle<C> {
         woken.into_iter().for_each(Waker::wake);
     }
 
-    /// How many wait.
+    /// Returns the number of queued calls.
     pub fn len(&self) -> usize {
         hold(&self.shared).throttle.len()
     }
 
-    /// Whether nobody waits.
+    /// Returns whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -140,7 +142,7 @@ impl Shared {
         Ok(at)
     }
 
-    /// Lets go what may go now, up to the first who is to be woken for it, with nothing held; then there may be more.
+    /// Admits waiters until one needs waking. Wake it outside the lock, then call again.
     fn release(&mut self, now: Time) -> Option<Waker> {
         loop {
             let woken = match self.throttle.poll(now)? {
@@ -153,12 +155,12 @@ impl Shared {
         }
     }
 
-    /// Whether somebody sleeps until the next may go. Whoever was woken, or never slept, doesn't.
+    /// Whether a sleeping waiter holds the release timer.
     fn is_driven(&self) -> bool {
         self.driver.is_some_and(|driver| self.turns.is_asleep(driver))
     }
 
-    /// Sees to it that somebody who waits looks when it is time to: whoever is to be woken for that.
+    /// Returns the waiter to wake, if one must set or advance the release timer.
     fn wake_driver(&mut self) -> Option<Waker> {
         if !self.is_driven() {
             let first = self.throttle.queue.peek().map(|first| *first.item);
@@ -171,11 +173,11 @@ impl Shared {
     }
 }
 
-/// How often those look by themselves who could rely on another.
+/// Polling interval for waiters that do not hold the release timer.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl<C> SharedThrottle<C> {
-    /// What there is for a place. Whoever tells no waker doesn't look for others.
+    /// Polls a queue slot. A waiter without a waker cannot take the release timer.
     fn look_from(&self, at: u32, now: Time, waker: Option<Waker>) -> Looked {
         let (looked, woken, old) = {
             let mut shared = self.released(now);
@@ -185,7 +187,7 @@ impl<C> SharedThrottle<C> {
                 (None, Some(waker)) => shared.turns.keep(at, waker),
                 (None, None) => None,
             };
-            // One that should have looked by now may not be polled at all.
+            // An overdue timer holder may no longer be polled.
             let is_driven = shared.driver != Some(at) && shared.is_driven() && now <= shared.armed;
             let is_driver = shared.turns.is_asleep(at) && !is_driven;
             let (until, woken) = if answer.is_none() && is_driver {
@@ -202,7 +204,7 @@ impl<C> SharedThrottle<C> {
         looked
     }
 
-    /// What is shared, once all may go that can now.
+    /// Releases all due calls and returns the lock guard.
     fn released(&self, now: Time) -> MutexGuard<'_, Shared> {
         loop {
             let mut shared = hold(&self.shared);
@@ -212,7 +214,7 @@ impl<C> SharedThrottle<C> {
         }
     }
 
-    /// Whoever has that place goes away.
+    /// Cancels a waiter.
     fn vacate(&self, at: u32) {
         let (woken, old) = {
             let mut shared = hold(&self.shared);
@@ -228,8 +230,8 @@ impl<C> SharedThrottle<C> {
     }
 }
 
-/// A call waits for its turn, as one of its [tenant](Caller::tenant), at a weight and a cost of one. The pipeline must have
-/// the throttle's clock. What a call was let go with is used up, also if it never begins.
+/// Each call queues under [`Caller::tenant`] with weight and cost 1. The pipeline must use the throttle's clock. A
+/// granted permit is not refunded if the call does not start.
 impl<C: Timer> Gate for SharedThrottle<C> {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -255,7 +257,7 @@ impl<C: Timer> Gate for SharedThrottle<C> {
     }
 
     fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
-        // It was the number of a place when it was given.
+        // The ticket was widened from this type, so the cast is lossless.
         let at = ticket as u32;
         turn(at, self.look_from(at, now, Some(context.waker().clone())))
     }
@@ -279,11 +281,11 @@ fn turn(at: u32, looked: Looked) -> Result<Turn, Rejected> {
 }
 
 pin_project! {
-    /// Waits for its turn in a [`SharedThrottle`].
+    /// The future returned by [`SharedThrottle::admit`].
     ///
     /// # Cancel safety
     ///
-    /// As [`SharedThrottle::admit`].
+    /// See [`SharedThrottle::admit`].
     #[must_use = "a future does nothing unless it is awaited"]
     pub struct Admit<C: Timer> {
         #[pin]
@@ -321,7 +323,7 @@ impl<C: Timer> Future for Admit<C> {
                     }
                 }
             };
-            // Cloned with nothing held, since a waker runs others' code.
+            // Clone and drop wakers outside the lock, because they run user code.
             let until = match throttle.look_from(at, now, Some(cx.waker().clone())) {
                 Looked::Answer(answer) => {
                     this.place.at = None;

@@ -2,15 +2,15 @@ use quorate_core::Time;
 
 use crate::{CallContext, Caller, Deadline};
 
-/// How a layer learns from a request on whose behalf it is made, and how the service learns what the pipeline says.
+/// Propagates the tenant, priority and deadline between requests and a pipeline.
 ///
-/// `()` does neither. A closure that takes the moment and a request, and returns a [`Caller`] and a [`Deadline`], does the first; a
-/// pair of that and one that takes the [`CallContext`] of an attempt and its request does both.
+/// `()` propagates nothing. A closure with the signature of [`read`](Self::read) only reads. A `(read, write)` pair of
+/// closures does both.
 pub trait RequestContext<Req> {
-    /// On whose behalf the request is made, and until when, by the pipeline's clock, which says `now`.
+    /// Extracts the caller and deadline from a request. `now` is the pipeline's current time.
     fn read(&self, now: Time, request: &Req) -> (Caller, Deadline);
 
-    /// An attempt is about to be made with this request: tells the service its deadline, and whatever else it should know.
+    /// Writes an attempt's context, such as its deadline, into the outgoing request.
     fn write(&self, context: &CallContext, request: &mut Req) {
         let _ = (context, request);
     }

@@ -10,8 +10,7 @@ use super::operation::{ServiceCall, ServiceOperation};
 use super::{PipelineService, RequestContext};
 use crate::{CallError, FallbackCall, Judge, Pipeline, Timer};
 
-/// A [`PipelineLayer`](super::PipelineLayer) with a fallback around it, made by
-/// [`PipelineLayer::with_fallback`](super::PipelineLayer::with_fallback).
+/// A tower layer with a fallback, created by [`PipelineLayer::with_fallback`](crate::PipelineLayer::with_fallback).
 #[derive(Clone)]
 pub struct FallbackLayer<L, F> {
     inner: L,
@@ -38,7 +37,7 @@ impl<L: fmt::Debug, F> fmt::Debug for FallbackLayer<L, F> {
     }
 }
 
-/// A service behind a [`Pipeline`] and a fallback.
+/// The tower service created by [`FallbackLayer`].
 #[derive(Clone)]
 pub struct FallbackService<S, F> {
     inner: S,
@@ -59,7 +58,7 @@ where
     type Error = CallError<S::Error>;
     type Future = ServiceCall<FallbackCall<Arc<Pipeline<C>>, C, ServiceOperation<S, Req, X>, J, F, Fut>>;
 
-    /// Ready when what it wraps is. That it fails to become ready is no call that failed, and not for the fallback.
+    /// Forwards to the inner service. Readiness errors do not trigger the fallback.
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.inner.poll_ready(cx)
     }

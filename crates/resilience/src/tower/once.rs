@@ -10,7 +10,7 @@ use super::operation::{OnceOperation, ServiceCall};
 use super::{PipelineLayer, PipelineService, RequestContext};
 use crate::{Call, CallError, Judge, Pipeline, StageError, Timer};
 
-/// Puts a [`Pipeline`] around services whose requests can be made only once, made by [`PipelineLayer::once`].
+/// A tower layer for non-repeatable requests, created by [`PipelineLayer::once`].
 pub struct OnceLayer<C, J, X>(PipelineLayer<C, J, X>);
 
 impl<C, J, X> OnceLayer<C, J, X> {
@@ -42,7 +42,7 @@ impl<C, J, X> fmt::Debug for OnceLayer<C, J, X> {
     }
 }
 
-/// A service behind a [`Pipeline`], for requests that can be made only once.
+/// The tower service created by [`OnceLayer`].
 pub struct OnceService<S, C, J, X>(PipelineService<S, C, J, X>);
 
 impl<S, C, J, X, Req> Service<Req> for OnceService<S, C, J, X>

@@ -1,4 +1,4 @@
-//! Requests to services, as pipelines make them.
+//! Adapters from tower services to pipeline operations.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tower_service::Service;
 use super::RequestContext;
 use crate::{CallContext, Caller, Deadline, Operation};
 
-/// A request to a service, as often as it is to be made.
+/// An [`Operation`] that sends a repeatable request to a tower service.
 #[derive(Debug)]
 pub struct ServiceOperation<S, Req, X> {
     made_of: Option<(S, Req)>,
@@ -20,12 +20,12 @@ pub struct ServiceOperation<S, Req, X> {
 }
 
 impl<S, Req, X> ServiceOperation<S, Req, X> {
-    /// To be made with a service that is ready.
+    /// `service` must be ready.
     pub(super) fn new(service: S, request: Req, context: X) -> Self {
         Self { made_of: Some((service, request)), is_ready: true, context }
     }
 
-    /// On whose behalf the request is made, and until when.
+    /// The request's caller and deadline.
     pub(super) fn terms(&self, now: Time) -> (Caller, Deadline)
     where
         X: RequestContext<Req>,
@@ -36,7 +36,7 @@ impl<S, Req, X> ServiceOperation<S, Req, X> {
 }
 
 impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
-    /// A service that is ready may have reserved a place. Its clone has none, and is to become ready when it is needed.
+    /// Replaces the ready service with a clone, which releases any capacity it reserved.
     fn unready(&mut self) {
         if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.is_ready) {
             let clone = service.clone();
@@ -49,7 +49,7 @@ impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
 impl<S: Service<Req>, Req, X: RequestContext<Req>> ServiceOperation<S, Req, X> {
     fn make(&mut self, made_of: Option<(S, Req)>, context: &CallContext) -> ServiceAttempt<S, Req> {
         let Some((mut service, mut request)) = made_of else {
-            unreachable!("whoever says that there is no other attempt begins none")
+            unreachable!("no attempt starts after one with `may_repeat` unset")
         };
         self.context.write(context, &mut request);
         if std::mem::replace(&mut self.is_ready, false) {
@@ -81,7 +81,7 @@ where
     }
 }
 
-/// A request to a service, to be made once.
+/// An [`Operation`] that sends a request to a tower service at most once.
 #[derive(Debug)]
 pub struct OnceOperation<S, Req, X>(pub(super) ServiceOperation<S, Req, X>);
 
@@ -109,7 +109,7 @@ where
 }
 
 pin_project! {
-    /// One request to a service, which is waited for until it is ready.
+    /// The future of one attempt: it waits for the service to be ready, then for its response.
     pub struct ServiceAttempt<S: Service<Req>, Req> {
         #[pin]
         answer: Option<S::Future>,
@@ -138,13 +138,13 @@ impl<S: Service<Req>, Req> Future for ServiceAttempt<S, Req> {
         }
         match this.answer.as_mut().as_pin_mut() {
             Some(answer) => answer.poll(cx),
-            None => panic!("an attempt was polled after it was over"),
+            None => panic!("`ServiceAttempt` polled after completion"),
         }
     }
 }
 
 pin_project! {
-    /// The answer of a service behind a pipeline. The call has begun already; dropping this ends it.
+    /// The response future of a pipeline service. The call has already begun; dropping the future cancels it.
     #[must_use = "futures do nothing unless they are polled"]
     pub struct ServiceCall<F> {
         #[pin]

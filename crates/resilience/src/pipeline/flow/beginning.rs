@@ -1,4 +1,4 @@
-//! How a call, and each attempt of it, passes its gates.
+//! Admission of calls and attempts.
 
 use std::ops::Deref;
 use std::task::Context;
@@ -37,7 +37,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.over(Tried::Refused(refusal.0, refusal.1), failure, None, [Ended::NotStarted; 3])
     }
 
-    /// It waits in a line: what follows if its turn has come, or else when to look again.
+    /// Polls a queued call. Returns the next step, or when to poll again.
     pub(in crate::pipeline) fn look<T, E>(&mut self, context: &mut Context<'_>) -> Result<Next<T, E>, Time> {
         self.is_stale = true;
         let now = self.now();
@@ -62,7 +62,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(in crate::pipeline) fn enter_attempt<T, E>(&mut self) -> Next<T, E> {
         let now = self.now();
         if !self.started && self.retry.made == 1 && now > self.call.began {
-            // A gate held the call back; before a later attempt it is a pause, which the call's limits count.
+            // This delay came from a gate. Later delays are backoff, which counts towards the call's timeouts.
             self.call.go_on(&self.plan.levels[CALL], now, self.deadline.time());
         }
         // A pause may have ended late.
@@ -98,7 +98,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(in crate::pipeline) fn start<T, E>(&mut self) -> Result<CallContext, Next<T, E>> {
         let now = self.now();
         if now > self.attempt.entered() {
-            // Gates here held it back, which is no time that a callee took.
+            // Exclude time spent at gates from server latency.
             self.call.began += now.since(self.attempt.entered());
             self.attempt.go_on(&self.plan.levels[ATTEMPT], now, self.call.end);
             self.racer.go_on(&self.plan.levels[RACER], now, self.attempt.end);
@@ -112,14 +112,14 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         };
         self.hedges_made = 0;
         if !self.started {
-            // Now it is a call that the callee gets: what is refused before pays for no retries.
+            // Credit budgets only now, so that rejected calls earn no retries.
             self.plan.budgets.iter().for_each(|budget| budget.begin_call(now));
         }
         (self.started, self.is_running) = (true, true);
         Ok(self.context(0, self.racer.end))
     }
 
-    /// The attempt of now was refused, or held back for too long.
+    /// Handles an attempt that was rejected or expired before starting.
     fn not_started<T, E>(&mut self, (stage, rejected): Refusal) -> Next<T, E> {
         self.leave_racer(None, self.now, Ended::NotStarted);
         let failure = Failure::own_rejection(&rejected);
@@ -131,7 +131,7 @@ fn too_late() -> Refusal {
     ("deadline", Rejected::new(RejectedBy::TooLate, None))
 }
 
-/// Nothing begins at its end or after it.
+/// Whether `goes_on` is too late to start.
 #[inline]
 fn is_over(end: Time, goes_on: Time) -> bool {
     end <= goes_on && end != Time::MAX

@@ -1,4 +1,4 @@
-//! How a call, or an attempt of it, ends, and who learns of that.
+//! Completion of calls and attempts, and attribution of failures.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -11,15 +11,14 @@ use super::{Endings, Flow, Next, State, Tried};
 use crate::{Clock, EventKind, Failure, NoRetry};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
-    /// Whether an operation has failed because it kept to the deadline that it was given: with that, but for what headers and
-    /// timers are off by; or by a timeout that left some time for the wire.
+    /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay margin.
     pub(super) fn has_kept_to_its_end(&self, hedge: Option<usize>, now: Time, failure: &Failure) -> bool {
         let racer = self.racer(hedge);
         let (waited, left) = (now.since(racer.began), racer.end.since(now));
         left <= waited.min(HEADER_STEP) || (failure.is_timeout() && left <= waited / 3)
     }
 
-    /// One of the race is out of time: tells the observer, and the timeouts that set its end, and says how each level ends.
+    /// Reports a timeout to the observer and the responsible adaptive timeouts. Returns each level's result.
     pub(super) fn run_out_of_time(&self, hedge: Option<usize>, now: Time, others: bool) -> Endings {
         let (racer, levels) = (self.racer(hedge), &self.plan.levels);
         let waited = now.since(racer.began);
@@ -27,7 +26,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if racer.has_own_end {
             levels[RACER].record_cut(now, waited);
         } else if others {
-            // The limit of them all is told once, by the last that it ends.
+            // A shared timeout is recorded once, by the last request it ends.
         } else if self.attempt.has_own_end {
             levels[ATTEMPT].record_cut(now, now.since(self.attempt.began));
         } else if self.call.has_own_end {
@@ -36,9 +35,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.timeout_endings(racer.has_own_end)
     }
 
-    /// Who is to learn that something was out of time: the level whose limit it was, and those outside of it; and those
-    /// inside, unless they have limits of their own, which it would have been given if the whole had had the time. Where
-    /// it was the caller's own deadline, nobody: how little time a caller leaves says nothing about the callee.
+    /// Attributes a timeout to the level that set it and to outer levels. Inner levels count it only if they have no
+    /// timeout of their own. No level counts the caller's deadline, which says nothing about the server.
     fn timeout_endings(&self, racer_has_own_end: bool) -> Endings {
         let by = if racer_has_own_end {
             RACER
@@ -54,7 +52,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         [CALL, ATTEMPT, RACER].map(|level| if level <= by { Ended::TimedOut } else { inside })
     }
 
-    /// One of the race has failed. What is nobody's fault is charged to no budget either.
+    /// Releases a failed request. Budgets count it only if it is attributed to the server.
     pub(super) fn leave_failed(&mut self, hedge: Option<usize>, now: Time, ended: Ended, failure: &Failure) {
         self.leave_racer(hedge, now, ended);
         if ended != Ended::Abandoned {
@@ -62,7 +60,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// The call has its answer. Whoever still races has lost, and must have been dropped.
+    /// Completes the call. Losing requests must already be dropped.
     pub(super) fn answered<T, E>(
         &mut self,
         hedge: Option<usize>,
@@ -70,11 +68,11 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         ended: Ended,
     ) -> Result<T, CallError<E>> {
         let now = self.now;
-        // What says nothing about the callee doesn't say how quick it is either.
+        // Only successes are latency samples.
         if self.plan.measures && ended == Ended::Success {
             let took = now.since(hedge.map_or(self.racer.began, |index| self.hedges[index].began));
             if let Some(policy) = &self.plan.hedge {
-                // The first would have taken at least as long, and it is those that are slow which are hedged.
+                // Measure from the original request, which would have taken at least this long.
                 policy.record(now, now.since(self.racer.began));
             }
             self.plan.levels[RACER].record(now, took);
@@ -96,7 +94,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         })
     }
 
-    /// All that raced have failed, or were refused.
+    /// Handles an attempt whose requests all failed or were rejected.
     pub(super) fn failed_attempt<T, E>(
         &mut self,
         tried: Tried<T, E>,
@@ -145,7 +143,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         endings: Endings,
     ) -> Next<T, E> {
         let now = self.now();
-        // What an inner gate refused after something was called says nothing to an outer one, but is no permit unused.
+        // If an earlier attempt ran, an inner rejection must not refund the outer gates' permits.
         let unused = endings[CALL] == Ended::NotStarted && self.started;
         let ended = if unused { Ended::Abandoned } else { endings[CALL] };
         self.call.leave(&self.plan.levels[CALL], now, ended);
@@ -173,5 +171,5 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     }
 }
 
-/// Headers in milliseconds, and timers that tick so often, end a call by so much too early.
+/// Millisecond headers and timers can end a call this much early.
 const HEADER_STEP: Duration = Duration::from_millis(1);
