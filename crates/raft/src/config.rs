@@ -1,9 +1,11 @@
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::NodeId;
 
 use crate::entry::Membership;
 use crate::error::ConfigError;
+use crate::membership::is_valid_address;
 
 /// How a node behaves. The defaults suit a local network and disks that sync within some milliseconds.
 #[derive(Clone, Debug)]
@@ -16,6 +18,26 @@ pub struct Config {
     pub group: u64,
     /// The first members, if this start is to found the cluster: see [`Config::bootstrap`].
     pub bootstrap: Option<Membership>,
+    /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
+    /// membership change takes precedence. At most 512 bytes each.
+    pub addresses: BTreeMap<NodeId, String>,
+    /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
+    /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
+    pub bootstrap_requires_all: bool,
+    /// How long an empty node listens for an existing cluster before it forms one without all initial
+    /// members, or as the only node in [`Config::members`]. Keep it above the transport's longest reconnect
+    /// delay. Default 2.5 s.
+    pub bootstrap_wait: Duration,
+    /// Whether the leader gives the vote back to a voter on a new disk once it has caught up. On by default.
+    /// When off, promote it with [`Change::add_voter`](crate::Change::add_voter).
+    pub promote_replaced_disks: bool,
+    /// The longest a membership change waits for new voters to catch up. Default 60 s.
+    pub change_timeout: Duration,
+    /// The newest disk and wire format to move to: 1 or 2. Default 2. While any member sets 1, a format 1
+    /// cluster can go back to release 0.1.0, but cannot change members or transfer leadership.
+    pub format_version: u8,
+    /// The largest configuration that the messages and the storage can hold.
+    pub(crate) configuration_bytes_max: usize,
 
     /// The shortest time without a leader after which a node runs for leader itself. A rule of thumb is ten
     /// times the sum of a round trip and a slow sync. Shorter finds a dead leader sooner and is fooled by
@@ -79,15 +101,20 @@ pub struct Config {
 }
 
 impl Config {
-    /// The defaults, for a node that joins what its storage remembers.
-    ///
-    /// On an empty storage it is a standby: it follows and serves, but neither votes nor counts. Found a
-    /// cluster with [`Config::bootstrap`].
+    /// The defaults. On an empty storage the node waits for an existing cluster to contact it. To form a new
+    /// cluster, add [`Config::members`].
     pub fn new(node: impl Into<NodeId>) -> Self {
         Self {
             node: node.into(),
             group: 0,
             bootstrap: None,
+            addresses: BTreeMap::new(),
+            bootstrap_requires_all: false,
+            bootstrap_wait: Duration::from_millis(2500),
+            promote_replaced_disks: true,
+            change_timeout: Duration::from_secs(60),
+            format_version: 2,
+            configuration_bytes_max: 15 << 10,
             election_timeout_min: Duration::from_millis(300),
             election_timeout_max: Duration::from_millis(600),
             heartbeat_interval: Duration::from_millis(60),
@@ -112,13 +139,45 @@ impl Config {
         }
     }
 
-    /// Founds the cluster with these voters: an explicit act, done on each of them once, with the same list.
+    /// Lists the cluster's members and their addresses. Keep it for restarts and after a lost disk.
     ///
-    /// It has an effect only on an empty storage. Leave it out from the second start on, so that a node whose
-    /// disk was wiped comes back as a standby and can't vote against what it has forgotten.
+    /// A new cluster forms only when all listed nodes are running with empty storage and the same list. In
+    /// any other case the node resumes from its storage or waits to join. Editing the list never changes the
+    /// membership of an existing cluster; use `Node::change_members`, and then update the list.
+    ///
+    /// ```
+    /// use quorate_raft::Config;
+    ///
+    /// let config = Config::new(2).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
+    /// config.validate()?;
+    /// # Ok::<(), quorate_raft::ConfigError>(())
+    /// ```
+    #[doc(alias("initial cluster", "peers", "join"))]
+    pub fn members<N: Into<NodeId>, A: ToString>(
+        mut self,
+        members: impl IntoIterator<Item = (N, A)>,
+    ) -> Self {
+        let entry = |(node, address): (N, A)| (node.into(), address.to_string().trim().to_owned());
+        self.addresses = members.into_iter().map(entry).collect();
+        let is_listed = self.addresses.contains_key(&self.node);
+        self.bootstrap = is_listed.then(|| self.addresses.keys().copied().collect());
+        self.bootstrap_requires_all = true;
+        self
+    }
+
+    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only
+    /// on an empty storage, and may stay in the config for restarts and after a lost disk.
+    ///
+    /// Unlike [`Config::members`], it lets a majority form the cluster. So if most listed nodes are empty and
+    /// reach no node with data, they form a second, empty cluster. Set
+    /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
     pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
         self.bootstrap = Some(voters.into_iter().collect());
         self
+    }
+
+    pub(crate) fn initial_members(&self) -> Vec<NodeId> {
+        self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
     /// Checks the settings against each other.
@@ -130,6 +189,13 @@ impl Config {
         let check = |ok: bool, field, reason| if ok { Ok(()) } else { Err(ConfigError { field, reason }) };
         let founds_itself = self.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&self.node));
         check(founds_itself, "bootstrap", "does not name this node")?;
+        let addresses = || self.addresses.values().filter(|address| !address.is_empty());
+        let valid = addresses().all(|address| is_valid_address(address));
+        check(valid, "addresses", "must have at most 512 bytes each and no control characters")?;
+        let distinct = addresses().collect::<BTreeSet<_>>().len() == addresses().count();
+        check(distinct, "addresses", "gives two nodes the same address")?;
+        check(matches!(self.format_version, 1 | 2), "format_version", "must be 1 or 2")?;
+        check(!self.change_timeout.is_zero(), "change_timeout", "must not be zero")?;
         check(!self.heartbeat_interval.is_zero(), "heartbeat_interval", "must not be zero")?;
         check(
             self.heartbeat_interval.saturating_mul(3) <= self.election_timeout_min,

@@ -5,6 +5,9 @@ mod applier;
 mod clock;
 mod disk;
 mod mailbox;
+#[cfg(feature = "metrics")]
+mod metrics;
+mod observer;
 mod stop;
 mod work;
 
@@ -18,7 +21,7 @@ use std::time::Duration;
 
 use quorate_core::Core as _;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, timeout};
 
@@ -26,19 +29,22 @@ use self::clock::Clock;
 use self::disk::{Disk, DiskJob};
 use self::mailbox::Batch;
 pub(crate) use self::mailbox::{Mailbox, PushError};
+use self::observer::Observer;
 pub use self::stop::StopReason;
 use self::stop::panic_text;
+use self::work::{AdminReply, Job, Waiting};
 pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
-use self::work::{Job, Waiting};
-use crate::core::{Event, Input, Output, ProposalId, Raft, ReadId, Status};
-use crate::error::{ProposeError, ReadError};
+use crate::config::Config;
+use crate::engine::io::{ProposalId, ReadId};
+use crate::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Event, Input, Output, Status};
+use crate::error::{AdminError, ProposeError, ReadError};
 use crate::links::Links;
 use crate::state_machine::StateMachine;
 use crate::storage::Storage;
 
 /// The core's task and all that it holds.
 struct Driver<S: StateMachine> {
-    core: Raft,
+    core: Engine,
     clock: Clock,
     mailbox: Arc<Mailbox<S>>,
     links: Arc<dyn Links>,
@@ -46,25 +52,30 @@ struct Driver<S: StateMachine> {
     jobs: mpsc::UnboundedSender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
     reads: Waiting<ReadJob<S>>,
-    status: watch::Sender<Status>,
+    /// `None` stands for the leadership transfer before a shutdown.
+    admin: Waiting<Option<AdminReply>>,
+    observer: Observer,
 }
 
 /// What the handles of a node see of its tasks.
 pub(crate) struct Seen {
     pub(crate) status: watch::Receiver<Status>,
+    pub(crate) events: broadcast::Receiver<Event>,
     /// Why it has stopped, once it has let go of everything.
     pub(crate) ended: watch::Receiver<Option<StopReason>>,
 }
 
 /// Starts the tasks of a node on the current runtime.
 pub(crate) fn spawn<S: StateMachine>(
-    core: Raft,
+    config: &Config,
+    core: Engine,
     storage: Box<dyn Storage>,
     machine: S,
     links: Arc<dyn Links>,
     mailbox: Arc<Mailbox<S>>,
 ) -> Seen {
-    let (status, status_seen) = watch::channel(core.status());
+    let observer = Observer::new(config, core.status());
+    let (status, events) = (observer.status.subscribe(), observer.events.subscribe());
     let (ended, ended_seen) = watch::channel(None);
     let (jobs, queue) = mpsc::unbounded_channel();
     let applier = tokio::spawn(applier::run(machine, queue, Arc::clone(&mailbox)));
@@ -78,10 +89,11 @@ pub(crate) fn spawn<S: StateMachine>(
         jobs,
         proposals: Waiting::new(),
         reads: Waiting::new(),
-        status,
+        admin: Waiting::new(),
+        observer,
     };
     tokio::spawn(driver.run(applier, end));
-    Seen { status: status_seen, ended: ended_seen }
+    Seen { status, events, ended: ended_seen }
 }
 
 impl<S: StateMachine> Driver<S> {
@@ -95,8 +107,8 @@ impl<S: StateMachine> Driver<S> {
         end.close();
         self.links.stop();
         // Who waits for a proposal or a read hears of the end by the loss of its sender.
-        let Self { disk, links, jobs, proposals, reads, status, .. } = self;
-        drop((links, jobs, proposals, reads, status));
+        let Self { disk, links, jobs, proposals, reads, admin, observer, .. } = self;
+        drop((links, jobs, proposals, reads, admin, observer));
         let released = disk.release();
         let settled = async {
             let _ = applier.await;
@@ -149,25 +161,20 @@ impl<S: StateMachine> Driver<S> {
     fn turn(&mut self, batch: &mut Batch<S>) -> ControlFlow<StopReason> {
         let now = self.clock.now();
         for input in batch.completions.drain(..) {
-            self.core.handle(now, input);
+            self.core.handle(now, input.into());
         }
-        for (from, message) in batch.messages.drain(..) {
-            self.core.handle(now, Input::Message { from, message });
+        for (from, envelope) in batch.messages.drain(..) {
+            self.core.handle(now, EngineInput::Received { from, envelope });
         }
         for request in batch.requests.drain(..) {
             self.request(request);
         }
         // Last: a heartbeat that waited in the inbox while the process was stalled still counts.
         if self.core.deadline().is_some_and(|deadline| deadline <= now) {
-            self.core.handle(now, Input::Deadline);
+            self.core.handle(now, Input::Deadline.into());
         }
         self.outputs()?;
-        let status = self.core.status();
-        self.status.send_if_modified(|told| {
-            let changed = *told != status;
-            *told = status;
-            changed
-        });
+        self.observer.status(self.core.status());
         batch.stop.take().map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
 
@@ -175,14 +182,26 @@ impl<S: StateMachine> Driver<S> {
         let now = self.clock.last();
         match request {
             Request::Propose { command, reply } => {
+                #[cfg(feature = "metrics")]
+                self.observer.metrics.proposals.increment(1);
                 let id = ProposalId(self.proposals.insert(reply));
-                self.core.handle(now, Input::Propose { id, command });
+                self.core.handle(now, Input::Propose { id, command }.into());
             }
             Request::Read(job) => {
                 let id = ReadId(self.reads.insert(job));
-                self.core.handle(now, Input::Read { id });
+                self.core.handle(now, Input::Read { id }.into());
             }
             Request::Local(job) => self.ask(Job::Read(job)),
+            Request::Admin(request, reply) => {
+                let id = self.admin.insert(Some(reply));
+                self.core.handle(now, EngineInput::Admin { id, request });
+            }
+            Request::Shutdown => {
+                let id = self.admin.insert(None);
+                self.core.handle(now, EngineInput::Admin { id, request: AdminRequest::StepDown });
+            }
+            Request::LocalMembers(reply) => drop(reply.send(self.core.members())),
+            Request::Backup(reply, permit) => self.ask(Job::Backup(self.core.lineage(), reply, permit)),
         }
     }
 
@@ -190,11 +209,11 @@ impl<S: StateMachine> Driver<S> {
     fn outputs(&mut self) -> ControlFlow<StopReason> {
         loop {
             while let Some(output) = self.core.poll() {
-                self.output(output);
+                self.engine_output(output);
             }
             let (core, now, mut done) = (&mut self.core, self.clock.last(), false);
             let flushed = self.disk.flush(|input| {
-                core.handle(now, input);
+                core.handle(now, input.into());
                 done = true;
             });
             if let Err(reason) = flushed {
@@ -203,6 +222,28 @@ impl<S: StateMachine> Driver<S> {
             if !done {
                 return ControlFlow::Continue(());
             }
+        }
+    }
+
+    fn engine_output(&mut self, output: EngineOutput) {
+        match output {
+            EngineOutput::Raft(output) => self.output(output),
+            EngineOutput::Send { to, envelope } => {
+                if let Err(unsent) = self.links.send_envelope(to, envelope) {
+                    self.core.handle(self.clock.last(), EngineInput::Unsent(*unsent));
+                }
+            }
+            EngineOutput::SetAddress { node, address } => self.links.set_address(node, &address),
+            EngineOutput::AdminDone { id, result } => match self.admin.remove(id) {
+                Some(Some(reply)) => {
+                    // The caller may read the status as soon as it has the answer.
+                    self.observer.status(self.core.status());
+                    let _ = reply.send(result);
+                }
+                Some(None) => self.mailbox.stop(StopReason::Shutdown),
+                None => {}
+            },
+            EngineOutput::Stop(problem) => self.mailbox.stop(StopReason::Misconfigured(problem)),
         }
     }
 
@@ -229,6 +270,8 @@ impl<S: StateMachine> Driver<S> {
             }
             Output::TakeSnapshot { last } => self.ask(Job::TakeSnapshot(last)),
             Output::ProposalFailed { id, error } => {
+                #[cfg(feature = "metrics")]
+                self.observer.metrics.proposals_failed.increment(1);
                 if let Some(reply) = self.proposals.remove(id.0) {
                     reply.send(Err(error));
                 }
@@ -243,7 +286,7 @@ impl<S: StateMachine> Driver<S> {
                     job(Err(error));
                 }
             }
-            Output::Event(event) => self.trace(event),
+            Output::Event(event) => self.observer.event(event),
         }
     }
 
@@ -251,22 +294,6 @@ impl<S: StateMachine> Driver<S> {
     /// it by the loss of their senders.
     fn ask(&self, job: Job<S>) {
         let _ = self.jobs.send(job);
-    }
-
-    fn trace(&self, event: Event) {
-        let node = self.core.status().node;
-        match event {
-            Event::LeaderChanged { term, leader: Some(leader) } => {
-                tracing::info!(%node, term, %leader, "a leader is known");
-            }
-            Event::LeaderChanged { term, leader: None } => tracing::info!(%node, term, "no leader is known"),
-            Event::SnapshotInstalled { last } => tracing::info!(%node, %last, "a snapshot was installed"),
-            Event::StoreChanged { node: voter, known, now } => {
-                tracing::warn!(%node, %voter, %known, %now, "a voter's disk was wiped: its votes don't count");
-            }
-            Event::Committed { .. } => {}
-            event => tracing::debug!(%node, ?event),
-        }
     }
 }
 
@@ -283,6 +310,8 @@ impl<S: StateMachine> End<S> {
             match request {
                 Request::Propose { reply, .. } => reply.send(Err(ProposeError::NotRunning)),
                 Request::Read(job) | Request::Local(job) => job(Err(ReadError::Stopped)),
+                Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
+                Request::LocalMembers(_) | Request::Backup(..) | Request::Shutdown => {}
             }
         }
     }

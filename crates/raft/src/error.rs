@@ -1,5 +1,10 @@
+mod admin;
+mod misconfiguration;
+
 use quorate_core::Outcome;
 
+pub use self::admin::AdminError;
+pub use self::misconfiguration::Misconfiguration;
 use crate::state_machine::CommandError;
 use crate::storage::StorageError;
 
@@ -42,6 +47,9 @@ pub enum ProposeError {
     /// Not committed: the node had already stopped.
     #[error("not committed: the node had already stopped")]
     NotRunning,
+    /// Not committed: the node has no leader, for a reason that needs an operator.
+    #[error("not committed: {0}")]
+    Misconfigured(#[source] Misconfiguration),
 }
 
 impl ProposeError {
@@ -53,6 +61,7 @@ impl ProposeError {
             | Self::TooLarge { .. }
             | Self::Encode(_)
             | Self::LeaderChanged
+            | Self::Misconfigured(_)
             | Self::NotRunning => Outcome::NotDone,
             Self::TimedOut | Self::LeaderLost | Self::Overtaken | Self::Stopped => Outcome::Unknown,
         }
@@ -72,6 +81,10 @@ pub enum ReadError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
+    /// The node has no leader, for a reason that needs an operator. [`Event::Misconfigured`](crate::Event)
+    /// and the log give the details.
+    #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
+    Misconfigured,
 }
 
 impl ReadError {
@@ -110,6 +123,9 @@ pub enum StartError {
     /// The snapshot could not be restored into the state machine.
     #[error("the snapshot could not be restored: {0}")]
     Restore(String),
+    /// The storage belongs to another node or to a fenced cluster.
+    #[error(transparent)]
+    Misconfigured(#[from] Misconfiguration),
 }
 
 impl StartError {

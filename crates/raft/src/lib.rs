@@ -1,45 +1,79 @@
-// The page's example needs all of it.
-#![cfg_attr(all(feature = "driver", feature = "wal", feature = "typed"), doc = include_str!("../README.md"))]
-#![cfg_attr(not(all(feature = "driver", feature = "wal", feature = "typed")), doc = "Agree on a log.")]
+//! Raft consensus: a replicated log with linearizable reads, leader election and membership changes.
+//!
+//! Implement [`StateMachine`], list the members in a [`Config`], and start a `Node` on each host. Any node
+//! accepts writes, reads and administrative calls. [`engine::Engine`] is the same protocol as a sans-IO state
+//! machine.
+//!
+//! This is one node of a durable three-node TCP service. It also needs `quorate-net`, and `tokio` with the
+//! features `macros`, `rt-multi-thread` and `time`.
+//!
+#![cfg_attr(
+    all(feature = "driver", feature = "wal", feature = "typed"),
+    doc = concat!("```no_run\n", include_str!("../examples/counter_service.rs"), "```")
+)]
+//!
+//! | Feature | Default | Enables |
+//! |---|---|---|
+//! | `driver` | yes | `Node` on Tokio, `Links`, backup and recovery |
+//! | `wal` | yes | `Log`, the durable storage |
+//! | `typed` | yes | `Typed`, for commands that derive serde |
+//! | `metrics` | no | gauges and counters through the `metrics` facade |
+//!
+//! The crate's `README.md` lists guarantees and limits. `docs/operations.md` explains how to grow, repair,
+//! back up and upgrade a cluster.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
 pub mod conformance;
-mod core;
 #[cfg(feature = "driver")]
 mod driver;
+pub mod engine;
 mod entry;
+mod envelope;
 mod error;
+mod identity;
 #[cfg(feature = "driver")]
 mod links;
+mod membership;
 mod message;
 #[cfg(feature = "driver")]
 mod node;
+mod raft;
+#[cfg(feature = "driver")]
+mod recovery;
 mod state_machine;
 mod storage;
 #[cfg(feature = "typed")]
 mod typed;
 pub mod wire;
 
-pub use self::core::{
-    Committed, Event, Input, LoadPurpose, LoadRequest, Output, ProposalId, Raft, ReadId, RoleKind, Status,
-};
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use config::Config;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use driver::StopReason;
+pub use engine::event::{Event, RoleKind};
+pub use engine::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
+pub use engine::status::Status;
 pub use entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
-pub use error::{ConfigError, ProposeError, ReadError, StartError};
+pub use error::{AdminError, ConfigError, Misconfiguration, ProposeError, ReadError, StartError};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use links::{
     Inbox, InboxError, Links, MemoryHub, MemoryLinks, RAFT_PROTOCOL, TransportGroups, TransportLinks,
 };
+pub use membership::{Change, Member, MemberRole, Members};
 pub use message::{Message, Payload, SnapshotProgress};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use node::{Draws, Node};
+pub use quorate_core::{BootId, Core, NodeId, Outcome, StoreId, Time};
+pub use raft::Raft;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use recovery::{Backup, RecoveryError, force_recover};
 pub use state_machine::{Command, CommandError, RestoreError, StateMachine};
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
@@ -51,3 +85,8 @@ pub use storage::{
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
 pub use typed::Typed;
+
+#[cfg(all(doctest, feature = "driver", feature = "wal", feature = "typed"))]
+#[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/operations.md")]
+struct Pages;

@@ -2,6 +2,7 @@
 
 mod memory;
 mod transport;
+mod tunnel;
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use quorate_core::NodeId;
 
 use crate::driver::{Mailbox, PushError};
+use crate::envelope::Envelope;
 use crate::error::StartError;
 use crate::message::Message;
 use crate::state_machine::StateMachine;
@@ -43,6 +45,29 @@ pub trait Links: Send + Sync + 'static {
     fn message_bytes_max(&self) -> usize {
         usize::MAX
     }
+
+    /// Whether the node may use format 2, which membership changes, leadership transfer and disk replacement
+    /// need. The default is `false`, so that [`send`](Links::send) sees plain Raft messages. Any links may
+    /// return `true`; also override [`send_envelope`](Links::send_envelope) to save a copy.
+    fn supports_envelopes(&self) -> bool {
+        false
+    }
+
+    /// Sends an envelope without blocking, for [`Inbox::deliver_envelope`] on the peer.
+    ///
+    /// The default calls [`send`](Links::send), packing a format 2 envelope into a message that
+    /// [`Inbox::deliver`] unpacks.
+    ///
+    /// # Errors
+    ///
+    /// Returns the envelope only if it certainly was not sent, for instance because a queue is full.
+    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+        self.send(to, tunnel::pack(envelope));
+        Ok(())
+    }
+
+    /// Learns where a peer listens. The default does nothing.
+    fn set_address(&self, _node: NodeId, _address: &str) {}
 }
 
 /// Where a node's messages are delivered. Clones are the same inbox.
@@ -81,7 +106,16 @@ impl Inbox {
     ///
     /// [`InboxError`] if the message was dropped.
     pub fn deliver(&self, from: NodeId, message: Message) -> Result<(), InboxError> {
-        self.0.deliver(from, message)
+        self.deliver_envelope(from, message.into())
+    }
+
+    /// Delivers an envelope without blocking.
+    ///
+    /// # Errors
+    ///
+    /// [`InboxError`] if the envelope was dropped.
+    pub fn deliver_envelope(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
+        self.0.deliver(from, tunnel::unpack(&envelope).unwrap_or(envelope))
     }
 }
 
@@ -92,11 +126,11 @@ impl fmt::Debug for Inbox {
 }
 
 trait Deliver: Send + Sync {
-    fn deliver(&self, from: NodeId, message: Message) -> Result<(), InboxError>;
+    fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError>;
 }
 
 impl<S: StateMachine> Deliver for Mailbox<S> {
-    fn deliver(&self, from: NodeId, message: Message) -> Result<(), InboxError> {
+    fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError> {
         self.push_message(from, message).map_err(|error| match error {
             PushError::Full => InboxError::Full,
             PushError::Closed => InboxError::Stopped,

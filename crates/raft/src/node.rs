@@ -1,18 +1,21 @@
+mod admin;
+
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use quorate_core::{BootId, NodeId, Time};
 use quorate_transport::Transport;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
 
 use crate::config::Config;
-use crate::core::{Raft, Status};
 use crate::driver::{self, Gauge, Mailbox, PushError, ReadJob, Reply, Request, StopReason};
+use crate::engine::{Engine, Event, Status};
 use crate::error::{ConfigError, ProposeError, ReadError, StartError};
 use crate::links::{Inbox, Links, TransportGroups};
-use crate::state_machine::{Command, StateMachine};
+use crate::membership::Configuration;
+use crate::state_machine::{Command, CommandError, StateMachine};
 use crate::storage::{Recovered, Storage, StorageError};
 
 /// A member of a raft group, running on the current tokio runtime. Clones are handles on the same node.
@@ -26,6 +29,7 @@ struct Shared<S: StateMachine> {
     node: NodeId,
     mailbox: Arc<Mailbox<S>>,
     status: watch::Receiver<Status>,
+    events: broadcast::Receiver<Event>,
     ended: watch::Receiver<Option<StopReason>>,
     command_bytes_max: usize,
     proposals: Gauge,
@@ -103,16 +107,20 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Self, StartError> {
         config.validate()?;
         fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max())?;
+        if !links.supports_envelopes() {
+            config.format_version = 1;
+        }
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-        let core = Raft::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
+        let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let mailbox = Arc::new(Mailbox::new(config.proposals_max.saturating_add(config.reads_max)));
         links.start(Inbox::new(Arc::clone(&mailbox)))?;
-        let seen = driver::spawn(core, storage, machine, links, Arc::clone(&mailbox));
+        let seen = driver::spawn(&config, core, storage, machine, links, Arc::clone(&mailbox));
         let node = Self(Arc::new(Shared {
             node: config.node,
             mailbox,
             status: seen.status,
+            events: seen.events,
             ended: seen.ended,
             command_bytes_max: config.command_bytes_max,
             proposals: Gauge::new(config.proposals_max),
@@ -122,6 +130,7 @@ impl<S: StateMachine> Node<S> {
         match node.wait(|status| status.applied >= snapshot).await {
             Ok(_) => Ok(node),
             Err(StopReason::Storage(error)) => Err(StartError::Storage(error)),
+            Err(StopReason::Misconfigured(problem)) => Err(problem.into()),
             Err(reason) => Err(StartError::Restore(reason.to_string())),
         }
     }
@@ -147,6 +156,13 @@ impl<S: StateMachine> Node<S> {
         if len > max {
             return Err(ProposeError::TooLarge { len, max });
         }
+        // A committed command that cannot be decoded would stop every node, also after a restart.
+        S::Command::decode(command.clone()).map_err(|CommandError(cause)| {
+            CommandError(format!(
+                "it does not decode from its own encoding ({cause}); with `Typed`, avoid serde's \
+                 skip_serializing_if, flatten, tag and untagged"
+            ))
+        })?;
         let overloaded = ProposeError::Overloaded;
         let count = self.0.proposals.acquire(1).ok_or(overloaded("proposals_max"))?;
         let bytes = self.0.proposal_bytes.acquire(len).ok_or(overloaded("uncommitted_bytes_max"))?;
@@ -273,16 +289,18 @@ impl<S: StateMachine> Node<S> {
         reason.unwrap_or(StopReason::Runtime)
     }
 
-    /// Stops the node and waits until it has. What was handed to the state machine by then is applied and
-    /// answered; all other proposals under way, committed or not, end as [`ProposeError::Stopped`]: unknown.
-    /// Later ones end as [`ProposeError::NotRunning`]. A storage call or an apply under way is waited for,
-    /// 10 s at the most.
+    /// Stops the node and waits until it has released its storage.
+    ///
+    /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
+    /// fail with [`ProposeError::NotRunning`]. Those that have not reached the state machine when the node
+    /// stops fail with [`ProposeError::Stopped`], an unknown outcome. A running storage call or apply is
+    /// awaited for up to 10 s.
     ///
     /// # Cancel safety
     ///
     /// The node stops even if the future is dropped, once it was polled.
     pub async fn shutdown(&self) -> StopReason {
-        self.0.mailbox.stop(StopReason::Shutdown);
+        self.0.mailbox.shut_down();
         self.stopped().await
     }
 
@@ -325,6 +343,14 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
     }
     if entry_bytes_max == 0 {
         return Err(ConfigError { field, reason: "no entry of the storage can hold one" });
+    }
+    config.configuration_bytes_max = config.configuration_bytes_max.min(entry_bytes_max);
+    if let Some(first) = &config.bootstrap {
+        let addresses: usize = config.addresses.values().map(String::len).sum();
+        if Configuration::of_voters(first).stored_bytes_max() + addresses > config.configuration_bytes_max {
+            tracing::warn!("the member list is too large for a log entry in format 2; using format 1");
+            config.format_version = 1;
+        }
     }
     config.command_bytes_max = config.command_bytes_max.min(entry_bytes_max);
     for limit in

@@ -161,6 +161,15 @@ pub struct Recovered {
     pub memberships: Vec<(Index, Membership)>,
 }
 
+impl Recovered {
+    /// The newest membership, or `None` for a storage without entries or snapshot.
+    pub(crate) fn latest_membership(&self) -> Option<&Membership> {
+        let snapshot = self.snapshot.as_ref().map(|meta| (meta.last.index, &meta.membership));
+        let logged = self.memberships.last().map(|(index, membership)| (*index, membership));
+        logged.into_iter().chain(snapshot).max_by_key(|(index, _)| *index).map(|(_, membership)| membership)
+    }
+}
+
 /// A run of entries of one term.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct TermRun {

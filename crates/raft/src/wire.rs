@@ -18,11 +18,14 @@
 //! Whatever arrives is checked: a length that is claimed is compared with what is there before anything is
 //! allocated, and bytes that are left over are an error.
 
-mod reader;
+pub(crate) mod configuration;
+mod envelope;
+pub(crate) mod reader;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Outcome, StoreId};
 
+pub use self::envelope::{decode_envelope, encode_envelope};
 use self::reader::Reader;
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::message::{Message, Payload, SnapshotProgress};
@@ -57,6 +60,11 @@ impl WireError {
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(HEAD_BYTES + 64);
     let mut payloads = Vec::new();
+    put_message(message, &mut head, &mut payloads);
+    (head.freeze(), payloads)
+}
+
+fn put_message(message: &Message, head: &mut BytesMut, payloads: &mut Vec<Bytes>) {
     head.put_u8(VERSION);
     head.put_u8(kind(&message.payload));
     head.put_u8(match message.standing {
@@ -66,8 +74,7 @@ pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     head.put_u8(0);
     head.put_u64_le(message.term);
     head.put_u128_le(message.store.get());
-    encode_payload(&message.payload, &mut head, &mut payloads);
-    (head.freeze(), payloads)
+    encode_payload(&message.payload, head, payloads);
 }
 
 /// Decodes a message from the bytes of its head and payloads, one after another.
@@ -212,8 +219,7 @@ fn encode_payload(payload: &Payload, head: &mut BytesMut, payloads: &mut Vec<Byt
         | Payload::ReadIndexReply { boot, sequence, index } => {
             head.put_u64_le(boot.get());
             head.put_u64_le(*sequence);
-            head.put_u8(u8::from(index.is_some()));
-            head.put_u64_le(index.unwrap_or(0));
+            configuration::put_optional(head, *index);
         }
     }
 }
@@ -249,7 +255,7 @@ fn decode_payload(kind: u8, reader: &mut Reader) -> Result<Payload, WireError> {
         }
         13 => {
             let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
-            let lengths = reader.u32s()?;
+            let lengths = reader.list::<_, Vec<_>>(Reader::u32)?;
             let commands =
                 lengths.into_iter().map(|length| reader.bytes(length as usize)).collect::<Result<_, _>>()?;
             Payload::Forward { boot, sequence, commands }

@@ -1,6 +1,6 @@
 //! The driver on tokio's paused clock: memory links, memory storage, no wall clock.
 
-mod cluster;
+pub(crate) mod cluster;
 mod storages;
 
 use std::sync::Arc;

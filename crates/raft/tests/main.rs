@@ -1,10 +1,13 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+mod catalogue;
 mod conformance;
 mod core;
 #[cfg(feature = "driver")]
 mod driver;
 mod model;
+#[cfg(feature = "driver")]
+mod operations;
 mod regressions;
 mod scripts;
 mod wire;

@@ -12,8 +12,9 @@ use tokio::task::spawn_blocking;
 use super::mailbox::Mailbox;
 use super::stop::{StopReason, panic_text};
 use super::work::{Answerable, Job};
-use crate::core::Input;
-use crate::entry::{EntryPayload, Index};
+use crate::engine::Input;
+use crate::entry::{EntryId, EntryPayload};
+use crate::recovery::Backup;
 use crate::state_machine::{Command, StateMachine};
 use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 
@@ -45,11 +46,12 @@ async fn serve<S: StateMachine>(
     mut jobs: mpsc::UnboundedReceiver<Job<S>>,
     mailbox: &Mailbox<S>,
 ) -> Result<(), StopReason> {
+    let mut applied = EntryId::ZERO;
     while let Some(job) = jobs.recv().await {
         match job {
             Job::Apply(batch) => {
-                let applied = apply(&mut machine, batch)?;
-                mailbox.push_completion(Input::Applied(applied));
+                applied = apply(&mut machine, batch)?;
+                mailbox.push_completion(Input::Applied(applied.index));
             }
             Job::Read(read) => read(Ok(&machine)),
             Job::TakeSnapshot(last) => {
@@ -57,15 +59,20 @@ async fn serve<S: StateMachine>(
                 (machine, data) = aside(machine, |machine| Ok(machine.snapshot())).await?;
                 mailbox.push_completion(Input::SnapshotTaken { last, data });
             }
+            Job::Backup(lineage, reply, _permit) => {
+                let data;
+                (machine, data) = aside(machine, |machine| Ok(machine.snapshot())).await?;
+                let _ = reply.send(Backup { last: applied, lineage, data });
+            }
             Job::Restore(meta, snapshot) => {
                 let Some(snapshot) = await_snapshot(&meta, snapshot).await? else { return Ok(()) };
-                let applied = snapshot.meta.last.index;
+                applied = snapshot.meta.last;
                 let data = snapshot.data;
                 (machine, ()) = aside(machine, |machine| {
                     machine.restore(data).map_err(|error| StopReason::StateMachine(error.to_string()))
                 })
                 .await?;
-                mailbox.push_completion(Input::Applied(applied));
+                mailbox.push_completion(Input::Applied(applied.index));
             }
         }
         // The core's task may share this one's thread: let it have its turn between two batches.
@@ -74,14 +81,14 @@ async fn serve<S: StateMachine>(
     Ok(())
 }
 
-/// Applies a batch and answers who waits. The index up to which all is applied.
-fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<Index, StopReason> {
+/// Applies a batch and answers its proposals. Returns the last entry.
+fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<EntryId, StopReason> {
     let mut commands = Vec::with_capacity(batch.len());
     let mut replies = Vec::with_capacity(batch.len());
-    let mut applied = 0;
+    let mut applied = EntryId::ZERO;
     let responses = guarded(|| {
         for (committed, reply) in batch {
-            applied = committed.id.index;
+            applied = committed.id;
             if let EntryPayload::Command(bytes) = committed.payload {
                 // What arrived is a slice of a whole message or read, all of which a state machine that kept
                 // the command would keep.

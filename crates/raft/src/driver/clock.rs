@@ -25,9 +25,9 @@ impl Clock {
         self.last
     }
 
-    /// The instant of a deadline; a year from the start at most, since instants overflow.
+    /// The instant of a deadline; a year from now at most, since instants overflow.
     pub(crate) fn instant(&self, deadline: Time) -> Instant {
-        self.start + deadline.since(Time::ZERO).min(FAR)
+        self.start + deadline.min(self.last + FAR).since(Time::ZERO)
     }
 }
 

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::mailbox::Mailbox;
 use super::stop::{StopReason, panic_text};
-use crate::core::{Input, LoadRequest};
+use crate::engine::io::{Input, LoadRequest};
 use crate::entry::Entry;
 use crate::state_machine::StateMachine;
 use crate::storage::{Snapshot, Storage, StorageError, Write, WriteId};

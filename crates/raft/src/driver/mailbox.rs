@@ -6,8 +6,8 @@ use quorate_core::NodeId;
 
 use super::stop::StopReason;
 use super::work::Request;
-use crate::core::Input;
-use crate::message::{Message, Payload};
+use crate::engine::{Envelope, Input};
+use crate::message::Payload;
 use crate::state_machine::StateMachine;
 
 /// Where everything that a node waits for comes in: one lock, three classes, one waker.
@@ -26,6 +26,7 @@ struct Inner<S: StateMachine> {
     messages_dropped: u64,
     waker: Option<Waker>,
     closed: bool,
+    shutting_down: bool,
 }
 
 /// What was waiting.
@@ -33,7 +34,7 @@ pub(crate) struct Batch<S: StateMachine> {
     /// Completions and answers, which free resources: first.
     pub(crate) completions: Vec<Input>,
     /// Messages of peers, in order.
-    pub(crate) messages: Vec<(NodeId, Message)>,
+    pub(crate) messages: Vec<(NodeId, Envelope)>,
     /// What the application asks for.
     pub(crate) requests: Vec<Request<S>>,
     /// Why the node is to stop, if it is.
@@ -57,6 +58,7 @@ impl<S: StateMachine> Mailbox<S> {
             messages_dropped: 0,
             waker: None,
             closed: false,
+            shutting_down: false,
         };
         Self { inner: Mutex::new(inner), requests_max }
     }
@@ -69,7 +71,7 @@ impl<S: StateMachine> Mailbox<S> {
         }
     }
 
-    pub(crate) fn push_message(&self, from: NodeId, message: Message) -> Result<(), PushError> {
+    pub(crate) fn push_message(&self, from: NodeId, message: Envelope) -> Result<(), PushError> {
         let bytes = message_bytes(&message);
         let mut inner = self.lock();
         if inner.closed {
@@ -88,7 +90,7 @@ impl<S: StateMachine> Mailbox<S> {
     /// Hands the request back if it can't be taken.
     pub(crate) fn push_request(&self, request: Request<S>) -> Result<(), (PushError, Request<S>)> {
         let mut inner = self.lock();
-        if inner.closed {
+        if inner.closed || inner.shutting_down {
             return Err((PushError::Closed, request));
         }
         if inner.batch.requests.len() >= self.requests_max {
@@ -97,6 +99,15 @@ impl<S: StateMachine> Mailbox<S> {
         inner.batch.requests.push(request);
         wake(inner);
         Ok(())
+    }
+
+    /// Refuses further requests, and asks the node to transfer leadership and stop.
+    pub(crate) fn shut_down(&self) {
+        let mut inner = self.lock();
+        if !inner.closed && !std::mem::replace(&mut inner.shutting_down, true) {
+            inner.batch.requests.push(Request::Shutdown);
+            wake(inner);
+        }
     }
 
     /// Asks the node to stop; the first reason stands.
@@ -156,7 +167,8 @@ fn wake<S: StateMachine>(mut inner: MutexGuard<'_, Inner<S>>) {
 }
 
 /// What a message counts for against the limit in bytes.
-fn message_bytes(message: &Message) -> usize {
+fn message_bytes(envelope: &Envelope) -> usize {
+    let Some(message) = envelope.message() else { return CONTROL_MESSAGE_BYTES };
     let payload = match &message.payload {
         Payload::Append { entries, .. } => entries.iter().map(crate::entry::Entry::cost).sum(),
         Payload::Snapshot { data, .. } => data.len(),
@@ -191,3 +203,5 @@ impl<S: StateMachine> fmt::Debug for Mailbox<S> {
 const INBOX_MESSAGES_MAX: usize = 4096;
 /// How many bytes of messages may wait before more are dropped.
 const INBOX_BYTES_MAX: usize = 64 << 20;
+/// What a cluster management message counts for: it may hold a configuration.
+const CONTROL_MESSAGE_BYTES: usize = 16 << 10;

@@ -1,3 +1,4 @@
+use crate::error::Misconfiguration;
 use crate::storage::StorageError;
 
 /// Why a node has stopped.
@@ -20,6 +21,9 @@ pub enum StopReason {
     /// The node itself is at fault: please report it, with the text.
     #[error("a bug in the node: {0}")]
     Bug(String),
+    /// Continuing could serve a second history. The storage is intact.
+    #[error(transparent)]
+    Misconfigured(Misconfiguration),
 }
 
 /// The text of a panic, for a [`StopReason`].

@@ -4,9 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::core::Committed;
+use crate::engine::AdminRequest;
+use crate::engine::io::Committed;
 use crate::entry::EntryId;
-use crate::error::{ProposeError, ReadError};
+use crate::error::{AdminError, ProposeError, ReadError};
+use crate::identity::Instance;
+use crate::membership::Members;
+use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
 use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 
@@ -33,12 +37,22 @@ pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
 /// What the application asks of the core's task.
 pub(crate) enum Request<S: StateMachine> {
     /// Append this.
-    Propose { command: Bytes, reply: Reply<S::Response> },
+    Propose {
+        command: Bytes,
+        reply: Reply<S::Response>,
+    },
     /// Read, linearizably.
     Read(ReadJob<S>),
     /// Read what there is.
     Local(ReadJob<S>),
+    Admin(AdminRequest, AdminReply),
+    LocalMembers(oneshot::Sender<Members>),
+    Backup(oneshot::Sender<Backup>, Permit),
+    /// Transfer leadership, then stop.
+    Shutdown,
 }
+
+pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
 /// A committed entry, and who waits for its result.
 pub(crate) type Answerable<S> = (Committed, Option<Reply<<S as StateMachine>::Response>>);
@@ -48,6 +62,7 @@ pub(crate) enum Job<S: StateMachine> {
     Apply(Vec<Answerable<S>>),
     Read(ReadJob<S>),
     TakeSnapshot(EntryId),
+    Backup(Vec<Instance>, oneshot::Sender<Backup>, Permit),
     Restore(SnapshotMeta, oneshot::Receiver<Result<Option<Snapshot>, StorageError>>),
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::NodeId;
 
 use super::{Inbox, Links};
+use crate::envelope::Envelope;
 use crate::error::StartError;
 use crate::message::Message;
 
@@ -79,6 +80,14 @@ impl Links for MemoryLinks {
     }
 
     fn send(&self, to: NodeId, message: Message) {
+        let _ = self.send_envelope(to, message.into());
+    }
+
+    fn supports_envelopes(&self) -> bool {
+        true
+    }
+
+    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
         let mut table = self.hub.lock();
         table.sent += 1;
         let lost = table.isolated.contains(&self.node)
@@ -88,8 +97,9 @@ impl Links for MemoryLinks {
         drop(table);
         if let Some(inbox) = inbox {
             // A full inbox loses it, as a network may.
-            let _ = inbox.deliver(self.node, message);
+            let _ = inbox.deliver_envelope(self.node, envelope);
         }
+        Ok(())
     }
 
     fn stop(&self) {

@@ -9,6 +9,7 @@ use quorate_transport::{
 };
 
 use super::{Inbox, Links};
+use crate::envelope::Envelope;
 use crate::error::StartError;
 use crate::message::{Message, Payload};
 use crate::wire;
@@ -84,12 +85,23 @@ impl Links for TransportLinks {
     }
 
     fn send(&self, to: NodeId, message: Message) {
-        let lane = lane(&message.payload);
-        let (header, slices) = wire::encode(&message);
+        let _ = self.send_envelope(to, message.into());
+    }
+
+    fn supports_envelopes(&self) -> bool {
+        true
+    }
+
+    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+        let lane = envelope.message().map_or(Lane::Control, |message| lane(&message.payload));
+        let (header, slices) = wire::encode_envelope(&envelope);
         let body = Body::with_slices(header, slices);
         let carried = Carried::new(RAFT_PROTOCOL, body).on_channel(self.group).on_lane(lane);
-        // A message that isn't taken is lost, as messages may be; the core sends again what still matters.
-        let _ = self.groups.0.transport.try_send(to, carried);
+        self.groups.0.transport.try_send(to, carried).map_err(|_| Box::new(envelope))
+    }
+
+    fn set_address(&self, node: NodeId, address: &str) {
+        self.groups.0.transport.set_peer_address(node, address);
     }
 
     fn stop(&self) {
@@ -107,9 +119,9 @@ impl Handler for Router {
         let inboxes = self.inboxes.read().unwrap_or_else(PoisonError::into_inner);
         let Some(inbox) = inboxes.get(&incoming.channel).cloned() else { return };
         drop(inboxes);
-        match wire::decode(incoming.body) {
+        match wire::decode_envelope(incoming.body) {
             // A full inbox loses it, as a network may.
-            Ok(message) => drop(inbox.deliver(from.node, message)),
+            Ok(message) => drop(inbox.deliver_envelope(from.node, message)),
             Err(error) => {
                 // Once for each power of two, so that a peer can't fill the log.
                 let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;

@@ -3,7 +3,7 @@
 //! An entry is a record of its group's stream, under its own index: kind (u8: 0 blank, 1 command,
 //! 2 membership), term (u64), payload.
 //!
-//! The stream's state is: version (u8, 1), term (u64), whether there is a vote (u8), the vote (u64), standing
+//! The stream's state is: version (u8, 1 or 2), term (u64), whether there is a vote (u8), the vote (u64), standing
 //! (u8: 0 standby, 1 voter), term and index of the entry before the first (u64 each), a count (u32) and for
 //! each voter's store its node (u64) and store (u128).
 //!
@@ -15,6 +15,7 @@ use quorate_core::{NodeId, StoreId};
 
 use super::{HardState, Snapshot, SnapshotMeta, Standing};
 use crate::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::identity::Identity;
 use crate::wire::{
     ENTRY_BLANK, ENTRY_COMMAND, ENTRY_MEMBERSHIP, WireError, decode_membership, encode_membership,
 };
@@ -67,7 +68,7 @@ pub(super) fn decode_entry(index: Index, mut record: Bytes) -> Result<Entry, Lay
 /// Hard state, and the entry before the first.
 pub(super) fn encode_state(hard: &HardState, before_first: EntryId) -> Bytes {
     let mut bytes = BytesMut::with_capacity(64 + hard.stores.len() * STORE_BYTES);
-    bytes.put_u8(VERSION);
+    bytes.put_u8(state_version(hard));
     bytes.put_u64_le(hard.term);
     bytes.put_u8(u8::from(hard.vote.is_some()));
     bytes.put_u64_le(hard.vote.map_or(0, NodeId::get));
@@ -85,7 +86,10 @@ pub(super) fn encode_state(hard: &HardState, before_first: EntryId) -> Bytes {
 }
 
 pub(super) fn decode_state(mut bytes: Bytes) -> Result<(HardState, EntryId), LayoutError> {
-    version(&mut bytes)?;
+    let version = bytes.try_get_u8()?;
+    if !matches!(version, 1 | 2) {
+        return Err(LayoutError::Version(version));
+    }
     let mut hard = HardState { term: bytes.try_get_u64_le()?, ..HardState::default() };
     hard.vote = match (bytes.try_get_u8()?, bytes.try_get_u64_le()?) {
         (0, 0) => None,
@@ -110,7 +114,15 @@ pub(super) fn decode_state(mut bytes: Bytes) -> Result<(HardState, EntryId), Lay
         }
         hard.stores.insert(node, store);
     }
+    if version != state_version(&hard) {
+        return Err(LayoutError::Field("cluster instance"));
+    }
     Ok((hard, before_first))
+}
+
+/// Version 2 has the same fields. It keeps out releases that would misread the configurations in the log.
+fn state_version(hard: &HardState) -> u8 {
+    if Identity::read(hard).is_some_and(|identity| identity.instance.is_some()) { 2 } else { VERSION }
 }
 
 pub(super) fn encode_snapshot(snapshot: &Snapshot) -> Bytes {

@@ -2,11 +2,12 @@
 
 use std::collections::VecDeque;
 
-use quorate_core::{BootId, NodeId};
+use quorate_core::BootId;
 
+use super::EngineOutput;
 use super::io::Output;
 use crate::entry::{Entry, EntryId, Index};
-use crate::message::{Message, Payload};
+use crate::message::Payload;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
 
 /// Gathers what one wake-up wants written into a single [`Write`], and holds back every output that promises
@@ -26,8 +27,8 @@ pub(super) struct Outbox {
     /// Being gathered; its sequence will be `sealed + 1`.
     staged: Write,
     is_staged: bool,
-    promised: VecDeque<(u64, Output)>,
-    ready: VecDeque<Output>,
+    promised: VecDeque<(u64, EngineOutput)>,
+    ready: VecDeque<EngineOutput>,
 }
 
 impl Outbox {
@@ -111,27 +112,22 @@ impl Outbox {
         self.sealed += 1;
         let mut write = std::mem::take(&mut self.staged);
         write.id = WriteId { boot: self.boot, truncation: self.truncation, sequence: self.sealed };
-        self.ready.push_back(Output::Persist(write));
+        self.push(Output::Persist(write));
         true
     }
 
     /// An output that depends on nothing.
-    pub(super) fn push(&mut self, output: Output) {
-        self.ready.push_back(output);
-    }
-
-    /// A message that promises nothing.
-    pub(super) fn send(&mut self, to: NodeId, message: Message) {
-        self.push(Output::Send { to, message });
+    pub(super) fn push(&mut self, output: impl Into<EngineOutput>) {
+        self.ready.push_back(output.into());
     }
 
     /// An output that may be seen only once everything staged so far is durable.
-    pub(super) fn promise(&mut self, output: Output) {
+    pub(super) fn promise(&mut self, output: EngineOutput) {
         self.promise_after(self.sequence(), output);
     }
 
     /// An output that may be seen only once the newest term and vote are durable.
-    pub(super) fn promise_hard_state(&mut self, output: Output) {
+    pub(super) fn promise_hard_state(&mut self, output: EngineOutput) {
         self.promise_after(self.hard_state, output);
     }
 
@@ -140,7 +136,7 @@ impl Outbox {
         self.sequence() > self.persisted
     }
 
-    fn promise_after(&mut self, sequence: u64, output: Output) {
+    fn promise_after(&mut self, sequence: u64, output: EngineOutput) {
         if sequence <= self.persisted {
             return self.ready.push_back(output);
         }
@@ -179,20 +175,22 @@ impl Outbox {
 
     /// Takes back restores that are still held: a newer snapshot has replaced what they would read.
     pub(super) fn withdraw_restores(&mut self) {
-        self.promised.retain(|(_, output)| !matches!(output, Output::Restore(_)));
+        self.promised.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
 
-    pub(super) fn pop(&mut self) -> Option<Output> {
+    pub(super) fn pop(&mut self) -> Option<EngineOutput> {
         self.ready.pop_front()
     }
 }
 
 /// Whether a later message to the same node, in the same term, says all that an earlier one does.
-fn supersedes(later: &Output, earlier: &Output) -> bool {
-    let (Output::Send { to: a, message: later }, Output::Send { to: b, message: earlier }) = (later, earlier)
+fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
+    let (EngineOutput::Send { to: a, envelope: later }, EngineOutput::Send { to: b, envelope: earlier }) =
+        (later, earlier)
     else {
         return false;
     };
+    let (Some(later), Some(earlier)) = (later.message(), earlier.message()) else { return false };
     let covers = match (&later.payload, &earlier.payload) {
         (Payload::AppendAccepted { matched: more }, Payload::AppendAccepted { matched: less }) => {
             more >= less

@@ -1,10 +1,12 @@
 //! What a leader knows of one peer.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use quorate_core::{StoreId, Time};
 
-use crate::entry::{EntryId, Index};
+use crate::entry::Index;
+use crate::storage::SnapshotMeta;
 
 /// A peer's progress, as its leader sees it.
 #[derive(Clone, Debug)]
@@ -28,6 +30,12 @@ pub(super) struct Progress {
     /// The store it speaks from, and whether its word counts.
     pub(super) store: Option<StoreId>,
     pub(super) counts: bool,
+    /// It was no longer a member at the last quorum check.
+    pub(super) removed: bool,
+    /// A limit on `inflight_bytes` that halves on a loss, for transports with short queues.
+    window: usize,
+    /// How many loss checks were sent without an answer, and when the last was.
+    checks: (u32, Time),
 }
 
 /// How a peer is sent to.
@@ -42,16 +50,18 @@ pub(super) enum Pace {
 }
 
 /// A snapshot on its way to a peer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(super) struct Transfer {
     /// What it covers; unknown until the first piece has been read.
-    pub(super) last: Option<EntryId>,
+    pub(super) meta: Option<SnapshotMeta>,
     /// Its size in bytes, once known.
     pub(super) total: u64,
     /// The piece that is being read or is on its way.
     pub(super) offset: u64,
     /// When that was asked for.
     pub(super) since: Time,
+    /// How long the previous chunk took to be acknowledged.
+    pub(super) round_trip: Duration,
 }
 
 impl Progress {
@@ -68,6 +78,9 @@ impl Progress {
             loading: false,
             store: None,
             counts: false,
+            removed: false,
+            window: usize::MAX,
+            checks: (0, Time::ZERO),
         }
     }
 
@@ -76,6 +89,33 @@ impl Progress {
         self.pace = Pace::Probe { sent: None };
         self.next = next.max(self.matched + 1);
         self.clear_inflight();
+    }
+
+    /// Whether to ask now about data sent at `since`. Unanswered checks back off exponentially.
+    pub(super) fn check_is_due(&mut self, since: Time, patience: Duration, now: Time) -> bool {
+        let (count, last) = self.checks;
+        let due = now.since(since.max(last)) >= patience.saturating_mul(1 << count.min(3));
+        if due {
+            self.checks = (count.saturating_add(1), now);
+        }
+        due
+    }
+
+    /// Whether resending costs no more than a loss check and its answer.
+    pub(super) fn has_little_in_flight(&self) -> bool {
+        self.inflight_bytes <= 256
+    }
+
+    pub(super) fn is_checking(&self) -> bool {
+        self.checks.0 > 0
+    }
+
+    pub(super) fn answered(&mut self) {
+        self.checks.0 = 0;
+    }
+
+    pub(super) fn lost_appends(&mut self) {
+        self.window = (self.window.min(self.inflight_bytes) / 2).max(WINDOW_BYTES_MIN);
     }
 
     pub(super) fn replicate(&mut self) {
@@ -96,12 +136,14 @@ impl Progress {
         while self.inflight.front().is_some_and(|(last, ..)| *last <= self.matched) {
             if let Some((_, bytes, _)) = self.inflight.pop_front() {
                 self.inflight_bytes -= bytes;
+                self.window = self.window.saturating_add(bytes / 32);
+                self.answered();
             }
         }
     }
 
     pub(super) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
-        self.inflight.len() < messages_max && self.inflight_bytes < bytes_max
+        self.inflight.len() < messages_max && self.inflight_bytes < bytes_max.min(self.window)
     }
 
     /// When the oldest append that is still on its way left, if it goes beyond `last`.
@@ -115,7 +157,10 @@ impl Progress {
     }
 
     fn clear_inflight(&mut self) {
+        self.answered();
         self.inflight.clear();
         self.inflight_bytes = 0;
     }
 }
+
+const WINDOW_BYTES_MIN: usize = 128 << 10;

@@ -1,6 +1,8 @@
 use quorate_core::{NodeId, StoreId};
 
 use crate::entry::{EntryId, Index, Term};
+use crate::error::Misconfiguration;
+use crate::membership::Members;
 
 /// Something that happened to a node, for logs, metrics and tests. Nothing depends on it being read.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,6 +62,27 @@ pub enum Event {
         /// What was wrong with it.
         reason: &'static str,
     },
+    /// A new configuration is committed. Also emitted after a start, for the stored one.
+    MembersChanged(Members),
+    /// On the leader: the set of unavailable voters changed.
+    #[non_exhaustive]
+    FaultToleranceChanged {
+        /// The number of voters.
+        voters: usize,
+        /// The voters that are unreachable or on a replaced disk. Empty once all are back.
+        unavailable: Vec<NodeId>,
+    },
+    /// This node's disk lacks entries that it acknowledged, for instance because an old copy was restored.
+    /// The node gave up its vote and catches up as a learner.
+    #[non_exhaustive]
+    RollbackDetected {
+        /// The last index that it had acknowledged.
+        acknowledged: Index,
+        /// The last index on the disk.
+        last: Index,
+    },
+    /// A problem needs an operator. Repeated every 30 s while it lasts.
+    Misconfigured(Misconfiguration),
 }
 
 /// The part that a node plays (Raft, figure 4; pre-candidate from Ongaro's thesis, section 9.6).

@@ -1,15 +1,16 @@
 //! Roles and how they change (Raft, section 5.2; PreVote and CheckQuorum from Ongaro's thesis, chapters 6
 //! and 9).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use quorate_core::{BootId, NodeId, StoreId, Time};
 
 use super::event::{Event, RoleKind};
+use super::handover::Handover;
 use super::progress::Progress;
 use super::reads::Round;
-use super::{Raft, TERM_MAX};
+use super::{Engine, TERM_MAX};
 use crate::entry::{Entry, EntryId, EntryPayload, Index, Term};
 use crate::message::Payload;
 use crate::storage::Standing;
@@ -18,8 +19,8 @@ use crate::storage::Standing;
 #[derive(Clone, Debug)]
 pub(super) enum Role {
     Follower,
-    PreCandidate { granted: BTreeSet<NodeId> },
-    Candidate { granted: BTreeSet<NodeId> },
+    PreCandidate { granted: BTreeMap<NodeId, StoreId> },
+    Candidate { granted: BTreeMap<NodeId, StoreId> },
     Leader(Box<Leader>),
 }
 
@@ -44,6 +45,14 @@ pub(super) struct Leader {
     pub(super) reading: Option<Round>,
     /// Followers' requests for the next round, the newest of each.
     pub(super) asked: BTreeMap<NodeId, (BootId, u64)>,
+    pub(super) elected: Time,
+    /// The commit index at the last quorum check. A peer that holds it has caught up.
+    pub(super) catch_up_index: Index,
+    /// The voters last reported as unavailable.
+    pub(super) unavailable: Vec<NodeId>,
+    pub(super) handover: Option<Handover>,
+    /// The earliest start of another transfer after one has failed.
+    pub(super) next_handover: Time,
 }
 
 impl Leader {
@@ -85,13 +94,13 @@ impl Role {
     }
 }
 
-impl Raft {
+impl Engine {
     pub(super) fn check_deadlines(&mut self) {
         let now = self.now;
         match &self.role {
             Role::Leader(leader) if leader.quorum_deadline <= now => self.check_quorum(),
             Role::Leader(_) => {}
-            _ if self.election_deadline <= now && self.is_voter() => self.run(),
+            _ if self.election_deadline <= now && self.has_election_timer() => self.run(),
             _ => {}
         }
         if let Role::Leader(leader) = &mut self.role {
@@ -102,6 +111,34 @@ impl Raft {
         }
         self.check_proposals();
         self.check_reads();
+        self.check_hellos();
+    }
+
+    /// A learner runs the timer too, to notice a silent leader.
+    pub(super) fn has_election_timer(&self) -> bool {
+        (self.managed && self.leader.is_some()) || self.may_campaign()
+    }
+
+    /// A voter whose removal is not committed may hold the only log that can win (Ongaro's thesis, 4.2.2).
+    fn may_campaign(&self) -> bool {
+        let latest = self.configuration();
+        self.has_vote_in(latest)
+            || (latest.version > self.commit && self.has_vote_in(self.configuration_at(latest.version - 1)))
+            || self.may_bootstrap()
+    }
+
+    fn has_won(&self) -> bool {
+        let (Role::PreCandidate { granted } | Role::Candidate { granted }) = &self.role else { return false };
+        if self.log.last() == 0 {
+            return self.may_bootstrap() && self.electorate.iter().all(|node| granted.contains_key(node));
+        }
+        self.configuration().has_quorum(|node| granted.get(&node).copied())
+    }
+
+    fn vote_recipients(&self) -> Vec<NodeId> {
+        let mut peers = self.peers();
+        peers.retain(|node| self.log.last() > 0 || self.electorate.contains(node));
+        peers
     }
 
     pub(super) fn reset_election_deadline(&mut self) {
@@ -113,38 +150,42 @@ impl Raft {
     fn run(&mut self) {
         self.reset_election_deadline();
         self.set_leader(None);
+        if self.may_bootstrap() {
+            let Some(electorate) = self.bootstrap_electorate() else { return };
+            self.electorate = electorate;
+        } else if !self.may_campaign() {
+            return;
+        }
         if self.config.pre_vote {
             self.ask_before_running();
         } else {
-            self.campaign();
+            self.campaign(false);
         }
     }
 
     fn ask_before_running(&mut self) {
-        self.set_role(Role::PreCandidate { granted: BTreeSet::from([self.config.node]) });
-        if self.membership().quorum() == 1 {
-            return self.campaign();
+        self.set_role(Role::PreCandidate { granted: BTreeMap::from([(self.config.node, self.store())]) });
+        if self.has_won() {
+            return self.campaign(false);
         }
         let last = self.log.last_id();
-        for peer in self.peers() {
-            let mut message = self.message(Payload::PreVote { last });
-            message.term += 1;
-            self.outbox.send(peer, message);
+        for peer in self.vote_recipients() {
+            self.send(peer, Payload::PreVote { last });
         }
     }
 
-    fn campaign(&mut self) {
+    pub(super) fn campaign(&mut self, transfer: bool) {
         if self.hard.term >= TERM_MAX {
             return;
         }
         self.enter_term(self.hard.term + 1);
         self.hard.vote = Some(self.config.node);
         self.outbox.hard_state(&self.hard);
-        self.set_role(Role::Candidate { granted: BTreeSet::new() });
+        self.set_role(Role::Candidate { granted: BTreeMap::new() });
         let last = self.log.last_id();
-        for peer in self.peers() {
+        for peer in self.vote_recipients() {
             // The request is also the candidate's own vote: it must not be forgotten and given to another.
-            self.promise_term(peer, Payload::Vote { last });
+            self.outbox.promise_hard_state(self.outgoing(peer, Payload::Vote { last }, transfer));
         }
         // Its own vote counts once it is durable, like any other: see `own_vote_persisted`.
         self.own_vote = Some(self.outbox.sequence());
@@ -165,6 +206,7 @@ impl Raft {
         self.own_vote = None;
         self.set_leader(None);
         self.leader_heard = None;
+        self.incoming = None;
         self.forwards_lost();
     }
 
@@ -189,7 +231,7 @@ impl Raft {
     pub(super) fn set_leader(&mut self, leader: Option<NodeId>) {
         if self.leader != leader {
             self.leader = leader;
-            self.incoming = None;
+            self.admin.poll_at(self.now);
             self.reads.leader_changed();
             self.event(Event::LeaderChanged { term: self.hard.term, leader });
         }
@@ -220,11 +262,10 @@ impl Raft {
 
     /// Answers whether a vote would be given. It changes nothing here, not even a timer: a node that asks for
     /// ever must not keep others from running.
-    pub(super) fn pre_vote_requested(&mut self, from: NodeId, store: StoreId, round: Term, last: EntryId) {
+    pub(super) fn pre_vote_requested(&mut self, from: NodeId, eligible: bool, round: Term, last: EntryId) {
         let granted = round > self.hard.term
-            && self.is_known_store(from, store)
+            && eligible
             && round < TERM_MAX
-            && self.hard.standing == Standing::Voter
             && !self.ignores_votes()
             && last >= self.log.last_id();
         // A refusal carries this node's term, by which a candidate that is behind catches up. The term must
@@ -232,25 +273,19 @@ impl Raft {
         self.promise_term(from, Payload::PreVoteReply { round, granted });
     }
 
-    pub(super) fn pre_vote_answered(&mut self, from: NodeId, round: Term, granted: bool) {
-        let quorum = self.membership().quorum();
+    pub(super) fn pre_vote_answered(&mut self, from: NodeId, store: StoreId, round: Term, granted: bool) {
         let Role::PreCandidate { granted: votes } = &mut self.role else { return };
         if granted && round == self.hard.term + 1 {
-            votes.insert(from);
-            if votes.len() >= quorum {
+            votes.insert(from, store);
+            if self.has_won() {
                 self.reset_election_deadline();
-                self.campaign();
+                self.campaign(false);
             }
         }
     }
 
-    pub(super) fn vote_requested(&mut self, from: NodeId, store: StoreId, last: EntryId) {
-        let free = self.hard.vote.is_none_or(|vote| vote == from);
-        let granted = free
-            && self.is_known_store(from, store)
-            && self.leader.is_none()
-            && self.hard.standing == Standing::Voter
-            && last >= self.log.last_id();
+    pub(super) fn vote_requested(&mut self, from: NodeId, eligible: bool, last: EntryId) {
+        let granted = eligible && self.leader.is_none() && last >= self.log.last_id();
         if granted {
             if self.hard.vote.is_none() {
                 self.hard.vote = Some(from);
@@ -261,19 +296,20 @@ impl Raft {
         self.promise_term(from, Payload::VoteReply { granted });
     }
 
-    /// Whether the candidate speaks from the store it is known by, if it is known at all: one that was wiped
-    /// must not win with what it has forgotten.
-    fn is_known_store(&self, candidate: NodeId, store: StoreId) -> bool {
-        self.hard.stores.get(&candidate).is_none_or(|known| *known == store)
+    /// In format 2 any node votes and the candidate's configuration decides whether that counts, because a
+    /// learner may not have heard of its promotion. In format 1 the voter checks both stores.
+    pub(super) fn may_vote_for(&self, candidate: NodeId, store: StoreId, format_2: bool) -> bool {
+        let is_known = self.hard.stores.get(&candidate).is_none_or(|known| *known == store);
+        format_2 || (is_known && self.hard.standing == Standing::Voter)
     }
 
-    pub(super) fn vote_answered(&mut self, from: NodeId, granted: bool) {
-        let quorum = self.membership().quorum();
+    pub(super) fn vote_answered(&mut self, from: NodeId, store: StoreId, granted: bool) {
         let Role::Candidate { granted: votes } = &mut self.role else { return };
         if granted {
-            votes.insert(from);
-            if votes.len() >= quorum {
-                self.lead();
+            votes.insert(from, store);
+            let votes = votes.clone();
+            if self.has_won() {
+                self.lead(&votes);
             }
         }
     }
@@ -282,15 +318,24 @@ impl Raft {
     pub(super) fn own_vote_persisted(&mut self, sequence: u64) {
         if self.own_vote.is_some_and(|vote| vote <= sequence) {
             self.own_vote = None;
-            self.vote_answered(self.config.node, true);
+            self.vote_answered(self.config.node, self.store(), true);
         }
     }
 
-    fn lead(&mut self) {
+    fn lead(&mut self, votes: &BTreeMap<NodeId, StoreId>) {
         let last = self.log.last();
+        if last == 0 {
+            self.form_cluster(votes);
+        }
+        let first = self.log.last() + 1;
         let peers = self.peers().into_iter().map(|node| (node, Progress::new(last))).collect();
         self.set_role(Role::Leader(Box::new(Leader {
-            first: last + 1,
+            first,
+            elected: self.now,
+            catch_up_index: first,
+            unavailable: Vec::new(),
+            handover: None,
+            next_handover: self.now,
             peers,
             heartbeat_deadline: self.now + self.config.heartbeat_interval,
             quorum_deadline: self.now + self.config.election_timeout_max,
@@ -303,7 +348,7 @@ impl Raft {
             asked: BTreeMap::new(),
         })));
         self.set_leader(Some(self.config.node));
-        let id = EntryId::new(self.hard.term, last + 1);
+        let id = EntryId::new(self.hard.term, first);
         self.append_entry(Entry { id, payload: EntryPayload::Blank });
         self.broadcast_heartbeat();
     }
@@ -311,18 +356,20 @@ impl Raft {
     /// Steps down if a quorum has not been heard from since the last check, or if its own disk has hung: a
     /// leader that can't write still heartbeats, and would keep everyone from electing one that can.
     fn check_quorum(&mut self) {
-        let (now, window, quorum) = (self.now, self.config.election_timeout_max, self.membership().quorum());
+        self.drop_removed_peers();
+        self.check_fault_tolerance();
+        let (now, window, commit) = (self.now, self.config.election_timeout_max, self.commit);
+        let has_quorum = self.quorum_value(1, |peer| self.is_reachable(peer).into()) == 1;
         let enabled = self.config.check_quorum;
         let (stable, last, stall_max) = (self.log.stable(), self.log.last(), self.config.disk_stall_max);
         let Some(leader) = self.leader_state() else { return };
         leader.quorum_deadline = now + window;
+        leader.catch_up_index = leader.catch_up_index.max(commit);
         if stable == last || stable != leader.durable.0 {
             leader.durable = (stable, now);
         }
         let stalled = now.since(leader.durable.1) >= stall_max;
-        let heard = |peer: &Progress| peer.counts && peer.heard.is_some_and(|at| now.since(at) <= window);
-        let alive = leader.peers.values().filter(|peer| heard(peer)).count() + 1;
-        if enabled && (alive < quorum || stalled) {
+        if enabled && (!has_quorum || stalled) {
             self.step_down();
             self.set_leader(None);
         }

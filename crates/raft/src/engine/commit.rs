@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::event::Event;
 use super::io::{Committed, LoadPurpose, LoadRequest, Output};
 use super::log::Slice;
-use super::{Raft, Role, quorum_index};
+use super::{Engine, Role};
 use crate::entry::{Entry, EntryId, Index};
 use crate::storage::SnapshotMeta;
 
@@ -57,15 +57,11 @@ impl Applying {
     }
 }
 
-impl Raft {
+impl Engine {
     /// Commits what a quorum holds durably, if it ends in an entry of this term: entries of older terms are
     /// committed only with one of this term after them (Raft, section 5.4.2 and figure 8).
     pub(super) fn advance_commit(&mut self) {
-        let quorum = self.membership().quorum();
-        let stable = self.log.stable();
-        let Role::Leader(leader) = &self.role else { return };
-        let counted = leader.peers.values().filter(|peer| peer.counts).map(|peer| peer.matched);
-        let index = quorum_index(counted.chain([stable]).collect(), quorum);
+        let index = self.quorum_value(self.log.stable(), |peer| peer.matched);
         if index > self.commit && self.log.term(index) == Some(self.hard.term) {
             self.commit_to(index);
         }

@@ -27,4 +27,8 @@ pub struct Status {
     pub last: EntryId,
     /// The last entry that its newest snapshot covers.
     pub snapshot: EntryId,
+    /// Whether a configuration known to be committed gives this node's disk a vote.
+    pub voter: bool,
+    /// The format of this node's stored state: 2 once it has joined a format 2 cluster, otherwise 1.
+    pub format_version: u8,
 }

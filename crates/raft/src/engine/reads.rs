@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use quorate_core::{BootId, NodeId, Time};
 
 use super::io::{Output, ReadId};
-use super::{Raft, Role};
+use super::{Engine, Role};
 use crate::entry::Index;
 use crate::error::ReadError;
 use crate::message::Payload;
@@ -78,7 +78,7 @@ impl Reads {
     }
 }
 
-impl Raft {
+impl Engine {
     pub(super) fn read(&mut self, id: ReadId) {
         if self.reads.count >= self.config.reads_max {
             return self.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });
@@ -93,6 +93,8 @@ impl Raft {
     /// Starts a round as the leader, or asks the leader for one.
     pub(super) fn flush_reads(&mut self) {
         if let Role::Leader(_) = self.role {
+            // A new configuration may need fewer confirmations.
+            self.advance_reads();
             self.start_round();
         } else if let Some(leader) = self.leader {
             if self.reads.asked.is_empty() && !self.reads.waiting.is_empty() {
@@ -147,11 +149,12 @@ impl Raft {
 
     /// Ends the round once a quorum has confirmed it.
     pub(super) fn advance_reads(&mut self) {
-        let quorum = self.membership().quorum();
+        if self.leader_state().is_none_or(|leader| leader.reading.is_none()) {
+            return;
+        }
+        let confirmed = self.quorum_value(u64::MAX, |peer| peer.round);
         let Some(leader) = self.leader_state() else { return };
-        let confirmed =
-            leader.peers.values().filter(|peer| peer.counts && peer.round >= leader.round).count();
-        if confirmed + 1 < quorum {
+        if confirmed < leader.round {
             return;
         }
         let Some(Round { index, own, asked }) = leader.reading.take() else { return };
@@ -225,7 +228,8 @@ impl Raft {
         }
         for id in late {
             self.reads.count -= 1;
-            self.outbox.push(Output::ReadFailed { id, error: ReadError::TimedOut });
+            let error = self.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
+            self.outbox.push(Output::ReadFailed { id, error });
         }
         self.reads.sweep = (self.reads.count > 0).then_some(now + self.config.heartbeat_interval);
     }

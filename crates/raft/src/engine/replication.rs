@@ -1,16 +1,18 @@
 //! Entries from the leader to its followers (Raft, section 5.3).
 
-use quorate_core::{NodeId, StoreId, Time};
+use bytes::Bytes;
+use quorate_core::{NodeId, StoreId};
 
 use super::event::Event;
 use super::io::{LoadPurpose, LoadRequest, Output};
 use super::log::Slice;
 use super::progress::{Pace, Progress, Transfer};
-use super::{Raft, Role};
+use super::{Engine, Role};
 use crate::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::membership::Configuration;
 use crate::message::Payload;
 
-impl Raft {
+impl Engine {
     /// A follower's part: appends what follows `previous`, if that matches.
     pub(super) fn append_received(
         &mut self,
@@ -22,11 +24,14 @@ impl Raft {
         if !is_contiguous(previous, &entries) || entries.last().is_some_and(|e| e.id.term > self.hard.term) {
             return self.refuse(from, "an append whose entries do not follow each other");
         }
-        if entries
-            .iter()
-            .any(|entry| matches!(&entry.payload, EntryPayload::Membership(m) if m.voters.is_empty()))
-        {
-            return self.refuse(from, "a membership without voters");
+        let mut configurations = Vec::new();
+        for entry in &entries {
+            if let EntryPayload::Membership(membership) = &entry.payload {
+                match Configuration::from_membership(membership) {
+                    Ok(next) if !next.voters.is_empty() => configurations.push((entry.id.index, next)),
+                    _ => return self.refuse(from, "a membership without voters"),
+                }
+            }
         }
         let matched = previous.index.saturating_add(entries.len() as u64);
         if previous.index < self.commit {
@@ -50,10 +55,13 @@ impl Raft {
                 self.truncate(first_new.id.index);
             }
         }
-        for entry in entries.drain(known..) {
-            if let EntryPayload::Membership(membership) = &entry.payload {
-                self.memberships.push((entry.id.index, membership.clone()));
+        for next in configurations {
+            if next.0 > self.log.last() {
+                self.configurations.push(next);
+                self.publish_addresses();
             }
+        }
+        for entry in entries.drain(known..) {
             self.append_entry(entry);
         }
         self.commit_upto(commit.min(matched));
@@ -64,7 +72,11 @@ impl Raft {
         assert!(from > self.commit, "a committed entry is never dropped");
         self.outbox.truncate(from);
         self.log.truncate(from);
-        self.memberships.retain(|(index, _)| *index < from);
+        if self.configurations.last().is_some_and(|(index, _)| *index >= from) {
+            self.configurations.retain(|(index, _)| *index < from);
+            self.contacts.truncate(from);
+            self.publish_addresses();
+        }
     }
 
     /// Notes that a peer answered; false if this node doesn't lead or the sender is no peer.
@@ -82,10 +94,9 @@ impl Raft {
         peer.store = Some(store);
         peer.counts = counts;
         peer.heard = Some(now);
-        if let (true, Some(known)) = (is_news, self.hard.stores.get(&from).copied()) {
-            if known != store {
-                self.event(Event::StoreChanged { node: from, known, now: store });
-            }
+        if let Some(known) = is_news.then(|| self.bound_store(from)).flatten().filter(|known| *known != store)
+        {
+            self.event(Event::StoreChanged { node: from, known, now: store });
         }
         true
     }
@@ -129,43 +140,54 @@ impl Raft {
             Pace::Snapshot(_) => true,
         };
         if !is_late && previous > peer.matched {
+            if peer.pace == Pace::Replicate {
+                peer.lost_appends();
+            }
             peer.probe(possible.index.min(previous - 1) + 1);
         }
     }
 
     fn heartbeat_answered(&mut self, from: NodeId, round: u64, last: Index) {
-        let (now, patience) = (self.now, self.retransmit_after());
         if self.leader_state().is_some_and(|leader| round > leader.round) {
             return self.refuse(from, "a confirmation of a round that was never asked for");
         }
         let Some(peer) = self.peer(from) else { return };
         peer.round = peer.round.max(round);
-        let overdue = |since: Time| now.since(since) >= patience;
-        match &mut peer.pace {
-            // The peer lives, and the probe or its answer is gone: ask again.
-            Pace::Probe { sent } => *sent = sent.filter(|since| !overdue(*since)),
-            Pace::Replicate => {
-                let lost = peer.oldest_inflight_beyond(last).is_some_and(overdue);
-                let answer_lost = peer
-                    .oldest_inflight()
-                    .is_some_and(|since| now.since(since) >= patience.saturating_mul(4));
-                if lost || answer_lost {
-                    peer.probe(peer.matched + 1);
-                }
-            }
-            Pace::Snapshot(transfer) => {
-                if overdue(transfer.since) {
-                    transfer.since = now;
-                    self.load_snapshot(from);
-                }
-            }
-        }
+        self.check_for_loss(from, last);
         self.advance_reads();
     }
 
-    /// How long an answer may take before what was asked counts as lost.
-    fn retransmit_after(&self) -> std::time::Duration {
-        self.config.election_timeout_min / 2
+    /// Asks whether overdue data has arrived. A timer cannot tell a slow link from a loss, so the question is
+    /// an empty message that queues behind the data. Only its answer causes a resend.
+    fn check_for_loss(&mut self, to: NodeId, peer_last: Index) {
+        let (now, patience, before) = (self.now, self.config.election_timeout_min / 2, self.log.before());
+        let Some(peer) = self.peer(to) else { return };
+        let (since, patience) = match &peer.pace {
+            Pace::Probe { sent } => (*sent, patience),
+            Pace::Replicate => match peer.oldest_inflight_beyond(peer_last) {
+                Some(since) => (Some(since), patience),
+                // The entries arrived, so the peer is still syncing or its answer was lost.
+                None => (peer.oldest_inflight(), patience.saturating_mul(4)),
+            },
+            // Answers to checks of the previous chunk look like a loss of this one, so they must arrive first.
+            Pace::Snapshot(transfer) => {
+                (Some(transfer.since), patience + transfer.round_trip.min(patience.saturating_mul(16)))
+            }
+        };
+        if !since.is_some_and(|since| peer.check_is_due(since, patience, now)) {
+            return;
+        }
+        let next = peer.next;
+        match peer.pace.clone() {
+            Pace::Snapshot(Transfer { meta: Some(meta), total, offset, .. }) => {
+                self.send(to, Payload::Snapshot { meta, total, offset, data: Bytes::new() });
+            }
+            Pace::Snapshot(_) => self.load_snapshot(to),
+            Pace::Probe { .. } => peer.pace = Pace::Probe { sent: None },
+            Pace::Replicate if peer.has_little_in_flight() => peer.probe(peer.matched + 1),
+            Pace::Replicate if next <= before.index => peer.probe(next),
+            Pace::Replicate => self.send_entries(to, next, Vec::new()),
+        }
     }
 
     pub(super) fn peer(&mut self, node: NodeId) -> Option<&mut Progress> {
@@ -215,7 +237,8 @@ impl Raft {
         };
         let next = peer.next;
         if next <= before.index {
-            peer.pace = Pace::Snapshot(Transfer { last: None, total: 0, offset: 0, since: now });
+            peer.pace = Pace::Snapshot(Transfer { since: now, ..Transfer::default() });
+            peer.answered();
             self.load_snapshot(to);
             return false;
         }
@@ -240,10 +263,13 @@ impl Raft {
         false
     }
 
-    fn send_entries(&mut self, to: NodeId, next: Index, entries: Vec<Entry>) {
+    fn send_entries(&mut self, to: NodeId, next: Index, mut entries: Vec<Entry>) {
         let Some(term) = self.log.term(next - 1) else { return };
         let (now, commit) = (self.now, self.commit);
         let Some(peer) = self.peer(to) else { return };
+        if peer.pace != Pace::Replicate && entries.iter().map(Entry::cost).sum::<usize>() > PROBE_BYTES_MAX {
+            entries.clear();
+        }
         peer.commit_told = commit.min(next - 1 + entries.len() as u64).max(peer.commit_told);
         if let Pace::Probe { sent } = &mut peer.pace {
             *sent = Some(now);
@@ -294,3 +320,6 @@ fn is_contiguous(previous: EntryId, entries: &[Entry]) -> bool {
     }
     true
 }
+
+/// A probe may be rejected, so one that would be larger than this is sent empty.
+const PROBE_BYTES_MAX: usize = 1 << 10;

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
 use super::io::{Output, ProposalId};
-use super::{Raft, Role};
+use super::{Engine, Role};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
+use crate::envelope::{Control, Envelope};
 use crate::error::ProposeError;
 use crate::message::Payload;
 
@@ -29,6 +30,10 @@ pub(super) struct Proposals {
     sequence: u64,
     /// When to look for proposals that have waited too long.
     sweep: Option<Time>,
+    /// Nothing is forwarded before this time, or before the next term.
+    paused: Option<Time>,
+    /// The leader waits to hear that no forward is in flight.
+    draining: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +50,7 @@ struct Waiting {
 
 #[derive(Clone, Debug)]
 struct Forwarded {
+    bytes: usize,
     term: Term,
     /// In the order of the commands; `None` where one has timed out meanwhile.
     tickets: Vec<Option<Ticket>>,
@@ -60,15 +66,28 @@ impl Proposals {
             count: 0,
             sequence: 0,
             sweep: None,
+            paused: None,
+            draining: false,
         }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.sweep
+        self.sweep.into_iter().chain(self.paused).min()
+    }
+
+    /// Holds proposals back for a leadership transfer.
+    pub(super) fn drain(&mut self, until: Time) {
+        (self.paused, self.draining) = (Some(until), true);
+    }
+
+    /// A forward that overflows a queue ends with an unknown outcome, so only a few are in flight.
+    fn is_congested(&self) -> bool {
+        self.forwarded.len() >= FORWARDS_MAX
+            || self.forwarded.values().map(|forward| forward.bytes).sum::<usize>() >= FORWARD_BYTES_MAX
     }
 }
 
-impl Raft {
+impl Engine {
     pub(super) fn propose(&mut self, id: ProposalId, command: Bytes) {
         let max = self.config.command_bytes_max;
         if command.len() > max {
@@ -95,14 +114,32 @@ impl Raft {
 
     /// Appends or forwards what waits, if there is a leader.
     pub(super) fn flush_proposals(&mut self) {
-        if self.proposals.waiting.is_empty() {
-            return;
-        }
-        if matches!(self.role, Role::Leader(_)) {
-            self.append_waiting();
+        self.proposals.paused.take_if(|until| *until <= self.now);
+        if let Role::Leader(leader) = &self.role {
+            if leader.handover.is_none() {
+                self.append_waiting();
+            }
         } else if let Some(leader) = self.leader {
             self.forward_waiting(leader);
+            if self.proposals.forwarded.is_empty() && std::mem::take(&mut self.proposals.draining) {
+                self.send_control(leader, Control::Drained);
+            }
         }
+    }
+
+    /// Queues the commands of a forward again that never left this node.
+    pub(super) fn unsent(&mut self, envelope: &Envelope) {
+        let payload = envelope.message().map(|message| &message.payload);
+        let Some(Payload::Forward { sequence, commands, .. }) = payload else { return };
+        let proposals = &mut self.proposals;
+        let Some(forwarded) = proposals.forwarded.remove(sequence) else { return };
+        for (ticket, command) in forwarded.tickets.into_iter().zip(commands).rev() {
+            let Some(ticket) = ticket else { continue };
+            let place = proposals.waiting.partition_point(|other| other.ticket.deadline < ticket.deadline);
+            proposals.waiting_bytes += command.len();
+            proposals.waiting.insert(place, Waiting { ticket, command: command.clone() });
+        }
+        proposals.paused.get_or_insert(self.now + self.config.heartbeat_interval / 4);
     }
 
     fn append_waiting(&mut self) {
@@ -139,7 +176,18 @@ impl Raft {
     }
 
     fn forward_waiting(&mut self, leader: NodeId) {
-        while !self.proposals.waiting.is_empty() {
+        // A proposal that has spent half its time behind a full window would likely time out as unknown.
+        let late = self.now + self.config.proposal_timeout / 2;
+        while self.proposals.waiting.front().is_some_and(|next| next.ticket.deadline < late)
+            && self.proposals.is_congested()
+        {
+            let Some(Waiting { ticket, .. }) = self.next_waiting() else { break };
+            self.fail(ticket.id, ProposeError::Overloaded("the link to the leader"));
+        }
+        while !self.proposals.waiting.is_empty()
+            && self.proposals.paused.is_none()
+            && !self.proposals.is_congested()
+        {
             let mut bytes = 0;
             let mut commands = Vec::new();
             let mut tickets = Vec::new();
@@ -154,7 +202,8 @@ impl Raft {
             }
             self.proposals.sequence += 1;
             let sequence = self.proposals.sequence;
-            self.proposals.forwarded.insert(sequence, Forwarded { term: self.hard.term, tickets });
+            let bytes = commands.iter().map(Bytes::len).sum();
+            self.proposals.forwarded.insert(sequence, Forwarded { bytes, term: self.hard.term, tickets });
             self.send(leader, Payload::Forward { boot: self.boot, sequence, commands });
         }
     }
@@ -174,6 +223,7 @@ impl Raft {
         let max = self.config.command_bytes_max;
         let uncommitted_max = self.config.uncommitted_bytes_max;
         let last_index = self.log.last();
+        let is_member = self.configuration().members.contains_key(&from);
         let too_large = commands.iter().any(|command| command.len() > max);
         let Some(leader) = self.leader_state() else { return };
         let known = leader.forwards.contains_key(&(from, boot));
@@ -187,7 +237,8 @@ impl Raft {
         *last = sequence;
         let bytes: usize = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
         let full = leader.backlog_bytes > 0 && leader.backlog_bytes + bytes > uncommitted_max;
-        if full || too_large || commands.is_empty() {
+        let closed = leader.handover.as_ref().is_some_and(|handover| handover.draining.is_empty());
+        if full || closed || !is_member || too_large || commands.is_empty() {
             return self.send(from, Payload::Forwarded { boot, sequence, first: None });
         }
         leader.append_to_backlog(last_index + commands.len() as u64, bytes);
@@ -229,6 +280,7 @@ impl Raft {
 
     /// A newer term has begun: whether the old leader took in what it was sent will never be told.
     pub(super) fn forwards_lost(&mut self) {
+        (self.proposals.paused, self.proposals.draining) = (None, false);
         let lost = std::mem::take(&mut self.proposals.forwarded);
         for forwarded in lost.into_values() {
             self.fail_all(forwarded.tickets.into_iter().flatten(), ProposeError::LeaderLost);
@@ -270,7 +322,11 @@ impl Raft {
         let late = |ticket: &Ticket| ticket.deadline <= now;
         while self.proposals.waiting.front().is_some_and(|waiting| late(&waiting.ticket)) {
             if let Some(waiting) = self.next_waiting() {
-                self.fail(waiting.ticket.id, ProposeError::NoLeader);
+                let error = match self.leader {
+                    Some(_) => ProposeError::Overloaded("the link to the leader"),
+                    None => self.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
+                };
+                self.fail(waiting.ticket.id, error);
             }
         }
         let mut timed_out = Vec::new();
@@ -306,3 +362,6 @@ impl Raft {
 /// How many boots' forwards a leader tells apart in one term. More can only be an accident; what they forward
 /// is dropped, and ends as unknown.
 const FORWARDING_BOOTS_MAX: usize = 4096;
+
+const FORWARDS_MAX: usize = 256;
+const FORWARD_BYTES_MAX: usize = 2 << 20;

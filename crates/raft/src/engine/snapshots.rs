@@ -6,8 +6,9 @@ use quorate_core::NodeId;
 use super::event::Event;
 use super::io::Output;
 use super::progress::Pace;
-use super::{Raft, Role};
-use crate::entry::{EntryId, Index, Membership};
+use super::{Engine, Role};
+use crate::entry::{EntryId, Index};
+use crate::membership::Configuration;
 use crate::message::{Payload, SnapshotProgress};
 use crate::storage::{Snapshot, SnapshotMeta};
 
@@ -26,7 +27,7 @@ impl Incoming {
     }
 }
 
-impl Raft {
+impl Engine {
     pub(super) fn take_snapshot_if_due(&mut self, last: EntryId) {
         let applying = &mut self.applying;
         // A state that is larger than the entries since is not worth writing again yet.
@@ -48,11 +49,7 @@ impl Raft {
     /// Whether a peer is being sent a snapshot, and answers.
     fn is_transferring(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let patience = self.config.election_timeout_max;
-        leader.peers.values().any(|peer| match &peer.pace {
-            Pace::Snapshot(transfer) => self.now.since(transfer.since) < patience,
-            _ => false,
-        })
+        leader.peers.values().any(|peer| matches!(peer.pace, Pace::Snapshot(_)) && self.is_reachable(peer))
     }
 
     pub(super) fn snapshot_taken(&mut self, last: EntryId, data: Bytes) {
@@ -60,7 +57,7 @@ impl Raft {
         if last.index <= self.applying.snapshot.index || !self.log.contains(last) {
             return;
         }
-        let membership = self.membership_at(last.index);
+        let membership = self.configuration_at(last.index).to_membership();
         let kept = last.index.saturating_sub(self.config.snapshot_keep_entries);
         let through = kept.max(self.log.before().index);
         self.applying.snapshot = last;
@@ -72,15 +69,10 @@ impl Raft {
         self.event(Event::Compacted { first: self.log.first() });
     }
 
-    fn membership_at(&self, index: Index) -> Membership {
-        let upto = self.memberships.partition_point(|(at, _)| *at <= index);
-        upto.checked_sub(1).map(|at| self.memberships[at].1.clone()).unwrap_or_default()
-    }
-
     /// Drops the memberships that a later one before `through` replaced.
     fn forget_memberships(&mut self, through: Index) {
-        let upto = self.memberships.partition_point(|(at, _)| *at <= through);
-        self.memberships.drain(..upto.saturating_sub(1));
+        let upto = self.configurations.partition_point(|(at, _)| *at <= through);
+        self.configurations.drain(..upto.saturating_sub(1));
     }
 
     /// Asks the storage for the piece that a peer needs next.
@@ -105,16 +97,16 @@ impl Raft {
         let Some(peer) = self.peer(to) else { return };
         let Pace::Snapshot(transfer) = &mut peer.pace else { return };
         transfer.total = total;
-        if transfer.last.is_some_and(|last| last != meta.last) && transfer.offset > 0 {
+        if transfer.meta.as_ref().is_some_and(|sent| sent.last != meta.last) && transfer.offset > 0 {
             // A newer snapshot has replaced the one that was being sent: begin again. It may be shorter than
             // the offset that was asked for, so that is not looked at before.
-            (transfer.last, transfer.offset) = (None, 0);
+            (transfer.meta, transfer.offset) = (None, 0);
             return self.load_snapshot(to);
         }
         if transfer.offset != offset {
             return;
         }
-        transfer.last = Some(meta.last);
+        transfer.meta = Some(meta.clone());
         transfer.since = now;
         self.send(to, Payload::Snapshot { meta, total, offset, data });
     }
@@ -123,8 +115,9 @@ impl Raft {
         let (now, patience) = (self.now, self.config.election_timeout_max);
         let log_last = self.log.last();
         let Some(peer) = self.peer(from) else { return };
+        let is_checking = peer.is_checking();
         let Pace::Snapshot(transfer) = &mut peer.pace else { return };
-        if transfer.last != Some(last) {
+        if transfer.meta.as_ref().is_none_or(|meta| meta.last != last) {
             return;
         }
         match progress {
@@ -138,14 +131,19 @@ impl Raft {
                 self.refuse(from, "more of a snapshot than there is");
             }
             SnapshotProgress::Received(next) => {
-                if next != transfer.offset {
+                if next > transfer.offset {
+                    transfer.round_trip = now.since(transfer.since);
+                }
+                if next != transfer.offset || is_checking {
                     (transfer.offset, transfer.since) = (next, now);
+                    peer.answered();
                     self.load_snapshot(from);
                 }
             }
             SnapshotProgress::Refused => {
                 // Asking again at once would not help: its limit has to be raised first.
                 transfer.since = now + patience.saturating_mul(REFUSED_PATIENCE);
+                peer.answered();
                 self.event(Event::SnapshotRefused { node: from, last });
             }
         }
@@ -170,9 +168,10 @@ impl Raft {
             && last.index < Index::MAX / 2
             && !meta.membership.voters.is_empty()
             && end.is_some_and(|end| end <= total);
-        if !is_possible {
+        let (true, Ok(configuration)) = (is_possible, Configuration::from_membership(&meta.membership))
+        else {
             return self.refuse(from, "a snapshot that contradicts itself");
-        }
+        };
         if total > self.config.snapshot_bytes_max {
             let progress = SnapshotProgress::Refused;
             return self.promise_term(from, Payload::SnapshotReply { last, progress });
@@ -192,30 +191,31 @@ impl Raft {
             return self.promise_term(from, Payload::SnapshotReply { last, progress });
         }
         if let Some(incoming) = self.incoming.take() {
-            self.install(meta, incoming.data.freeze());
+            self.install(meta, configuration, incoming.data.freeze());
             self.promise(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });
         }
     }
 
-    fn install(&mut self, meta: SnapshotMeta, data: Bytes) {
+    fn install(&mut self, meta: SnapshotMeta, configuration: Configuration, data: Bytes) {
         let last = meta.last;
         self.applying.snapshot_bytes = data.len() as u64;
         let snapshot = Snapshot { meta: meta.clone(), data };
         if self.log.contains(last) {
             self.outbox.snapshot(snapshot, last.index + 1);
             self.log.discard(last.index);
-            self.memberships.retain(|(index, _)| *index > last.index);
+            self.configurations.retain(|(index, _)| *index > last.index);
         } else {
             self.outbox.restart(Some(snapshot), last);
             self.log.restart(last);
-            self.memberships.clear();
+            self.configurations.clear();
         }
-        self.memberships.insert(0, (last.index, meta.membership.clone()));
+        self.configurations.insert(0, (last.index, configuration));
+        self.publish_addresses();
         self.commit = last.index;
         self.applying.restore(last);
         self.proposals_overtaken(last.index);
         self.outbox.withdraw_restores();
-        self.outbox.promise(Output::Restore(meta));
+        self.outbox.promise(Output::Restore(meta).into());
         self.event(Event::SnapshotInstalled { last });
     }
 }

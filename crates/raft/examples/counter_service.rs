@@ -1,0 +1,50 @@
+//! A replicated counter. Run it three times, with the arguments 1, 2 and 3.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_net::Endpoint;
+use quorate_raft::{Bytes, Config, Log, Node, RestoreError, StateMachine, Typed};
+
+const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102"), (3, "127.0.0.1:7103")];
+
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = Typed<u64>;
+    type Response = u64;
+
+    fn apply(&mut self, batch: Vec<Typed<u64>>) -> Vec<u64> {
+        let add = |Typed(amount)| {
+            self.0 = self.0.saturating_add(amount);
+            self.0
+        };
+        batch.into_iter().map(add).collect()
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.0.to_le_bytes().to_vec().into()
+    }
+
+    fn restore(&mut self, bytes: Bytes) -> Result<(), RestoreError> {
+        self.0 = u64::from_le_bytes(bytes[..].try_into().map_err(|_| RestoreError("not 8 bytes".into()))?);
+        Ok(())
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let id: u64 = std::env::args().nth(1).ok_or("usage: counter_service ID")?.parse()?;
+    let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
+    let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(address).await?);
+    let log = Log::open(format!("counter-{id}"))?;
+    let node = Node::start(Config::new(id).members(MEMBERS), log, Counter(0), transport).await?;
+    loop {
+        match node.propose(1).await {
+            Ok(total) => println!("total: {total}"),
+            Err(error) => eprintln!("{error}"),
+        }
+        if let Ok(reason) = tokio::time::timeout(Duration::from_secs(1), node.stopped()).await {
+            return Err(reason.into());
+        }
+    }
+}

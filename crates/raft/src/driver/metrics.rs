@@ -1,0 +1,72 @@
+//! The metrics listed in `docs/operations.md`.
+
+use metrics::{Counter, Gauge, counter, gauge};
+
+use crate::config::Config;
+use crate::engine::{Event, Status};
+
+pub(super) struct Metrics {
+    status: [Gauge; STATUS.len()],
+    voters: Gauge,
+    unavailable_voters: Gauge,
+    leader_changes: Counter,
+    snapshots_installed: Counter,
+    misconfigurations: Counter,
+    pub(super) proposals: Counter,
+    pub(super) proposals_failed: Counter,
+}
+
+impl Metrics {
+    pub(super) fn new(config: &Config) -> Self {
+        let labels = [("node", config.node.to_string()), ("group", config.group.to_string())];
+        Self {
+            status: STATUS.map(|(name, _)| gauge!(name, &labels)),
+            voters: gauge!("quorate_raft_voters", &labels),
+            unavailable_voters: gauge!("quorate_raft_unavailable_voters", &labels),
+            leader_changes: counter!("quorate_raft_leader_changes_total", &labels),
+            snapshots_installed: counter!("quorate_raft_snapshots_installed_total", &labels),
+            misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
+            proposals: counter!("quorate_raft_proposals_total", &labels),
+            proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
+        }
+    }
+
+    pub(super) fn status(&self, status: &Status) {
+        for (gauge, (_, read)) in self.status.iter().zip(STATUS) {
+            gauge.set(read(status) as f64);
+        }
+    }
+
+    pub(super) fn event(&self, event: &Event) {
+        match event {
+            Event::LeaderChanged { leader: Some(_), .. } => self.leader_changes.increment(1),
+            Event::LeaderChanged { leader: None, .. } => self.unavailable_voters.set(0),
+            Event::FaultToleranceChanged { unavailable, .. } => {
+                self.unavailable_voters.set(unavailable.len() as f64)
+            }
+            Event::MembersChanged(members) => self.voters.set(members.voters().count() as f64),
+            Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
+            Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
+            _ => {}
+        }
+    }
+}
+
+/// A stopped node must not go on looking like a leader.
+impl Drop for Metrics {
+    fn drop(&mut self) {
+        self.status.iter().chain([&self.unavailable_voters]).for_each(|gauge| gauge.set(0));
+    }
+}
+
+type Reading = fn(&Status) -> u64;
+
+const STATUS: [(&str, Reading); 7] = [
+    ("quorate_raft_term", |status| status.term),
+    ("quorate_raft_has_leader", |status| status.leader.is_some().into()),
+    ("quorate_raft_is_leader", |status| (status.leader == Some(status.node)).into()),
+    ("quorate_raft_is_voter", |status| status.voter.into()),
+    ("quorate_raft_last_index", |status| status.last.index),
+    ("quorate_raft_commit_index", |status| status.commit),
+    ("quorate_raft_applied_index", |status| status.applied),
+];

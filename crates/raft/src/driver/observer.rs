@@ -1,0 +1,94 @@
+//! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
+
+use quorate_core::NodeId;
+use tokio::sync::{broadcast, watch};
+use tracing::{debug, error, info, warn};
+
+use crate::config::Config;
+use crate::engine::{Event, Status};
+use crate::membership::Members;
+
+pub(super) struct Observer {
+    node: NodeId,
+    /// The nodes with which this one would form a cluster if their disks were empty.
+    initial_members: Vec<NodeId>,
+    pub(super) status: watch::Sender<Status>,
+    pub(super) events: broadcast::Sender<Event>,
+    #[cfg(feature = "metrics")]
+    pub(super) metrics: super::metrics::Metrics,
+}
+
+impl Observer {
+    pub(super) fn new(config: &Config, status: Status) -> Self {
+        Self {
+            node: config.node,
+            initial_members: config.initial_members(),
+            status: watch::Sender::new(status),
+            events: broadcast::Sender::new(64),
+            #[cfg(feature = "metrics")]
+            metrics: super::metrics::Metrics::new(config),
+        }
+    }
+
+    pub(super) fn status(&self, status: Status) {
+        self.status.send_if_modified(|published| std::mem::replace(published, status) != status);
+        #[cfg(feature = "metrics")]
+        self.metrics.status(&status);
+    }
+
+    pub(super) fn event(&self, event: Event) {
+        if !matches!(event, Event::Committed { .. }) {
+            self.log(&event);
+            #[cfg(feature = "metrics")]
+            self.metrics.event(&event);
+            let _ = self.events.send(event);
+        }
+    }
+
+    fn log(&self, event: &Event) {
+        let node = self.node;
+        match event {
+            Event::LeaderChanged { term, leader: Some(leader) } => info!(%node, term, %leader, "new leader"),
+            Event::LeaderChanged { term, leader: None } => info!(%node, term, "no leader is known"),
+            Event::SnapshotInstalled { last } => info!(%node, %last, "installed a snapshot"),
+            Event::SnapshotRefused { node: peer, .. } => {
+                warn!(%node, %peer, "a follower refused the snapshot; raise its snapshot_bytes_max");
+            }
+            Event::StoreChanged { node: voter, known, now } => {
+                warn!(%node, %voter, %known, %now, "a voter has a new disk and is a learner until promoted");
+            }
+            Event::RollbackDetected { acknowledged, last } => warn!(
+                %node, acknowledged, last,
+                "the disk lacks acknowledged entries (restored from a copy?); catching up as a learner"
+            ),
+            Event::FaultToleranceChanged { voters, unavailable } if unavailable.is_empty() => {
+                info!(%node, voters, "all voters are available again");
+            }
+            Event::FaultToleranceChanged { voters, unavailable } => {
+                let further_failures_tolerated = ((voters - 1) / 2).saturating_sub(unavailable.len());
+                warn!(
+                    %node, voters, ?unavailable, further_failures_tolerated,
+                    "fault tolerance is reduced; restart or replace the unavailable voters"
+                );
+            }
+            Event::MembersChanged(members) => self.log_members(members),
+            Event::Misconfigured(problem) => error!(%node, "{problem}"),
+            event => debug!(%node, ?event),
+        }
+    }
+
+    fn log_members(&self, members: &Members) {
+        let (node, configured) = (self.node, &self.initial_members);
+        let voters: Vec<_> = members.voters().collect();
+        info!(%node, version = members.version, ?voters, members = members.nodes.len(), "membership committed");
+        let differs = voters.iter().any(|voter| !configured.contains(voter))
+            || configured.iter().any(|listed| members.get(*listed).is_none());
+        if differs && !configured.is_empty() && members.nodes.iter().all(|member| !member.changing) {
+            warn!(
+                %node, ?configured, ?voters,
+                "the configured member list differs from the cluster's and is ignored; update it, or make a \
+                 membership change"
+            );
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! What a node knows about its peers apart from the log. None of it is durable.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{NodeId, StoreId, Time};
+
+use crate::entry::Index;
+use crate::envelope::Hello;
+use crate::error::Misconfiguration;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Contacts {
+    peers: BTreeMap<NodeId, Contact>,
+    /// Each address with the version of the configuration that it came from.
+    addresses: BTreeMap<NodeId, (Index, String)>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Contact {
+    pub(super) store: StoreId,
+    /// Its latest message used wire format 1.
+    pub(super) format_1: bool,
+    pub(super) hello: Option<(Time, Hello)>,
+}
+
+impl Contacts {
+    pub(super) fn get(&self, node: NodeId) -> Option<&Contact> {
+        self.peers.get(&node)
+    }
+
+    pub(super) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
+        let contact = bounded_entry(&mut self.peers, node);
+        if contact.store != store {
+            contact.hello = None;
+        }
+        (contact.store, contact.format_1) = (store, format_1);
+        contact
+    }
+
+    pub(super) fn address(&self, node: NodeId) -> &str {
+        self.addresses.get(&node).map_or("", |(_, address)| address)
+    }
+
+    /// Returns whether the address changed. Replaying an old configuration does not change it.
+    pub(super) fn set_address(&mut self, node: NodeId, version: Index, address: &str) -> bool {
+        let known = bounded_entry(&mut self.addresses, node);
+        if address.is_empty() || version < known.0 {
+            return false;
+        }
+        std::mem::replace(known, (version, address.to_owned())).1 != address
+    }
+
+    /// Lets any configuration override the addresses that came from truncated entries.
+    pub(super) fn truncate(&mut self, from: Index) {
+        self.addresses.values_mut().filter(|known| known.0 >= from).for_each(|known| known.0 = 0);
+    }
+}
+
+fn bounded_entry<T: Default>(map: &mut BTreeMap<NodeId, T>, node: NodeId) -> &mut T {
+    if map.len() >= CONTACTS_MAX && !map.contains_key(&node) {
+        map.pop_first();
+    }
+    map.entry(node).or_default()
+}
+
+/// Recent signs of an operator's mistake.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Problems {
+    latest: Option<(Time, Misconfiguration)>,
+    emitted: Vec<(Time, Misconfiguration)>,
+}
+
+impl Problems {
+    /// Returns whether to emit the problem now.
+    pub(super) fn note(&mut self, problem: &Misconfiguration, now: Time) -> bool {
+        self.latest = Some((now, problem.clone()));
+        self.emitted.retain(|(at, _)| now.since(*at) < REPEAT_AFTER);
+        let emit = self.emitted.len() < EMITTED_MAX && self.emitted.iter().all(|(_, known)| known != problem);
+        if emit {
+            self.emitted.push((now, problem.clone()));
+        }
+        emit
+    }
+
+    pub(super) fn latest(&self, now: Time, window: Duration) -> Option<Misconfiguration> {
+        self.latest.clone().filter(|(at, _)| now.since(*at) <= window).map(|(_, problem)| problem)
+    }
+}
+
+const CONTACTS_MAX: usize = 1024;
+const EMITTED_MAX: usize = 16;
+const REPEAT_AFTER: Duration = Duration::from_secs(30);

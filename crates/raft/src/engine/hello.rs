@@ -1,0 +1,105 @@
+//! The hello exchange: addresses, supported formats and fencing. A healthy format 2 cluster sends none.
+
+use quorate_core::{NodeId, StoreId};
+
+use super::{Engine, EngineOutput, Role};
+use crate::entry::Index;
+use crate::envelope::{Control, Header, Hello, LogState};
+use crate::error::Misconfiguration;
+use crate::identity::Identity;
+
+impl Engine {
+    pub(super) fn sends_hellos(&self) -> bool {
+        self.config.format_version >= 2 || self.identity.instance.is_some()
+    }
+
+    pub(super) fn check_hellos(&mut self) {
+        if !self.sends_hellos() || self.hello_deadline > self.now {
+            return;
+        }
+        let forming = self.log.last() == 0 && !self.identity.joining;
+        let pause = if forming { self.config.heartbeat_interval } else { self.config.election_timeout_min };
+        self.hello_deadline = self.now + pause;
+        let mut peers = self.peers();
+        match (&self.role, self.leader) {
+            (Role::Leader(leader), _) => {
+                peers.retain(|node| !leader.peers.get(node).is_some_and(|peer| self.is_reachable(peer)));
+            }
+            (_, Some(leader)) => peers.retain(|node| *node == leader && self.configuration().is_format_1()),
+            (_, None) => {}
+        }
+        for peer in peers {
+            self.send_hello(peer, false);
+        }
+    }
+
+    pub(super) fn send_hello(&mut self, to: NodeId, is_reply: bool) {
+        let configuration = self.configuration();
+        let hello = Hello {
+            is_reply,
+            format: 2,
+            version: configuration.version,
+            address: self.contacts.address(self.config.node).to_owned(),
+            receiver_is_member: configuration.members.contains_key(&to),
+            bootstrap: self.config.initial_members(),
+            awaits: self.hard.vote,
+            joining: self.identity.joining,
+            predecessors: configuration.predecessors.clone(),
+        };
+        self.send_control(to, Control::Hello(hello));
+    }
+
+    pub(super) fn hello_received(&mut self, from: NodeId, store: StoreId, header: &Header, hello: Hello) {
+        if !self.sends_hellos() {
+            return;
+        }
+        let related = self.shares_origin(from, store, header);
+        let is_member = self.configuration().members.contains_key(&from);
+        let is_newer = related && hello.version > self.configuration().version;
+        // A stranger must not redirect the traffic of a member.
+        if self.contacts.address(from).is_empty() && (related || !is_member) {
+            self.set_address(from, 0, &hello.address);
+        } else if is_newer {
+            self.set_address(from, hello.version, &hello.address);
+        }
+        if !hello.is_reply {
+            self.send_hello(from, true);
+        }
+        if !related {
+            // Only a reply proves that the recovered node has taken the member's place. A copy restored
+            // elsewhere, for instance in staging, must not stop the original.
+            let replaced = self.identity.instance.is_some_and(|ours| hello.predecessors.contains(&ours));
+            if replaced && hello.is_reply && is_member {
+                self.set_identity(Identity { fenced: true, ..self.identity });
+                return self.stop(Misconfiguration::Fenced);
+            }
+            return self.foreign_message(from, header, false);
+        }
+        self.note_existing_cluster(header);
+        let is_informed = header.log != LogState::Empty && hello.version >= self.configuration().version;
+        if is_informed && !hello.receiver_is_member && self.leader.is_none() {
+            self.report_problem(Misconfiguration::NotMember { node: self.config.node });
+        }
+        self.contacts.heard(from, store, false).hello = Some((self.now, hello));
+    }
+
+    pub(super) fn recent_hello(&self, node: NodeId) -> Option<&Hello> {
+        let (at, hello) = self.contacts.get(node)?.hello.as_ref()?;
+        (self.now.since(*at) <= self.config.election_timeout_max).then_some(hello)
+    }
+
+    /// Passes the addresses of the current configuration to the transport.
+    pub(super) fn publish_addresses(&mut self) {
+        let configuration = self.configuration().clone();
+        for (node, member) in configuration.members {
+            let local = self.config.addresses.get(&node).filter(|_| !member.address_is_explicit);
+            self.set_address(node, configuration.version, &local.cloned().unwrap_or(member.address));
+        }
+    }
+
+    pub(super) fn set_address(&mut self, node: NodeId, version: Index, address: &str) {
+        if self.managed && self.contacts.set_address(node, version, address) && node != self.config.node {
+            self.outbox.push(EngineOutput::SetAddress { node, address: address.to_owned() });
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The engine's extensible inputs and outputs.
+
+use quorate_core::NodeId;
+
+use super::io::{Input, Output};
+use crate::envelope::Envelope;
+use crate::error::{AdminError, Misconfiguration};
+use crate::membership::{Change, Members};
+
+/// An input to the [`Engine`](super::Engine).
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum EngineInput {
+    /// A proposal, read, deadline or completion.
+    Raft(Input),
+    /// A peer's message arrived.
+    Received {
+        /// The sender, as the transport identified it.
+        from: NodeId,
+        /// The message.
+        envelope: Envelope,
+    },
+    /// The transport refused this message, so no copy can arrive. Optional: reporting it lets forwarded
+    /// proposals wait instead of timing out with an unknown outcome.
+    Unsent(Envelope),
+    /// An administrative request, answered once by [`EngineOutput::AdminDone`].
+    Admin {
+        /// Chosen by the driver and returned with the answer.
+        id: u64,
+        /// What to do.
+        request: AdminRequest,
+    },
+}
+
+/// An administrative request. Any member accepts it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum AdminRequest {
+    /// Fetch the member list from the leader.
+    Members,
+    /// Change the membership.
+    Change(Change),
+    /// Make this voter the leader.
+    TransferLeadership(NodeId),
+    /// If this node leads, hand over to the most up-to-date voter. Answered within `election_timeout_max`.
+    StepDown,
+}
+
+/// An action for the driver. Carry them out in order.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum EngineOutput {
+    /// Work for the storage or state machine, an answer, or an event. Never [`Output::Send`].
+    Raft(Output),
+    /// Send a message. It may be lost.
+    Send {
+        /// The receiver.
+        to: NodeId,
+        /// The message.
+        envelope: Envelope,
+    },
+    /// Tell the transport a peer's address.
+    SetAddress {
+        /// The peer.
+        node: NodeId,
+        /// Where it listens.
+        address: String,
+    },
+    /// The answer to an [`EngineInput::Admin`].
+    AdminDone {
+        /// The request's ID.
+        id: u64,
+        /// The member list after the request.
+        result: Result<Members, AdminError>,
+    },
+    /// Finish the queued writes and stop the node. The engine ignores all further input.
+    Stop(Misconfiguration),
+}
+
+impl From<Input> for EngineInput {
+    fn from(input: Input) -> Self {
+        Self::Raft(input)
+    }
+}
+
+impl From<Output> for EngineOutput {
+    fn from(output: Output) -> Self {
+        Self::Raft(output)
+    }
+}

@@ -1,0 +1,110 @@
+//! The extensible form of a message between nodes.
+
+use quorate_core::{BootId, NodeId, StoreId};
+
+use crate::entry::{EntryId, Index, Term};
+use crate::identity::Instance;
+use crate::membership::{Configuration, Report};
+use crate::message::Message;
+
+/// A message between two [`Engine`](crate::engine::Engine)s: a Raft [`Message`] or a cluster management message,
+/// with the sender's cluster identity.
+///
+/// Convert it with [`wire::encode_envelope`](crate::wire::encode_envelope) and
+/// [`wire::decode_envelope`](crate::wire::decode_envelope).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Envelope(pub(crate) Contents);
+
+impl Envelope {
+    /// The Raft message inside, or `None` for a cluster management message.
+    pub fn message(&self) -> Option<&Message> {
+        match &self.0 {
+            Contents::Raft(_, message) => Some(message),
+            Contents::Control(..) => None,
+        }
+    }
+}
+
+/// Wraps a message of wire format 1.
+impl From<Message> for Envelope {
+    fn from(message: Message) -> Self {
+        Self(Contents::Raft(None, message))
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Contents {
+    /// Wire format 1 has no header.
+    Raft(Option<Header>, Message),
+    Control(Header, Box<ControlMessage>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Header {
+    pub(crate) instance: Option<Instance>,
+    pub(crate) log: LogState,
+    /// The store that the sender takes the receiver to have.
+    pub(crate) receiver: Option<StoreId>,
+    /// From a leader: the last entry that `receiver` acknowledged. Its term is zero if it is compacted.
+    pub(crate) acknowledged: EntryId,
+    /// The leader asked for this election, so voters do not wait for it to time out.
+    pub(crate) transfer: bool,
+}
+
+/// Whether the sender holds any entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum LogState {
+    Empty = 0,
+    Unsynced = 1,
+    #[default]
+    Durable = 2,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ControlMessage {
+    pub(crate) term: Term,
+    pub(crate) store: StoreId,
+    pub(crate) control: Control,
+}
+
+/// All but `Hello` are valid only in the term in which they were sent.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Control {
+    Hello(Hello),
+    /// Asks the leader for a `Report`.
+    Query {
+        boot: BootId,
+        sequence: u64,
+    },
+    Report {
+        boot: BootId,
+        sequence: u64,
+        report: Report,
+    },
+    /// Asks the leader to append this if its own configuration still has the same version.
+    Configure(Configuration),
+    /// Asks the leader to hand over to this node.
+    Transfer(NodeId),
+    /// Asks a follower to stop forwarding proposals before a transfer.
+    Drain,
+    Drained,
+    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10).
+    TimeoutNow,
+}
+
+/// Introduces a node to a peer that it has no working contact with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Hello {
+    pub(crate) is_reply: bool,
+    /// The highest format that the sender is ready to use.
+    pub(crate) format: u8,
+    /// The version of the sender's configuration.
+    pub(crate) version: Index,
+    pub(crate) address: String,
+    pub(crate) receiver_is_member: bool,
+    pub(crate) bootstrap: Vec<NodeId>,
+    /// The sender voted for this node, which may have formed a cluster since.
+    pub(crate) awaits: Option<NodeId>,
+    pub(crate) joining: bool,
+    pub(crate) predecessors: Vec<Instance>,
+}

@@ -1,0 +1,100 @@
+use quorate_core::{NodeId, Outcome};
+
+use super::Misconfiguration;
+
+/// Why a membership change, leadership transfer or member query failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AdminError {
+    /// No leader was ready within `proposal_timeout`.
+    #[error("not done: no leader was ready in time; check that a majority of the voters is running")]
+    NoLeader,
+    /// The node has no leader, for a reason that needs an operator.
+    #[error("not done: {0}")]
+    Misconfigured(#[source] Misconfiguration),
+    /// The cluster still uses format 1.
+    #[error(
+        "not done: the cluster still uses format 1; it upgrades once every member is running with \
+         `format_version` 2 and links that support envelopes"
+    )]
+    NotUpgraded,
+    /// The precondition of [`Change::if_version`](crate::Change::if_version) failed.
+    #[error("not done: the membership has version {actual}, not {expected}; read the member list again")]
+    #[non_exhaustive]
+    VersionMismatch {
+        /// The version that the change expected.
+        expected: u64,
+        /// The committed version.
+        actual: u64,
+    },
+    /// The request names a node that is not a member.
+    #[error("not done: node {0} is not a member; check the member list")]
+    UnknownMember(NodeId),
+    /// The change adds a node that already votes at another address.
+    #[error("not done: node {0} is already a voter at another address; use a new ID, or change its address")]
+    AlreadyMember(NodeId),
+    /// The change gives one node two roles.
+    #[error("not done: the change gives node {0} two roles; to replace its disk, just start it empty")]
+    ConflictingRoles(NodeId),
+    /// This node's new address is longer than 512 bytes or has a control character.
+    #[error("not done: the address of node {0} must have at most 512 bytes and no control characters")]
+    InvalidAddress(NodeId),
+    /// This member already has the address.
+    #[error("not done: node {0} already has that address; remove or move it in the same change")]
+    AddressInUse(NodeId),
+    /// The remaining voters would have no working majority.
+    #[error(
+        "not done: the change would leave {healthy} healthy voters of {voters}, which is no majority; add \
+         a voter, or repair or remove the failed ones first"
+    )]
+    #[non_exhaustive]
+    WouldLoseQuorum {
+        /// How many of the remaining voters are healthy.
+        healthy: usize,
+        /// How many voters would remain.
+        voters: usize,
+    },
+    /// The configuration would not fit in a message or a log entry.
+    #[error("not done: the configuration needs {len} bytes and the limit is {max}; use fewer members")]
+    #[non_exhaustive]
+    TooLarge {
+        /// Its size in bytes.
+        len: usize,
+        /// The limit in bytes.
+        max: usize,
+    },
+    /// The transfer's target is a learner or is unreachable.
+    #[error("not done: node {0} cannot lead because it is a learner or unreachable; choose another voter")]
+    CannotLead(NodeId),
+    /// No other voter can take over.
+    #[error("not done: no other voter is reachable, caught up and on format 2; check the member list")]
+    NoSuccessor,
+    /// Too many calls are waiting on this node.
+    #[error("not done: too many calls are waiting on this node; retry later")]
+    Overloaded,
+    /// The node had stopped before the call.
+    #[error("not done: the node has stopped; call another member")]
+    NotRunning,
+    /// The request was sent but did not finish in time. A recorded change continues in the background.
+    #[error(
+        "outcome unknown: the request did not finish in time and may still complete; check the member list \
+         for a node that is unreachable or catching up"
+    )]
+    TimedOut,
+    /// A later change altered or cancelled this one.
+    #[error("outcome unknown: a later membership change overrode this one; check the member list")]
+    Superseded,
+    /// The node stopped during the call.
+    #[error("outcome unknown: the node stopped during the call; check the member list on another member")]
+    Stopped,
+}
+
+impl AdminError {
+    /// Whether the request took effect: not done, or unknown.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::TimedOut | Self::Superseded | Self::Stopped => Outcome::Unknown,
+            _ => Outcome::NotDone,
+        }
+    }
+}

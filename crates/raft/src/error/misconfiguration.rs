@@ -1,0 +1,71 @@
+use quorate_core::NodeId;
+
+/// A disagreement between a node, its storage and its peers that an operator must resolve. No data was
+/// deleted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Misconfiguration {
+    /// The storage was written by another node.
+    #[error("node {node} was given the storage of node {}; check the node ID and the directory", list(.owners, " or "))]
+    #[non_exhaustive]
+    WrongNode {
+        /// The configured node.
+        node: NodeId,
+        /// The owner. Format 1 storage may leave several candidates.
+        owners: Vec<NodeId>,
+    },
+    /// A peer's log comes from another bootstrap, restore or forced recovery.
+    #[error(
+        "node {peer} holds the log of a different cluster; check addresses and directories, and move the \
+         unwanted cluster's directories away so that its nodes can join empty"
+    )]
+    #[non_exhaustive]
+    ForeignCluster {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// A restore or forced recovery has replaced this storage's cluster.
+    #[error(
+        "a restore or forced recovery has replaced this node's cluster; move its directory away, start it \
+         empty and add it to the new cluster"
+    )]
+    Fenced,
+    /// A cluster exists and this node was never added, or was removed.
+    #[error(
+        "node {node} is not a member of the existing cluster; add it with a membership change on a member \
+         (editing the configured list does not change membership)"
+    )]
+    #[non_exhaustive]
+    NotMember {
+        /// This node.
+        node: NodeId,
+    },
+    /// Two empty nodes list different initial members.
+    #[error(
+        "cannot bootstrap: this node lists members {} but node {peer} lists {}; give all the same list",
+        list(.ours, ", "), list(.theirs, ", ")
+    )]
+    #[non_exhaustive]
+    BootstrapMismatch {
+        /// The peer.
+        peer: NodeId,
+        /// This node's list.
+        ours: Vec<NodeId>,
+        /// The peer's list.
+        theirs: Vec<NodeId>,
+    },
+    /// This node is empty and cannot reach initial members that might hold data.
+    #[error(
+        "this node's storage is empty and these members have not answered: {}; start them, or check their \
+         addresses and this node's directory", list(.missing, ", ")
+    )]
+    #[non_exhaustive]
+    InitialMembersMissing {
+        /// The unreachable members.
+        missing: Vec<NodeId>,
+    },
+}
+
+fn list(nodes: &[NodeId], separator: &str) -> String {
+    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(separator)
+}

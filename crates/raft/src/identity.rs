@@ -1,0 +1,100 @@
+//! Binds stored state to its node and its cluster instance.
+
+use std::num::NonZeroU64;
+
+use quorate_core::{NodeId, StoreId};
+
+use crate::error::Misconfiguration;
+use crate::storage::{HardState, Recovered, Standing};
+
+/// Identifies one bootstrap of a cluster. Logs of different instances never mix.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Instance(pub(crate) NonZeroU64);
+
+impl Instance {
+    /// For a new or recovered cluster.
+    pub(crate) fn fresh(random: u64) -> Self {
+        Self(NonZeroU64::MIN | (random & !Self::UPGRADED))
+    }
+
+    /// For a cluster that began in format 1.
+    pub(crate) fn upgraded(hash: u64) -> Self {
+        Self(NonZeroU64::MIN | hash | Self::UPGRADED)
+    }
+
+    pub(crate) fn is_upgraded(self) -> bool {
+        self.0.get() & Self::UPGRADED != 0
+    }
+
+    pub(crate) fn decode(bits: u64) -> Option<Self> {
+        NonZeroU64::new(bits).map(Self)
+    }
+
+    pub(crate) fn encode(instance: Option<Self>) -> u64 {
+        instance.map_or(0, |instance| instance.0.get())
+    }
+
+    const UPGRADED: u64 = 2;
+}
+
+/// Who owns a store. It is kept under two reserved keys of [`HardState::stores`], so every `Storage`
+/// writes it atomically with the term and before the entries that depend on it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Identity {
+    pub(crate) node: NodeId,
+    /// Mixed into the store ID. Changing it gives up the store's vote.
+    pub(crate) salt: u64,
+    pub(crate) instance: Option<Instance>,
+    /// The store has seen an existing cluster, so it never bootstraps one.
+    pub(crate) joining: bool,
+    /// A recovered cluster has replaced `instance`.
+    pub(crate) fenced: bool,
+}
+
+impl Identity {
+    pub(crate) fn read(hard: &HardState) -> Option<Self> {
+        let owner = hard.stores.get(&OWNER_KEY)?.get();
+        let cluster = hard.stores.get(&CLUSTER_KEY).map_or(0, |value| value.get());
+        Some(Self {
+            node: NodeId::new((owner >> 64) as u64),
+            salt: owner as u64,
+            instance: Instance::decode((cluster >> 64) as u64),
+            joining: cluster & 1 != 0,
+            fenced: cluster & 2 != 0,
+        })
+    }
+
+    pub(crate) fn write(self, hard: &mut HardState) {
+        let pack = |high: u64, low: u64| StoreId::new(u128::from(high) << 64 | u128::from(low));
+        let flags = u64::from(self.joining) | u64::from(self.fenced) << 1;
+        hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
+        hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));
+    }
+
+    /// The store ID that peers see.
+    pub(crate) fn store(self, disk: StoreId) -> StoreId {
+        StoreId::new(disk.get() ^ u128::from(self.salt))
+    }
+
+    /// Refuses state that another node wrote.
+    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<(), Misconfiguration> {
+        let hard = &recovered.hard_state;
+        let owners: Vec<NodeId> = match (Self::read(hard), recovered.latest_membership()) {
+            (Some(identity), _) => vec![identity.node],
+            // Format 1 names no owner, but a node never records its own store among those of its peers.
+            (None, Some(membership))
+                if hard.standing == Standing::Voter || hard.stores.contains_key(&node) =>
+            {
+                membership.voters.keys().copied().filter(|id| !hard.stores.contains_key(id)).collect()
+            }
+            _ => Vec::new(),
+        };
+        if owners.is_empty() || owners.contains(&node) {
+            return Ok(());
+        }
+        Err(Misconfiguration::WrongNode { node, owners })
+    }
+}
+
+const OWNER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrOWNER"));
+const CLUSTER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrCLUST"));

@@ -1,0 +1,101 @@
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, StoreId};
+
+use crate::entry::{Index, Membership};
+use crate::identity::Instance;
+
+/// The replicated cluster configuration. It takes effect when it is appended (Raft, section 6).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Configuration {
+    /// `None` in format 1, which records no stores and cannot change.
+    pub(crate) instance: Option<Instance>,
+    /// The index of the entry that holds this configuration.
+    pub(crate) version: Index,
+    pub(crate) members: BTreeMap<NodeId, MemberRecord>,
+    pub(crate) voters: Voters,
+    /// The previous voters during joint consensus, otherwise empty.
+    pub(crate) outgoing: Voters,
+    /// Tokens of the latest accepted changes, oldest first. A caller finds its own here.
+    pub(crate) changes: Vec<u64>,
+    /// The instances that a restore or forced recovery replaced.
+    pub(crate) predecessors: Vec<Instance>,
+}
+
+/// Each voter with the only store that may vote for it. A voter without a store counts as down.
+pub(crate) type Voters = BTreeMap<NodeId, Option<StoreId>>;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct MemberRecord {
+    pub(crate) address: String,
+    /// A membership change set the address, so it overrides `Config::addresses`.
+    pub(crate) address_is_explicit: bool,
+    /// The application's opaque value from the bootstrap `Membership`.
+    pub(crate) metadata: Bytes,
+    pub(crate) goal: Goal,
+    /// The token of the change that set `goal`, until the leader carries it out.
+    pub(crate) pending: Option<u64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Goal {
+    #[default]
+    Voter = 0,
+    Learner = 1,
+    Removed = 2,
+}
+
+impl Configuration {
+    /// A format 1 configuration.
+    pub(crate) fn of_voters(membership: &Membership) -> Self {
+        let record =
+            |metadata: &Bytes| MemberRecord { metadata: metadata.clone(), ..MemberRecord::default() };
+        Self {
+            members: membership.voters.iter().map(|(node, metadata)| (*node, record(metadata))).collect(),
+            voters: membership.voters.keys().map(|node| (*node, None)).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_format_1(&self) -> bool {
+        self.instance.is_none()
+    }
+
+    pub(crate) fn is_joint(&self) -> bool {
+        !self.outgoing.is_empty()
+    }
+
+    /// Whether this store is in any voter set.
+    pub(crate) fn has_vote(&self, node: NodeId, store: StoreId) -> bool {
+        self.binds(&self.voters, node, store) || self.binds(&self.outgoing, node, store)
+    }
+
+    /// Whether this store is in every voter set.
+    pub(crate) fn is_full_voter(&self, node: NodeId, store: StoreId) -> bool {
+        self.binds(&self.voters, node, store) && (!self.is_joint() || self.binds(&self.outgoing, node, store))
+    }
+
+    pub(crate) fn binds(&self, voters: &Voters, node: NodeId, store: StoreId) -> bool {
+        voters.get(&node).is_some_and(|bound| self.is_format_1() || *bound == Some(store))
+    }
+
+    /// The highest value that a majority of each voter set has reached.
+    pub(crate) fn quorum_value(&self, reached: impl Fn(NodeId) -> Option<(StoreId, u64)>) -> u64 {
+        let majority = |voters: &Voters| {
+            let value = |node: &NodeId| {
+                let counted = reached(*node).filter(|(store, _)| self.binds(voters, *node, *store));
+                counted.map_or(0, |(_, value)| value)
+            };
+            let mut values: Vec<u64> = voters.keys().map(value).collect();
+            values.sort_unstable_by(|a, b| b.cmp(a));
+            values.get(voters.len() / 2).copied().unwrap_or(0)
+        };
+        let incoming = majority(&self.voters);
+        if self.is_joint() { incoming.min(majority(&self.outgoing)) } else { incoming }
+    }
+
+    pub(crate) fn has_quorum(&self, agrees: impl Fn(NodeId) -> Option<StoreId>) -> bool {
+        self.quorum_value(|node| Some((agrees(node)?, 1))) == 1
+    }
+}

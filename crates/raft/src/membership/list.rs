@@ -1,0 +1,133 @@
+use std::collections::BTreeMap;
+use std::fmt;
+
+use quorate_core::{NodeId, StoreId};
+
+use super::{Configuration, Goal};
+
+/// The member list, with each member's role and replication lag. `Display` prints one line per member.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Members {
+    /// The log index of the configuration, for [`Change::if_version`](super::Change::if_version). Zero
+    /// before the cluster has formed or while it uses format 1.
+    pub version: u64,
+    /// The leader, if one is known.
+    pub leader: Option<NodeId>,
+    /// The members in order of ID.
+    pub nodes: Vec<Member>,
+}
+
+/// One member of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Member {
+    /// Its node ID.
+    pub id: NodeId,
+    /// Its recorded address, or empty.
+    pub address: String,
+    /// Whether it votes.
+    pub role: MemberRole,
+    /// How many committed entries it lacks. `None` if the leader has not heard from it within
+    /// `election_timeout_max`, or if the list did not come from the leader.
+    pub lag: Option<u64>,
+    /// Whether it is waiting for a promotion, demotion or removal.
+    pub changing: bool,
+}
+
+/// Whether a member votes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum MemberRole {
+    /// Counts towards elections and commits.
+    Voter,
+    /// Replicates the log without voting. A voter on a replaced disk is a learner until it has caught up.
+    #[doc(alias("non-voter", "standby"))]
+    Learner,
+}
+
+impl Members {
+    /// Looks a member up.
+    pub fn get(&self, node: impl Into<NodeId>) -> Option<&Member> {
+        let node = node.into();
+        self.nodes.iter().find(|member| member.id == node)
+    }
+
+    /// The IDs of the voters, in order.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.nodes.iter().filter(|member| member.role == MemberRole::Voter).map(|member| member.id)
+    }
+}
+
+impl fmt::Display for Members {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "version={}", self.version)?;
+        for Member { id, address, role, lag, changing } in &self.nodes {
+            let lag = lag.map_or("unknown".to_owned(), |lag| lag.to_string());
+            let leader = self.leader == Some(*id);
+            write!(
+                f,
+                "\nid={id} role={role} leader={leader} lag={lag} changing={changing} address={address}"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for MemberRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Voter => "voter",
+            Self::Learner => "learner",
+        })
+    }
+}
+
+/// A configuration with what the leader knows of each replica that it has heard from.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Report {
+    pub(crate) configuration: Configuration,
+    pub(crate) replicas: BTreeMap<NodeId, Replica>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Replica {
+    pub(crate) store: StoreId,
+    /// `None` if it is unreachable.
+    pub(crate) lag: Option<u64>,
+    /// Reachable, and close enough to vote or lead without delaying commits.
+    pub(crate) caught_up: bool,
+}
+
+impl Report {
+    pub(crate) fn reachable_store(&self, node: NodeId) -> Option<StoreId> {
+        self.replicas.get(&node).and_then(|replica| replica.lag.map(|_| replica.store))
+    }
+
+    /// Whether the node is a voter and is not known to run on another store.
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+        let Some(bound) = self.configuration.voters.get(&node) else { return false };
+        let store = self.replicas.get(&node).map(|replica| replica.store).or(*bound);
+        store.map_or(self.configuration.is_format_1(), |store| self.configuration.is_full_voter(node, store))
+    }
+
+    pub(crate) fn is_healthy_voter(&self, node: NodeId) -> bool {
+        self.is_voter(node) && self.reachable_store(node).is_some()
+    }
+
+    pub(crate) fn members(&self, leader: Option<NodeId>) -> Members {
+        let configuration = &self.configuration;
+        let nodes = configuration.members.iter().map(|(&id, record)| {
+            let votes = self.is_voter(id);
+            let leaving = configuration.outgoing.contains_key(&id) && !configuration.voters.contains_key(&id);
+            Member {
+                id,
+                address: record.address.clone(),
+                role: if votes || leaving { MemberRole::Voter } else { MemberRole::Learner },
+                lag: self.replicas.get(&id).and_then(|replica| replica.lag),
+                changing: record.pending.is_some() || leaving || votes != (record.goal == Goal::Voter),
+            }
+        });
+        Members { version: configuration.version, leader, nodes: nodes.collect() }
+    }
+}

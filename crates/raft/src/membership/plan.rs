@@ -1,0 +1,52 @@
+//! Derives the next configuration from the committed one, so any leader can finish a change.
+
+use super::{Configuration, Goal, Report};
+
+impl Report {
+    /// The next step towards the members' goals, if one is possible now.
+    pub(crate) fn next_configuration(&self, promote_replaced_disks: bool) -> Option<Configuration> {
+        let current = &self.configuration;
+        let mut next = if current.is_joint() {
+            Configuration { outgoing: Default::default(), ..current.clone() }
+        } else {
+            let replaced = self.with_replaced_disks().filter(|_| promote_replaced_disks);
+            let changes = current.members.values().filter_map(|member| self.with_change(member.pending?));
+            let works = |next: &Configuration| next.has_quorum(|node| self.reachable_store(node));
+            let mut next = replaced.into_iter().chain(changes).find(works)?;
+            // Replacing one store needs joint consensus too: the old disk may be mounted again.
+            if next.voters != current.voters {
+                next.outgoing = current.voters.clone();
+            }
+            next
+        };
+        if !next.is_joint() {
+            next.members.retain(|_, member| member.goal != Goal::Removed || member.pending.is_some());
+        }
+        Some(next)
+    }
+
+    fn with_replaced_disks(&self) -> Option<Configuration> {
+        let mut next = self.configuration.clone();
+        for (node, bound) in &mut next.voters {
+            if let Some(replica) = self.replicas.get(node).filter(|replica| replica.caught_up) {
+                *bound = Some(replica.store);
+            }
+        }
+        (next.voters != self.configuration.voters).then_some(next)
+    }
+
+    /// `None` while a new voter of the change is still catching up.
+    fn with_change(&self, token: u64) -> Option<Configuration> {
+        let mut next = self.configuration.clone();
+        for (node, member) in next.members.iter_mut().filter(|(_, member)| member.pending == Some(token)) {
+            member.pending = None;
+            if member.goal != Goal::Voter {
+                next.voters.remove(node);
+            } else if !self.is_voter(*node) {
+                let replica = self.replicas.get(node).filter(|replica| replica.caught_up)?;
+                next.voters.insert(*node, Some(replica.store));
+            }
+        }
+        Some(next)
+    }
+}

@@ -1,0 +1,121 @@
+//! The operator's calls on a [`Node`].
+
+use quorate_core::NodeId;
+use tokio::sync::{broadcast, oneshot};
+
+use super::Node;
+use crate::driver::{PushError, Request};
+use crate::engine::{AdminRequest, Event};
+use crate::error::{AdminError, ReadError};
+use crate::membership::{Change, Members};
+use crate::recovery::Backup;
+use crate::state_machine::StateMachine;
+
+impl<S: StateMachine> Node<S> {
+    /// Adds, removes, replaces or re-addresses members, and returns once the final configuration is
+    /// committed. Call it on any member. Writes continue meanwhile.
+    ///
+    /// ```
+    /// use quorate_raft::{AdminError, Change, Node, StateMachine};
+    ///
+    /// async fn replace_node_2(node: &Node<impl StateMachine>) -> Result<(), AdminError> {
+    ///     let version = node.members().await?.version;
+    ///     let change = Change::new().add_voter(4, "db4:7000").remove(2).if_version(version);
+    ///     println!("{}", node.change_members(change).await?);
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// The change continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError`]. After [`AdminError::TimedOut`] a new voter stays a learner until it catches up, and
+    /// the change then completes. To cancel the change, remove that node.
+    pub async fn change_members(&self, change: Change) -> Result<Members, AdminError> {
+        self.admin(AdminRequest::Change(change)).await
+    }
+
+    /// Fetches the committed member list from the leader, with each member's role and lag.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::NoLeader`] without a leader; [`local_members`](Node::local_members) still works then.
+    pub async fn members(&self) -> Result<Members, AdminError> {
+        self.admin(AdminRequest::Members).await
+    }
+
+    /// Returns the member list as this node knows it, which may be stale. It needs no leader.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError`] if the node is overloaded or has stopped.
+    pub async fn local_members(&self) -> Result<Members, AdminError> {
+        self.ask(Request::LocalMembers).await
+    }
+
+    /// Makes a voter the leader, and returns once it leads. Call it on any member.
+    ///
+    /// Proposals wait during the transfer, normally for a few round trips and syncs. An attempt that fails
+    /// holds them for about `election_timeout_max`.
+    ///
+    /// # Cancel safety
+    ///
+    /// The transfer continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::CannotLead`] for a learner or an unreachable voter, and [`AdminError::TimedOut`] after
+    /// `proposal_timeout`.
+    #[doc(alias("TimeoutNow", "move leader"))]
+    pub async fn transfer_leadership(&self, to: impl Into<NodeId>) -> Result<(), AdminError> {
+        self.admin(AdminRequest::TransferLeadership(to.into())).await.map(drop)
+    }
+
+    /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
+    ///
+    /// It costs one linearizable read and one [`StateMachine::snapshot`]. This node applies no commands
+    /// during the snapshot.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Node::read).
+    pub async fn backup(&self) -> Result<Backup, ReadError> {
+        self.read(|_| ()).await?;
+        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
+        self.ask(|reply| Request::Backup(reply, permit)).await.map_err(|error| match error {
+            AdminError::Overloaded => ReadError::Overloaded,
+            _ => ReadError::Stopped,
+        })
+    }
+
+    /// Subscribes to this node's events from now on, except [`Event::Committed`].
+    ///
+    /// A receiver that falls 64 events behind loses the oldest. The channel closes when the node stops.
+    pub fn events(&self) -> broadcast::Receiver<Event> {
+        self.0.events.resubscribe()
+    }
+
+    async fn admin(&self, request: AdminRequest) -> Result<Members, AdminError> {
+        self.ask(|reply| Request::Admin(request, reply)).await?
+    }
+
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request<S>) -> Result<T, AdminError> {
+        let (reply, answer) = oneshot::channel();
+        self.0.mailbox.push_request(request(reply)).map_err(|(error, _)| match error {
+            PushError::Full => AdminError::Overloaded,
+            PushError::Closed => AdminError::NotRunning,
+        })?;
+        answer.await.map_err(|_| AdminError::Stopped)
+    }
+}

@@ -1,0 +1,134 @@
+//! Disaster recovery. Both ways start a new cluster instance with one voter, which fences off the old one.
+
+mod backup;
+
+use std::path::PathBuf;
+
+use quorate_core::{NodeId, Outcome, StoreId};
+
+pub use self::backup::Backup;
+use crate::entry::{Entry, EntryId, EntryPayload, Membership};
+use crate::error::Misconfiguration;
+use crate::identity::{Identity, Instance};
+use crate::membership::{Configuration, MemberRecord};
+use crate::storage::{HardState, Storage, StorageError, Write};
+
+/// Makes a stopped node the only voter of a new cluster, after the permanent loss of a majority. Returns the
+/// last entry of the log that it kept.
+///
+/// **Writes that had not reached this node are lost**, and its uncommitted entries become committed. Choose
+/// the survivor with the highest [`Status::last`](crate::Status::last). Then start it as usual and add empty
+/// nodes. Old members cannot affect the new cluster, and stop when they reach it.
+///
+/// The call blocks. If it is interrupted, repeat it. Run it as a one-off command, not at each start.
+///
+/// ```no_run
+/// # #[cfg(feature = "wal")]
+/// quorate_raft::force_recover(quorate_raft::Log::open("data")?, 3)?;
+/// # Ok::<(), quorate_raft::RecoveryError>(())
+/// ```
+///
+/// # Errors
+///
+/// [`RecoveryError`] if the storage is empty, belongs to another node, or fails.
+#[doc(alias("force new cluster", "quorum loss", "unsafe recovery"))]
+pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Result<EntryId, RecoveryError> {
+    let (node, recovered) = (node.into(), storage.recover()?);
+    Identity::check_owner(&recovered, node)?;
+    let old = Configuration::from_membership(recovered.latest_membership().ok_or(RecoveryError::Empty)?)
+        .map_err(|error| StorageError::Damaged(format!("the cluster configuration: {error}")))?;
+    let term = recovered.terms.last().map_or(recovered.before_first.term, |run| run.term);
+    let logged = EntryId::new(term, recovered.last);
+    // A crash may have come between installing a snapshot and dropping the log that it replaces.
+    let restart_after = recovered.snapshot.as_ref().map(|meta| meta.last).filter(|covered| {
+        let run = recovered.terms.iter().rfind(|run| run.first <= covered.index);
+        covered.index > logged.index || run.is_some_and(|run| run.term != covered.term)
+    });
+    let last = restart_after.unwrap_or(logged);
+    let id = EntryId::new(recovered.hard_state.term + 1, last.index + 1);
+
+    // A node that is still catching up belongs to a newer instance than its last configuration names.
+    let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
+    let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
+    let address = old.members.get(&node).map(|member| member.address.clone()).unwrap_or_default();
+    let (hard, membership) = new_cluster(node, address, recovered.store, id, lineage)?;
+    let entries = vec![Entry { id, payload: EntryPayload::Membership(membership) }];
+    storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
+    storage.sync()?;
+    Ok(last)
+}
+
+/// The state of a new instance whose first configuration takes effect at entry `at`.
+fn new_cluster(
+    node: NodeId,
+    address: String,
+    disk: StoreId,
+    at: EntryId,
+    mut predecessors: Vec<Instance>,
+) -> Result<(HardState, Membership), RecoveryError> {
+    let random = || getrandom::u64().map_err(|error| RecoveryError::Random(error.to_string()));
+    let instance = Some(Instance::fresh(random()?));
+    let identity = Identity { node, salt: random()?, instance, joining: true, fenced: false };
+    let mut hard = HardState { term: at.term, ..HardState::default() };
+    identity.write(&mut hard);
+    predecessors.dedup();
+    predecessors.drain(..predecessors.len().saturating_sub(PREDECESSORS_KEPT));
+    if predecessors.is_empty() {
+        // A format 1 cluster has no instance. An entry still marks this cluster as recovered.
+        predecessors.push(Instance::upgraded(0));
+    }
+    let configuration = Configuration {
+        instance,
+        version: at.index,
+        members: [(node, MemberRecord { address, ..MemberRecord::default() })].into(),
+        voters: [(node, Some(identity.store(disk)))].into(),
+        predecessors,
+        ..Configuration::default()
+    };
+    Ok((hard, configuration.to_membership()))
+}
+
+/// Why saving, loading or restoring a [`Backup`], or [`force_recover`], failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// A restore needs an empty storage.
+    #[error("not restored: the storage already holds a log; restore into a new directory")]
+    NotEmpty,
+    /// A forced recovery needs a storage with a log.
+    #[error("not recovered: the storage holds no log; check the directory, or restore a backup")]
+    Empty,
+    /// The bytes are not an intact backup.
+    #[error("cannot read the backup: {0}; use another copy")]
+    InvalidBackup(&'static str),
+    /// The storage belongs to another node.
+    #[error(transparent)]
+    Misconfigured(#[from] Misconfiguration),
+    /// The storage failed.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The backup file cannot be read or written.
+    #[error("backup file {path:?}: {source}")]
+    #[non_exhaustive]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The operating system's error.
+        source: std::io::Error,
+    },
+    /// The operating system's random number generator failed.
+    #[error("not done: the system's random number generator failed: {0}")]
+    Random(String),
+}
+
+impl RecoveryError {
+    /// Whether the storage was changed: not done, or unknown.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Storage(error) => error.outcome(),
+            _ => Outcome::NotDone,
+        }
+    }
+}
+
+const PREDECESSORS_KEPT: usize = 8;

@@ -1,0 +1,149 @@
+//! A format 2 configuration in bytes, and its place inside a [`Membership`].
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{NodeId, StoreId};
+
+use super::WireError;
+use super::reader::Reader;
+use crate::entry::Membership;
+use crate::identity::Instance;
+use crate::membership::{Configuration, Goal, MemberRecord, Voters, is_valid_address};
+
+impl Configuration {
+    /// The stored form. The keys are the voters, and the first voter's opaque value holds the rest.
+    pub(crate) fn to_membership(&self) -> Membership {
+        let votes = |node: &NodeId| self.voters.contains_key(node) || self.outgoing.contains_key(node);
+        let voters = self.members.iter().filter(|(node, _)| votes(node));
+        let mut membership =
+            Membership { voters: voters.map(|(node, member)| (*node, member.metadata.clone())).collect() };
+        if let Some(first) = membership.voters.values_mut().next().filter(|_| !self.is_format_1()) {
+            let mut bytes = BytesMut::from(MAGIC);
+            self.encode(&mut bytes);
+            *first = bytes.freeze();
+        }
+        membership
+    }
+
+    pub(crate) fn from_membership(membership: &Membership) -> Result<Self, WireError> {
+        let Some(first) = membership.voters.values().next().filter(|first| first.starts_with(MAGIC)) else {
+            return Ok(Self::of_voters(membership));
+        };
+        let mut reader = Reader::new(first.slice(MAGIC.len()..));
+        let configuration = Self::decode(&mut reader)?;
+        reader.finish()?;
+        Ok(configuration)
+    }
+
+    /// An upper bound on the stored size of every step from here, joint configurations included.
+    pub(crate) fn stored_bytes_max(&self) -> usize {
+        let member = |member: &MemberRecord| 96 + member.address.len() + 2 * member.metadata.len();
+        64 + 8 * (self.changes.len() + self.predecessors.len())
+            + self.members.values().map(member).sum::<usize>()
+    }
+
+    pub(super) fn encode(&self, out: &mut BytesMut) {
+        out.put_u8(VERSION);
+        out.put_u64_le(Instance::encode(self.instance));
+        out.put_u64_le(self.version);
+        put_list(out, &self.members, |out, (node, member)| {
+            out.put_u64_le(node.get());
+            put_bytes(out, member.address.as_bytes());
+            out.put_u8(member.address_is_explicit.into());
+            put_bytes(out, &member.metadata);
+            out.put_u8(member.goal as u8);
+            put_optional(out, member.pending);
+        });
+        for voters in [&self.voters, &self.outgoing] {
+            put_list(out, voters, |out, (node, store)| {
+                out.put_u64_le(node.get());
+                put_store(out, *store);
+            });
+        }
+        put_list(out, &self.changes, |out, token| out.put_u64_le(*token));
+        put_instances(out, &self.predecessors);
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        match reader.u8()? {
+            VERSION => {}
+            other => return Err(WireError::Version(other)),
+        }
+        let voters = |reader: &mut Reader| -> Result<Voters, WireError> {
+            reader.list(|reader| Ok((reader.node()?, reader.store()?)))
+        };
+        let configuration = Self {
+            instance: Instance::decode(reader.u64()?),
+            version: reader.u64()?,
+            members: reader.list(|reader| Ok((reader.node()?, reader.member()?)))?,
+            voters: voters(reader)?,
+            outgoing: voters(reader)?,
+            changes: reader.list(Reader::u64)?,
+            predecessors: reader.instances()?,
+        };
+        let Self { members, voters, outgoing, .. } = &configuration;
+        if voters.is_empty() || voters.keys().chain(outgoing.keys()).any(|node| !members.contains_key(node)) {
+            return Err(WireError::Field("voter set"));
+        }
+        Ok(configuration)
+    }
+}
+
+impl Reader {
+    fn member(&mut self) -> Result<MemberRecord, WireError> {
+        Ok(MemberRecord {
+            address: self.address()?,
+            address_is_explicit: self.flag("address flag")?,
+            // A slice would keep the whole message alive.
+            metadata: Bytes::copy_from_slice(&self.counted_bytes()?),
+            goal: self.one_of([Goal::Voter, Goal::Learner, Goal::Removed], "member role")?,
+            pending: self.optional_u64("change token")?,
+        })
+    }
+
+    pub(super) fn address(&mut self) -> Result<String, WireError> {
+        let text = String::from_utf8(self.counted_bytes()?.into()).ok();
+        text.filter(|text| is_valid_address(text)).ok_or(WireError::Field("address"))
+    }
+
+    pub(super) fn store(&mut self) -> Result<Option<StoreId>, WireError> {
+        self.flag("store")?.then(|| self.u128().map(StoreId::new)).transpose()
+    }
+
+    pub(crate) fn instances(&mut self) -> Result<Vec<Instance>, WireError> {
+        self.list(|reader| Instance::decode(reader.u64()?).ok_or(WireError::Field("cluster instance")))
+    }
+}
+
+pub(super) fn put_list<T>(
+    out: &mut BytesMut,
+    items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+    put: impl Fn(&mut BytesMut, T),
+) {
+    let items = items.into_iter();
+    out.put_u32_le(items.len() as u32);
+    items.for_each(|item| put(out, item));
+}
+
+pub(super) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    out.put_u32_le(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+pub(super) fn put_optional(out: &mut BytesMut, number: Option<u64>) {
+    out.put_u8(number.is_some().into());
+    out.put_u64_le(number.unwrap_or(0));
+}
+
+pub(super) fn put_store(out: &mut BytesMut, store: Option<StoreId>) {
+    out.put_u8(store.is_some().into());
+    if let Some(store) = store {
+        out.put_u128_le(store.get());
+    }
+}
+
+pub(crate) fn put_instances(out: &mut BytesMut, instances: &[Instance]) {
+    put_list(out, instances, |out, instance| out.put_u64_le(instance.0.get()));
+}
+
+const MAGIC: &[u8] = b"\0\xffquorate-config";
+const VERSION: u8 = 2;

@@ -1,0 +1,146 @@
+//! Wire format 2: a header, then a format 1 message or a control message.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{BootId, NodeId, StoreId};
+
+use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
+use super::reader::Reader;
+use super::{WireError, put_id, put_message};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState};
+use crate::identity::Instance;
+use crate::membership::{Configuration, Replica, Report};
+
+/// Encodes an envelope as a head and the payloads that follow it. No payload is copied.
+pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
+    let (mut head, mut payloads) = (BytesMut::with_capacity(144), Vec::new());
+    match &envelope.0 {
+        Contents::Raft(header, message) => {
+            if let Some(header) = header {
+                put_header(&mut head, header, false);
+            }
+            put_message(message, &mut head, &mut payloads);
+        }
+        Contents::Control(header, message) => {
+            put_header(&mut head, header, true);
+            head.put_u64_le(message.term);
+            head.put_u128_le(message.store.get());
+            put_control(&mut head, &message.control);
+        }
+    }
+    (head.freeze(), payloads)
+}
+
+/// Decodes the concatenated head and payloads of a message in wire format 1 or 2.
+///
+/// # Errors
+///
+/// [`WireError`] unless the bytes are exactly one valid message.
+pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
+    if bytes.first() != Some(&VERSION) {
+        return super::decode(bytes).map(Envelope::from);
+    }
+    let mut reader = Reader::new(bytes);
+    reader.u8()?;
+    let is_control = reader.flag("envelope kind")?;
+    let header = Header {
+        instance: Instance::decode(reader.u64()?),
+        log: reader.one_of([LogState::Empty, LogState::Unsynced, LogState::Durable], "log state")?,
+        receiver: reader.store()?,
+        acknowledged: reader.id()?,
+        transfer: reader.flag("transfer flag")?,
+    };
+    if !is_control {
+        return Ok(Envelope(Contents::Raft(Some(header), super::decode(reader.rest())?)));
+    }
+    let (term, store) = (reader.u64()?, StoreId::new(reader.u128()?));
+    let control = decode_control(&mut reader)?;
+    reader.finish()?;
+    Ok(Envelope(Contents::Control(header, Box::new(ControlMessage { term, store, control }))))
+}
+
+fn put_header(out: &mut BytesMut, header: &Header, is_control: bool) {
+    out.put_slice(&[VERSION, is_control.into()]);
+    out.put_u64_le(Instance::encode(header.instance));
+    out.put_u8(header.log as u8);
+    put_store(out, header.receiver);
+    put_id(out, header.acknowledged);
+    out.put_u8(header.transfer.into());
+}
+
+fn put_control(out: &mut BytesMut, control: &Control) {
+    match control {
+        Control::Hello(hello) => {
+            out.put_slice(&[1, hello.is_reply.into(), hello.format]);
+            out.put_u64_le(hello.version);
+            put_bytes(out, hello.address.as_bytes());
+            out.put_u8(hello.receiver_is_member.into());
+            put_list(out, &hello.bootstrap, |out, node| out.put_u64_le(node.get()));
+            put_optional(out, hello.awaits.map(NodeId::get));
+            out.put_u8(hello.joining.into());
+            put_instances(out, &hello.predecessors);
+        }
+        Control::Query { boot, sequence } => {
+            out.put_u8(2);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+        }
+        Control::Report { boot, sequence, report } => {
+            out.put_u8(3);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+            report.configuration.encode(out);
+            put_list(out, &report.replicas, |out, (node, replica)| {
+                out.put_u64_le(node.get());
+                out.put_u128_le(replica.store.get());
+                put_optional(out, replica.lag);
+                out.put_u8(replica.caught_up.into());
+            });
+        }
+        Control::Configure(configuration) => {
+            out.put_u8(4);
+            configuration.encode(out);
+        }
+        Control::Transfer(target) => {
+            out.put_u8(5);
+            out.put_u64_le(target.get());
+        }
+        Control::Drain => out.put_u8(6),
+        Control::Drained => out.put_u8(7),
+        Control::TimeoutNow => out.put_u8(8),
+    }
+}
+
+fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
+    Ok(match reader.u8()? {
+        1 => Control::Hello(Hello {
+            is_reply: reader.flag("reply flag")?,
+            format: reader.u8()?,
+            version: reader.u64()?,
+            address: reader.address()?,
+            receiver_is_member: reader.flag("member flag")?,
+            bootstrap: reader.list(Reader::node)?,
+            awaits: reader.optional_u64("vote")?.map(NodeId::new),
+            joining: reader.flag("joining flag")?,
+            predecessors: reader.instances()?,
+        }),
+        2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        3 => {
+            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let configuration = Configuration::decode(reader)?;
+            let replicas = reader.list(|reader| {
+                let (node, store) = (reader.node()?, StoreId::new(reader.u128()?));
+                let (lag, caught_up) = (reader.optional_u64("lag")?, reader.flag("catch-up flag")?);
+                Ok((node, Replica { store, lag, caught_up }))
+            })?;
+            Control::Report { boot, sequence, report: Report { configuration, replicas } }
+        }
+        4 => Control::Configure(Configuration::decode(reader)?),
+        5 => Control::Transfer(reader.node()?),
+        6 => Control::Drain,
+        7 => Control::Drained,
+        8 => Control::TimeoutNow,
+        _ => return Err(WireError::Field("kind")),
+    })
+}
+
+const VERSION: u8 = 2;

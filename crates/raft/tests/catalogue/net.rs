@@ -1,0 +1,158 @@
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope};
+use quorate_raft::{
+    BootId, Bytes, Change, Config, Core, Input, Memory, NodeId, Output, ReadId, Status, Storage, Time,
+};
+
+/// Engines with instant disks, stepped one message at a time.
+pub(super) struct Net {
+    engines: BTreeMap<u64, Engine>,
+    disks: BTreeMap<u64, Memory>,
+    queue: VecDeque<(u64, u64, Envelope)>,
+    now: Time,
+    boots: u64,
+    tune: fn(&mut Config),
+    /// Only these nodes can talk.
+    pub(super) connected: Vec<u64>,
+    pub(super) drops: fn(&Envelope) -> bool,
+    pub(super) reads_ready: usize,
+    pub(super) delivered: Vec<Envelope>,
+}
+
+impl Net {
+    /// Voters 1 to 3, led by node 1, and learners 4 and 5.
+    pub(super) fn new(tune: fn(&mut Config)) -> Self {
+        let (engines, disks, queue, delivered) = Default::default();
+        let connected = (1..=5).collect();
+        let mut net = Self {
+            engines,
+            disks,
+            queue,
+            now: Time::ZERO,
+            boots: 0,
+            tune,
+            connected,
+            drops: |_| false,
+            reads_ready: 0,
+            delivered,
+        };
+        (1..=5).for_each(|id| net.restart(id));
+        net.change(2, Change::new().add_learner(4, "d:1").add_learner(5, "e:1"));
+        for target in [2, 1] {
+            net.admin(3, AdminRequest::TransferLeadership(target.into()));
+            net.pass();
+        }
+        assert_eq!(net.leaders(), [1]);
+        net
+    }
+
+    pub(super) fn restart(&mut self, id: u64) {
+        self.boots += 1;
+        let mut config = Config::new(id).members([(1, "a:1"), (2, "b:1"), (3, "c:1")]);
+        (self.tune)(&mut config);
+        let recovered = self.disks.entry(id).or_insert(Memory::new(0)).recover().expect("it recovers");
+        let engine = Engine::new(config, recovered, BootId::new(self.boots), self.boots, self.now);
+        self.engines.insert(id, engine.expect("it starts"));
+        self.input(id, Input::Deadline.into());
+    }
+
+    pub(super) fn status(&self, id: u64) -> Status {
+        self.engines[&id].status()
+    }
+
+    pub(super) fn last(&self, id: u64) -> u64 {
+        self.status(id).last.index
+    }
+
+    pub(super) fn voters(&self, id: u64) -> Vec<u64> {
+        self.engines[&id].members().voters().map(NodeId::get).collect()
+    }
+
+    pub(super) fn leaders(&self) -> Vec<u64> {
+        self.connected.iter().copied().filter(|id| self.status(*id).leader == Some((*id).into())).collect()
+    }
+
+    pub(super) fn admin(&mut self, id: u64, request: AdminRequest) {
+        self.input(id, EngineInput::Admin { id: 0, request });
+    }
+
+    pub(super) fn change(&mut self, id: u64, change: Change) {
+        self.admin(id, AdminRequest::Change(change));
+    }
+
+    /// Runs a change until node 1 has appended the joint configuration, and returns its index.
+    pub(super) fn enter_joint(&mut self, change: Change) -> u64 {
+        let joint = self.last(1) + 2;
+        self.change(1, change);
+        assert!(self.run_until(|net| net.last(1) == joint));
+        joint
+    }
+
+    pub(super) fn read(&mut self, id: u64) {
+        self.input(id, Input::Read { id: ReadId(0) }.into());
+    }
+
+    pub(super) fn pass(&mut self) {
+        self.run_until(|_| false);
+    }
+
+    /// Runs for at most four simulated seconds.
+    pub(super) fn run_until(&mut self, done: impl Fn(&Self) -> bool) -> bool {
+        let end = self.now + Duration::from_secs(4);
+        while !done(self) && self.now < end {
+            let Some((from, to, envelope)) = self.queue.pop_front() else {
+                self.now = self.now + Duration::from_millis(5);
+                (1..=5).for_each(|id| self.input(id, Input::Deadline.into()));
+                continue;
+            };
+            if self.connected.contains(&from) && self.connected.contains(&to) && !(self.drops)(&envelope) {
+                self.delivered.push(envelope.clone());
+                self.input(to, EngineInput::Received { from: from.into(), envelope });
+            }
+        }
+        done(self)
+    }
+
+    fn input(&mut self, id: u64, input: EngineInput) {
+        let (engine, disk) = self.engines.get_mut(&id).zip(self.disks.get_mut(&id)).expect("it was started");
+        engine.handle(self.now, input);
+        while let Some(output) = engine.poll() {
+            match output {
+                EngineOutput::Send { to, envelope } => self.queue.push_back((id, to.get(), envelope)),
+                EngineOutput::Raft(Output::ReadReady { .. }) => self.reads_ready += 1,
+                EngineOutput::Raft(output) => {
+                    if let Some(completion) = carry_out(disk, output) {
+                        engine.handle(self.now, completion.into());
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn carry_out(disk: &mut Memory, output: Output) -> Option<Input> {
+    Some(match output {
+        Output::Persist(write) => {
+            disk.write(&write).expect("the write is valid");
+            Input::Persisted(write.id)
+        }
+        Output::Load(request) => Input::Loaded {
+            request,
+            entries: disk.entries(request.from, request.to, request.max_bytes).ok()?,
+        },
+        Output::LoadSnapshot { to, .. } => Input::SnapshotLoaded {
+            to,
+            meta: disk.snapshot().ok()??.meta,
+            total: 0,
+            offset: 0,
+            data: Bytes::new(),
+        },
+        Output::Apply(batch) => Input::Applied(batch.last()?.id.index),
+        Output::Restore(meta) => Input::Applied(meta.last.index),
+        Output::TakeSnapshot { last } => Input::SnapshotTaken { last, data: Bytes::new() },
+        _ => return None,
+    })
+}

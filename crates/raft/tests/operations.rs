@@ -1,0 +1,9 @@
+//! What operators do, through `Node` over a transport on a paused clock.
+
+mod disks;
+mod fleet;
+mod links;
+mod members;
+#[cfg(feature = "metrics")]
+mod metrics;
+mod recovery;

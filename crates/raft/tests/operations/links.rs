@@ -1,0 +1,140 @@
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_raft::{Bytes, Config, Outcome};
+use quorate_transport::{Faults, LinkQueue};
+
+use super::fleet::{Fleet, pass, three};
+
+fn compacting(id: u64) -> Config {
+    let mut config = three(id);
+    (config.snapshot_after_bytes, config.snapshot_keep_entries) = (31 << 20, 0);
+    config
+}
+
+#[tokio::test(start_paused = true)]
+async fn catching_up_sends_the_data_about_once_at_any_speed() {
+    use LinkQueue::{ByLane, Fifo};
+    let links = [
+        (1_000, ByLane, 16),
+        (100, ByLane, 16),
+        (100, Fifo, 16),
+        (100, ByLane, 1),
+        (10, Fifo, 16),
+        (1, ByLane, 16),
+        (1, Fifo, 16),
+    ];
+    for (config, (megabits, queue, queue_mib)) in
+        links.into_iter().flat_map(|link| [three, compacting].map(|config| (config, link)))
+    {
+        let mut fleet = Fleet::new(0, config);
+        fleet.queue_bytes = queue_mib << 20;
+        fleet.start(1..=3).await;
+        fleet.all_hold(0).await;
+        let [leader, a, _] = fleet.roles();
+        fleet.kill(a);
+        let value = Bytes::from(vec![7; 64 << 10]);
+        for _ in 0..512 {
+            fleet[leader].propose(value.clone()).await.unwrap();
+        }
+        pass(1).await;
+        let mut faults = Faults::default();
+        (faults.bandwidth, faults.queue, faults.delay) =
+            (Some(megabits * 125_000), queue, Duration::from_millis(5));
+        fleet.links[&leader].faulty.set_peer(a.into(), faults);
+        fleet.links[&leader].sent.store(0, Ordering::Relaxed);
+        fleet.start([a]).await;
+        let commit = fleet[leader].status().commit;
+        let limit = Duration::from_secs(5 + 400 / megabits);
+        let done =
+            tokio::time::timeout(limit, fleet[a].wait(|status| status.applied >= commit)).await.is_ok();
+        let ratio = fleet.links[&leader].sent.load(Ordering::Relaxed) as f64 / f64::from(32 << 20);
+        println!("{megabits} Mbit/s, {queue:?} queue of {queue_mib} MiB: {ratio:.2}x");
+        assert!(done && (1.0..=1.3).contains(&ratio));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_proposals_on_a_follower_wait_or_are_refused() {
+    for (megabits, queue_mib) in [(10_000, 16), (10_000, 2), (100, 16), (10, 16)] {
+        let mut fleet = Fleet::new(0, three);
+        fleet.queue_bytes = queue_mib << 20;
+        fleet.start(1..=3).await;
+        fleet.all_hold(0).await;
+        let [_, a, _] = fleet.roles();
+        let mut faults = Faults::default();
+        (faults.bandwidth, faults.queue) = (Some(megabits * 125_000), LinkQueue::ByLane);
+        fleet.links[&a].faulty.set(faults);
+        let mut calls = tokio::task::JoinSet::new();
+        for node in vec![fleet[a].clone(); 32] {
+            calls.spawn(async move { node.propose(vec![0; 1 << 20]).await });
+        }
+        let errors: Vec<_> = calls.join_all().await.into_iter().filter_map(Result::err).collect();
+        assert!(
+            errors.iter().all(|error| megabits <= 100 && error.outcome() == Outcome::NotDone),
+            "{errors:?}"
+        );
+        fleet.all_hold(32 - errors.len()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn links_without_envelopes_bootstrap_beside_the_others() {
+    let mut fleet = Fleet::new(0, three);
+    fleet.plain = vec![2];
+    fleet.start(1..=3).await;
+    fleet.write(1).await;
+    fleet.all_hold(1).await;
+    assert!(fleet.nodes.values().all(|node| node.status().voter && node.status().format_version == 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn links_without_envelopes_work_in_an_upgraded_cluster() {
+    let mut fleet = Fleet::formed(0, three).await;
+    fleet.plain = vec![2];
+    fleet.kill(2);
+    fleet.start([2]).await;
+    pass(2).await;
+    fleet[2].transfer_leadership(2).await.unwrap();
+    fleet.write(1).await;
+    fleet.all_hold(2).await;
+}
+
+#[cfg(feature = "typed")]
+#[tokio::test(start_paused = true)]
+async fn a_command_that_would_not_decode_is_refused() {
+    use quorate_raft::{Memory, Node, ProposeError, RestoreError, StateMachine, Typed};
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Put {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<u8>,
+    }
+    struct Echo;
+    impl StateMachine for Echo {
+        type Command = Typed<Put>;
+        type Response = Option<u8>;
+        fn apply(&mut self, batch: Vec<Typed<Put>>) -> Vec<Option<u8>> {
+            batch.iter().map(|put| put.0.ttl).collect()
+        }
+        fn snapshot(&self) -> Bytes {
+            Bytes::new()
+        }
+        fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
+            Ok(())
+        }
+    }
+    let transport = std::sync::Arc::new(Fleet::new(0, three).network.join(1.into()));
+    let node = Node::start(Config::new(1).bootstrap([1]), Memory::new(1), Echo, transport).await.unwrap();
+    assert!(matches!(node.propose(Put { ttl: None }).await, Err(ProposeError::Encode(_))));
+    assert_eq!(node.propose(Put { ttl: Some(3) }).await, Ok(Some(3)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn timers_work_after_400_days() {
+    let mut fleet = Fleet::formed(0, three).await;
+    tokio::time::advance(Duration::from_secs(400 * 86_400)).await;
+    pass(3).await;
+    fleet.kill(fleet.roles()[0]);
+    fleet.all_hold(1).await;
+}

@@ -1,0 +1,48 @@
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+
+use super::fleet::{Fleet, pass, three};
+
+#[derive(Default)]
+struct Values(Mutex<BTreeMap<Key, Arc<AtomicU64>>>);
+
+impl Values {
+    fn cell(&self, key: &Key) -> Arc<AtomicU64> {
+        self.0.lock().expect("no panic").entry(key.clone()).or_default().clone()
+    }
+}
+
+impl Recorder for Values {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(self.cell(key))
+    }
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.cell(key))
+    }
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_show_a_lost_voter() {
+    let values = Values::default();
+    let _guard = metrics::set_default_local_recorder(&values);
+    let mut fleet = Fleet::formed(0, three).await;
+    let [leader, a, _] = fleet.roles();
+    fleet.kill(a);
+    pass(2).await;
+    let read = |name: &str, node: u64| {
+        let labels = [("node", node.to_string()), ("group", "0".to_owned())];
+        values.cell(&Key::from_parts(format!("quorate_raft_{name}"), &labels)).load(Ordering::Relaxed)
+    };
+    let gauges = ["is_leader", "voters", "unavailable_voters"].map(|name| f64::from_bits(read(name, leader)));
+    assert_eq!(gauges, [1.0, 3.0, 1.0]);
+    assert_eq!((read("proposals_total", 1), read("has_leader", a)), (1, 0));
+}

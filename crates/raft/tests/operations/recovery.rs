@@ -1,0 +1,91 @@
+use proptest::prelude::*;
+use quorate_raft::{
+    Backup, Change, Memory, Misconfiguration, RecoveryError, StartError, StopReason, force_recover,
+};
+
+use super::fleet::{Fleet, listed, pass, soon, three};
+
+async fn fence_and_rejoin(fleet: &mut Fleet) {
+    fleet.start([2, 3]).await;
+    for id in [2, 3] {
+        assert!(matches!(
+            soon(fleet[id].stopped()).await,
+            StopReason::Misconfigured(Misconfiguration::Fenced)
+        ));
+        fleet.kill(id);
+        assert!(matches!(
+            fleet.try_start(id).await,
+            Err(StartError::Misconfigured(Misconfiguration::Fenced))
+        ));
+        fleet.wipe(id);
+    }
+    fleet.start([2, 3]).await;
+    fleet[1].change_members(Change::new().add_voter(2, "").add_voter(3, "")).await.expect("they join");
+}
+
+#[tokio::test(start_paused = true)]
+async fn forced_recovery_keeps_the_log_and_fences_the_old_majority() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    (1..=3).for_each(|id| fleet.kill(id));
+    assert!(matches!(force_recover(Memory::new(0), 1), Err(RecoveryError::Empty)));
+    assert!(matches!(force_recover(fleet.disks[&1].clone(), 2), Err(RecoveryError::Misconfigured(_))));
+    for _ in 0..2 {
+        force_recover(fleet.disks[&1].clone(), 1).unwrap();
+    }
+    fleet.start([1]).await;
+    fleet.write(1).await;
+    fence_and_rejoin(&mut fleet).await;
+    fleet.all_hold(2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_restores_its_state_and_fences_the_old_cluster() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup");
+    fleet[2].backup().await.unwrap().save(&path).unwrap();
+    fleet.write(1).await;
+    assert!(matches!(fleet[2].backup().await.unwrap().save(&path), Err(RecoveryError::File { .. })));
+    (1..=3).for_each(|id| fleet.kill(id));
+    let backup = Backup::load(&path).unwrap();
+    assert!(matches!(backup.restore(fleet.wipe(1), 1), Err(RecoveryError::NotEmpty)));
+    backup.restore(fleet.disks.entry(1).or_insert(Memory::new(99)).clone(), 1).unwrap();
+    fleet.start([1]).await;
+    fence_and_rejoin(&mut fleet).await;
+    fleet.all_hold(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_copy_cannot_disturb_the_original() {
+    let mut fleet = Fleet::formed(0, three).await;
+    let backup = fleet[1].backup().await.unwrap();
+    backup.restore(fleet.disks.entry(9).or_insert(Memory::new(99)).clone(), 9).unwrap();
+    fleet.start([9]).await;
+    fleet[9].change_members(Change::new().add_learner(1, "").add_learner(2, "")).await.unwrap();
+    fleet.write(9).await;
+    pass(5).await;
+    fleet.kill(9);
+    fleet.all_hold(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_flipped_bit_or_truncation_of_a_backup_is_detected() {
+    let bytes = Fleet::formed(0, three).await[1].backup().await.unwrap().to_bytes();
+    for bit in 0..bytes.len() * 8 {
+        let mut flipped = bytes.to_vec();
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        assert!(Backup::from_bytes(flipped).is_err() && Backup::from_bytes(bytes.slice(..bit / 8)).is_err());
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..Default::default() })]
+    #[test]
+    fn a_backup_that_decodes_encodes_to_the_same_bytes(body in prop::collection::vec(prop_oneof![Just(0u8), 0..3u8], 0..60)) {
+        let mut bytes = [b"quorate-raft-backup\0\x01", &body[..]].concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        if let Ok(backup) = Backup::from_bytes(bytes.clone()) {
+            prop_assert_eq!(backup.to_bytes(), bytes);
+        }
+    }
+}
