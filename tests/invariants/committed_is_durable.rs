@@ -1,28 +1,55 @@
-use crate::raft::{Host, Seen, seen};
+use std::collections::BTreeMap;
+
+use quorate_core::NodeId;
 use quorate_raft::{EntryId, Event};
 use quorate_sim::{Step, World};
 
-/// When an entry is first known to be committed, a quorum holds it durably.
+use crate::raft::{Host, Seen, seen};
+
+/// When an entry is first known to be committed, a majority of the committed voters holds it durably. So
+/// the old voters hold a joint configuration, and the new voters hold the final one.
 ///
-/// A node whose disk was lost afterwards counts as one of the quorum: it can't vote again, so every later
-/// quorum is drawn from the others, and still meets one that holds the entry.
+/// A disk that was lost after it had stored the entry counts.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut committed = EntryId::ZERO;
+    let mut written: BTreeMap<EntryId, Vec<NodeId>> = BTreeMap::new();
+    // The last committed configuration, and whether it is known not to be joint.
+    let (mut configuration, mut is_final) = (EntryId::new(0, 1), true);
     move |world, step| {
+        let Some(host) = step.node.and_then(|node| world.node(node)) else { return Ok(()) };
         for seen in seen(world, step) {
-            let (Seen::Told(Event::Committed { index }), Some(node)) = (seen, step.node) else { continue };
-            let term = world.node(node).and_then(|host| host.memory().term(*index));
-            let Some(term) = term.filter(|_| *index > committed.index) else { continue };
-            committed = EntryId::new(term, *index);
-            let nodes: Vec<_> = world.nodes().filter_map(|node| world.node(node)).collect();
-            let holders =
-                nodes.iter().filter(|host| host.is_wiped() || host.durable().holds(committed)).count();
-            if holders <= nodes.len() / 2 {
-                return Err(format!(
-                    "n{node} takes {committed} for committed, and {holders} nodes hold it durably"
-                ));
+            match seen {
+                Seen::Configured { id, voters } => drop(written.insert(*id, voters.clone())),
+                Seen::Told(Event::Committed { index }) if *index > committed.index => {
+                    let Some(term) = host.memory().term(*index) else { continue };
+                    let earlier = std::mem::replace(&mut committed, EntryId::new(term, *index));
+                    if let Some(voters) = written.get(&configuration).filter(|_| is_final) {
+                        majority_holds(world, voters, committed)?;
+                    }
+                    let is_new =
+                        |id: &&EntryId| id.term > 0 && id.index > earlier.index && host.memory().holds(**id);
+                    if let Some(id) = written.range(..=committed).map(|(id, _)| id).rfind(is_new) {
+                        (configuration, is_final) = (*id, false);
+                    }
+                }
+                Seen::Told(Event::MembersChanged(members))
+                    if !is_final && members.version == configuration.index =>
+                {
+                    is_final = true;
+                    majority_holds(world, &written[&configuration], configuration)?;
+                }
+                _ => {}
             }
         }
         Ok(())
     }
+}
+
+fn majority_holds(world: &World<Host>, voters: &[NodeId], id: EntryId) -> Result<(), String> {
+    let holders =
+        voters.iter().filter_map(|node| world.node(*node)).filter(|host| host.has_stored(id)).count();
+    if holders > voters.len() / 2 {
+        return Ok(());
+    }
+    Err(format!("{id} is committed, but only {holders} of {voters:?} hold it durably"))
 }

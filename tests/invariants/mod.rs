@@ -10,6 +10,7 @@ mod nothing_correct_is_refused;
 mod one_leader_a_term;
 mod promises_are_durable;
 mod reads_are_linearizable;
+mod refused_changes_have_no_effect;
 mod state_machine_safety;
 mod what_was_synced_survives;
 
@@ -28,5 +29,6 @@ pub fn register(world: &mut World<Host>) {
     world.invariant("answers are true", answers_are_true::check());
     world.invariant("reads are linearizable", reads_are_linearizable::check());
     world.invariant("promises are durable", promises_are_durable::check());
+    world.invariant("refused changes have no effect", refused_changes_have_no_effect::check());
     world.invariant("nothing correct is refused", nothing_correct_is_refused::check());
 }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use crate::raft::{Host, Seen, seen};
-use quorate_core::NodeId;
+use quorate_core::{NodeId, StoreId};
 use quorate_raft::Term;
 use quorate_sim::{Step, World};
 
@@ -13,7 +13,7 @@ use quorate_sim::{Step, World};
 ///
 /// That durable state then survives crashes is judged by the host itself, at each recovery.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
-    let mut votes: BTreeMap<(Term, NodeId), NodeId> = BTreeMap::new();
+    let mut votes: BTreeMap<(Term, StoreId), NodeId> = BTreeMap::new();
     move |world, step| {
         let Some((node, host)) = step.node.and_then(|node| Some((node, world.node(node)?))) else {
             return Ok(());
@@ -28,7 +28,7 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                             "n{node} votes for n{candidate} in term {term}; durable is {vote:?}"
                         ));
                     }
-                    let first = *votes.entry((*term, node)).or_insert(*candidate);
+                    let first = *votes.entry((*term, host.voter_identity())).or_insert(*candidate);
                     if first != *candidate {
                         return Err(format!("n{node} votes for n{first} and n{candidate} in term {term}"));
                     }

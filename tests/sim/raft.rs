@@ -5,7 +5,7 @@
 
 use quorate_sim::{Run, Seeds, Violation};
 use quorate_tests::invariants;
-use quorate_tests::raft::simulate;
+use quorate_tests::raft::{operate, simulate};
 
 fn scenario(run: &mut Run) -> Result<(), Violation> {
     simulate(run, invariants::register)
@@ -14,6 +14,12 @@ fn scenario(run: &mut Run) -> Result<(), Violation> {
 #[test]
 fn raft_keeps_its_promises_under_faults() {
     Seeds::from_env(0..300, REPLAY).unwrap().check(scenario);
+}
+
+#[test]
+fn raft_survives_its_operator() {
+    let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
+    Seeds::from_env(0..300, replay).unwrap().check(|run| operate(run, invariants::register));
 }
 
 /// Determinism is a promise like any other: the same seed, the same trace, twice here and on every machine.
@@ -55,7 +61,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["6176ce273d1f5dbd", "bee224f0573d512f", "5dee7797aa5fc259", "1f350903313522e3"];
+const GOLDEN: [&str; 4] = ["6176ce273d1f5dbd", "bee224f0573d512f", "371cbe3eb73c8b04", "1f350903313522e3"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -1,29 +1,39 @@
+mod start;
+
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_core::{BootId, Core, NodeId, Rng, Time};
+use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
+use quorate_raft::engine::{AdminRequest, EngineInput, EngineOutput, Envelope};
 use quorate_raft::{
-    Committed, EntryId, EntryPayload, Input, Message, Output, Payload, ProposalId, Raft, ReadId, RoleKind,
-    SnapshotMeta, Status, Storage, StorageError, WriteId,
+    Committed, EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ProposalId, ReadId,
+    RoleKind, SnapshotMeta, Status, StorageError, WriteId,
 };
-use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Start, Trace, Violation};
-use quorate_wal::Chances;
+use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation};
+use quorate_wal::{Chances, CrashFates, SimulatedDisk};
 
 use super::clients::OperationId;
 use super::disk::{Disk, Job, Ledger};
 use super::lines;
 use super::machine::Machine;
-use super::medium::Medium;
 use super::options::{Options, promise};
+use super::release::Release;
 use super::seen::{Answer, Seen};
 use super::shadow::{Shadow, Written};
+use super::uplink::Uplink;
 
 /// A node of the cluster: the core, and a driver made of delays.
 pub struct Host {
     id: NodeId,
-    raft: Raft,
-    inbox: Vec<Input>,
+    raft: Release,
+    now: Time,
+    store: StoreId,
+    /// What its earlier disks held when they were lost.
+    lost: Vec<Shadow>,
+    uplink: Uplink,
+    open_requests: usize,
+    inbox: Vec<EngineInput>,
     waking: bool,
     disk: Disk,
     machine: Machine,
@@ -66,6 +76,10 @@ pub enum Task {
     Propose(OperationId),
     /// A client reads.
     Read(OperationId),
+    /// The operator makes a request.
+    Admin(u64, AdminRequest),
+    /// A message has passed a slow link.
+    Transmit(NodeId, Box<Envelope>),
 }
 
 enum Apply {
@@ -76,60 +90,6 @@ enum Apply {
 }
 
 impl Host {
-    /// Starts a node, or starts it again from what its crash left.
-    pub(super) fn start(start: Start<Self>, options: &Rc<Options>, trace: &Trace) -> Result<Self, Violation> {
-        let Start { node: id, life, now, previous, mut rng, allowance, .. } = start;
-        let damaged = |error| Violation::new("storage recovers", format!("n{id}: {error}"));
-        let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
-        let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
-        let mut wiped = was_wiped || (wipe && previous.is_some());
-        let (mut opened, mut ledger) = match previous {
-            Some(Self { disk: Disk { medium, ledger, .. }, .. }) if was_wiped || !wiped => {
-                let rots = options.may_rot(id) && rng.chance(options.faults.disks.rot);
-                (medium.crash(options, rots, &mut rng), Some(ledger))
-            }
-            _ => (Medium::create(options, &mut rng), None),
-        };
-        if opened.is_err() && options.has_rotted(id) {
-            // The log has found the damage, and refuses to work with it: somebody brings an empty disk.
-            trace.line(|| format!("n{id}        rotten    its disk is replaced"));
-            (opened, ledger, wiped) = (Medium::create(options, &mut rng), None, true);
-        }
-        let (mut medium, recovered) = opened.map_err(damaged)?;
-        let (first, end) = (recovered.before_first.index + 1, recovered.last + 1);
-        let entries = medium.storage.entries(first, end, usize::MAX).map_err(damaged)?;
-        let shadow = Shadow::recovered(&recovered, &entries);
-        let mut config = options.config.clone();
-        config.node = id;
-        if !wiped {
-            config = config.bootstrap(1..=options.nodes);
-        }
-        let boot = BootId::new(id.get() << 32 | life);
-        let raft = Raft::new(config, recovered, boot, rng.next_u64(), now)
-            .map_err(|error| Violation::new("the options are valid", error.to_string()))?;
-        let mut host = Self {
-            id,
-            raft,
-            inbox: Vec::new(),
-            waking: false,
-            disk: Disk::new(medium, shadow.clone()),
-            machine: Machine::default(),
-            applier: VecDeque::new(),
-            applying: false,
-            actions: VecDeque::new(),
-            seen: Vec::new(),
-            memory: shadow.clone(),
-            recovery: ledger.map(|ledger| Recovery { ledger, recovered: shadow }),
-            allowance,
-            wiped,
-            options: Rc::clone(options),
-            rng,
-            trace: trace.clone(),
-        };
-        host.drain();
-        Ok(host)
-    }
-
     /// What it did in the event it handled last.
     pub fn seen(&self) -> &[Seen] {
         &self.seen
@@ -165,12 +125,42 @@ impl Host {
         self.wiped
     }
 
+    /// Whether this disk holds the entry durably, or a lost one did.
+    pub fn has_stored(&self, id: EntryId) -> bool {
+        self.durable().holds(id) || self.lost.iter().any(|disk| disk.holds(id))
+    }
+
+    /// What may vote once a term: the disk, or in format 1 the node.
+    pub fn voter_identity(&self) -> StoreId {
+        match self.raft {
+            Release::New(_) if self.wiped => self.store,
+            _ => StoreId::new(self.id.get().into()),
+        }
+    }
+
+    pub(super) fn members(&self) -> Option<Members> {
+        self.raft.members()
+    }
+
+    pub(super) fn has_open_requests(&self) -> bool {
+        self.open_requests > 0
+    }
+
+    /// The disk as a crash would leave it now.
+    pub(super) fn copy_disk(&self) -> SimulatedDisk {
+        let copy = self.disk.medium.disk.fork(self.machine.history);
+        copy.set_chances(Chances::none());
+        copy.crash(CrashFates::Random);
+        copy
+    }
+
     /// Whether nothing is queued in it.
     pub fn is_idle(&self) -> bool {
         !self.disk.busy && !self.disk.has_work() && self.applier.is_empty() && self.inbox.is_empty()
     }
 
-    fn input(&mut self, now: Time, input: Input) {
+    fn input(&mut self, now: Time, input: impl Into<EngineInput>) {
+        let input = input.into();
         if self.options.wake_delay.is_zero() {
             self.raft.handle(now, input);
             return self.drain();
@@ -236,6 +226,11 @@ impl Host {
                 let command = operation.command(&mut self.rng, self.options.command_padding);
                 self.input(now, Input::Propose { id: ProposalId(operation.0), command });
             }
+            Task::Admin(id, request) => {
+                self.open_requests += 1;
+                self.input(now, EngineInput::Admin { id, request });
+            }
+            Task::Transmit(to, envelope) => self.actions.push_back(Action::Send { to, message: *envelope }),
             Task::Read(operation) => {
                 self.seen.push(Seen::Invoked { operation, writes: false });
                 self.input(now, Input::Read { id: ReadId(operation.0) });
@@ -325,15 +320,42 @@ impl Host {
 
     fn drain(&mut self) {
         while let Some(output) = self.raft.poll() {
-            self.output(output);
+            match output {
+                EngineOutput::Raft(output) => self.output(output),
+                EngineOutput::Send { to, envelope } => self.send(to, envelope),
+                EngineOutput::AdminDone { id, result } => {
+                    self.open_requests -= 1;
+                    self.trace.line(|| format!("n{}        request   #{id}: {result:?}", self.id));
+                    if result.is_err_and(|error| error.outcome() == Outcome::NotDone) {
+                        self.seen.push(Seen::RequestRefused(id));
+                    }
+                }
+                EngineOutput::Stop(problem) => self.false_alarm(&problem),
+                _ => {}
+            }
         }
         self.go_on();
     }
 
+    fn false_alarm(&mut self, alarm: &dyn std::fmt::Debug) {
+        self.actions
+            .push_front(Action::Fail(Violation::new("no false alarm", format!("n{}: {alarm:?}", self.id))));
+    }
+
     fn output(&mut self, output: Output) {
         match output {
-            Output::Send { to, message } => self.send(to, message),
+            Output::Send { to, message } => self.send(to, message.into()),
             Output::Persist(write) => {
+                for entry in &write.entries {
+                    if let EntryPayload::Membership(membership) = &entry.payload {
+                        self.seen.push(Seen::Configured {
+                            id: entry.id,
+                            voters: membership.voters.keys().copied().collect(),
+                        });
+                        let newest = &mut self.options.deployment.borrow_mut().newest_configuration;
+                        *newest = entry.id.index.max(*newest);
+                    }
+                }
                 let written = Written::of(&write);
                 self.memory.write(&written);
                 if let Some(from) = written.first() {
@@ -364,26 +386,43 @@ impl Host {
             }
             Output::Event(event) => {
                 self.trace.line(|| format!("n{}        event     {event:?}", self.id));
+                let is_false = match event {
+                    quorate_raft::Event::Misconfigured(Misconfiguration::ForeignCluster { .. }) => {
+                        !self.options.upgrades
+                    }
+                    quorate_raft::Event::RollbackDetected { .. } => {
+                        self.options.deployment.borrow().restored != Some(self.id)
+                    }
+                    _ => false,
+                };
+                if is_false {
+                    self.false_alarm(&event);
+                }
                 self.seen.push(Seen::Told(event));
             }
         }
     }
 
-    fn send(&mut self, to: NodeId, message: Message) {
-        let term = message.term;
-        match &message.payload {
-            Payload::VoteReply { granted: true } => self.seen.push(Seen::Voted { term, candidate: to }),
-            Payload::Vote { .. } => self.seen.push(Seen::Voted { term, candidate: self.id }),
-            Payload::AppendAccepted { matched } => {
-                self.seen.push(Seen::Accepted { term, matched: *matched });
+    fn send(&mut self, to: NodeId, envelope: Envelope) {
+        self.seen.extend(envelope.message().and_then(|message| {
+            let term = message.term;
+            match message.payload {
+                Payload::VoteReply { granted: true } => Some(Seen::Voted { term, candidate: to }),
+                Payload::Vote { .. } => Some(Seen::Voted { term, candidate: self.id }),
+                Payload::AppendAccepted { matched } => Some(Seen::Accepted { term, matched }),
+                _ => None,
             }
-            _ => {}
+        }));
+        let message = match if self.options.wire { lines::through_the_wire(envelope) } else { Ok(envelope) } {
+            Ok(message) => message,
+            Err(violation) => return self.actions.push_back(Action::Fail(violation)),
+        };
+        let rate = Some(self.options.bandwidth).filter(|rate| *rate > 0 && self.options.in_chaos.get());
+        match rate.map_or(Some(Duration::ZERO), |rate| self.uplink.delay(to, &message, rate, self.now)) {
+            Some(Duration::ZERO) => self.actions.push_back(Action::Send { to, message }),
+            Some(delay) => self.later(delay, Task::Transmit(to, Box::new(message))),
+            None => self.raft.handle(self.now, EngineInput::Unsent(message)),
         }
-        let message = if self.options.wire { lines::through_the_wire(message) } else { Ok(message) };
-        self.actions.push_back(match message {
-            Ok(message) => Action::Send { to, message },
-            Err(violation) => Action::Fail(violation),
-        });
     }
 
     fn go_on(&mut self) {
@@ -413,14 +452,17 @@ impl Host {
 }
 
 impl Node for Host {
-    type Message = Message;
+    type Message = Envelope;
     type Task = Task;
 
     fn handle(&mut self, now: Time, event: Event<Self>) {
+        self.now = now;
         self.seen.clear();
         self.recovery = None;
         match event {
-            Event::Message { from, message } => self.input(now, Input::Message { from, message }),
+            Event::Message { from, message } => {
+                self.input(now, EngineInput::Received { from, envelope: message })
+            }
             Event::Deadline => self.input(now, Input::Deadline),
             Event::Task(task) => {
                 if let Err(violation) = self.task(now, task) {
@@ -465,16 +507,16 @@ impl Node for Host {
     }
 
     /// The frame's checksum finds it out; what lies behind must bear it nevertheless.
-    fn corrupt(message: &Message, rng: &mut Rng) -> Option<Message> {
+    fn corrupt(message: &Envelope, rng: &mut Rng) -> Option<Envelope> {
         lines::damaged_on_the_wire(message, rng);
         None
     }
 
-    fn describe(message: &Message) -> String {
+    fn describe(message: &Envelope) -> String {
         lines::describe(message)
     }
 
-    fn digest(message: &Message) -> Option<u64> {
+    fn digest(message: &Envelope) -> Option<u64> {
         Some(lines::digest(message))
     }
 }

@@ -4,13 +4,15 @@ use std::hash::{Hash, Hasher};
 
 use bytes::{Bytes, BytesMut};
 use quorate_core::{Fingerprint, NodeId, Rng};
-use quorate_raft::{Message, Payload, Write, wire};
+use quorate_raft::engine::Envelope;
+use quorate_raft::{Payload, Write, wire};
 use quorate_sim::Violation;
 
 use super::clients::OperationId;
 
 /// A message as a line.
-pub(super) fn describe(message: &Message) -> String {
+pub(super) fn describe(envelope: &Envelope) -> String {
+    let Some(message) = envelope.message() else { return format!("{envelope:?}") };
     let term = message.term;
     match &message.payload {
         Payload::Append { previous, commit, entries } => {
@@ -30,7 +32,8 @@ pub(super) fn describe(message: &Message) -> String {
 }
 
 /// What a message says, in a number: enough to tell two runs apart, and no more than some nanoseconds' work.
-pub(super) fn digest(message: &Message) -> u64 {
+pub(super) fn digest(envelope: &Envelope) -> u64 {
+    let Some(message) = envelope.message() else { return 0 };
     let mut digest = Fingerprint::default();
     digest.write_u64(message.term);
     match &message.payload {
@@ -80,20 +83,20 @@ pub(super) fn outline(write: &Write) -> String {
 }
 
 /// Encodes and decodes: what arrives must be what was sent.
-pub(super) fn through_the_wire(message: Message) -> Result<Message, Violation> {
-    let (header, slices) = wire::encode(&message);
+pub(super) fn through_the_wire(message: Envelope) -> Result<Envelope, Violation> {
+    let (header, slices) = wire::encode_envelope(&message);
     let mut bytes = BytesMut::from(&header[..]);
     slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
     let bytes: Bytes = bytes.freeze();
-    match wire::decode(bytes) {
+    match wire::decode_envelope(bytes) {
         Ok(decoded) if decoded == message => Ok(decoded),
         other => Err(Violation::new("the wire keeps messages", format!("{message:?} became {other:?}"))),
     }
 }
 
 /// Encodes, flips some bits and decodes: any answer will do, so long as there is one.
-pub(super) fn damaged_on_the_wire(message: &Message, rng: &mut Rng) {
-    let (header, slices) = wire::encode(message);
+pub(super) fn damaged_on_the_wire(message: &Envelope, rng: &mut Rng) {
+    let (header, slices) = wire::encode_envelope(message);
     let mut bytes = BytesMut::from(&header[..]);
     slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
     for _ in 0..rng.range(1..4) {
@@ -102,5 +105,5 @@ pub(super) fn damaged_on_the_wire(message: &Message, rng: &mut Rng) {
             *byte ^= 1 << rng.index(8);
         }
     }
-    let _ = wire::decode(bytes.freeze());
+    let _ = wire::decode_envelope(bytes.freeze());
 }

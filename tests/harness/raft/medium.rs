@@ -55,7 +55,7 @@ impl Medium {
         segments.max_by_key(number)
     }
 
-    fn open(disk: SimulatedDisk, options: &Options) -> Result<(Self, Recovered), StorageError> {
+    pub(super) fn open(disk: SimulatedDisk, options: &Options) -> Result<(Self, Recovered), StorageError> {
         let mut storage = Log::with_disk(disk.clone(), Config::with_segment_bytes(options.segment_bytes))?;
         let recovered = storage.recover()?;
         Ok((Self { storage, disk }, recovered))

@@ -1,10 +1,12 @@
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_raft::Config;
 use quorate_sim::{Coup, DiskPromise, Faults, Promise, Swarm};
+
+use super::operator::Deployment;
 
 /// What a run of the raft simulation is made of, drawn from its seed.
 #[derive(Clone, Debug)]
@@ -50,6 +52,12 @@ pub struct Options {
     pub in_chaos: Cell<bool>,
     /// The one node whose disk may be lost or rotten: a majority must keep its promises.
     pub rotten: Cell<Option<NodeId>>,
+    /// Bytes per second on each link while the faults last. Zero is unlimited.
+    pub bandwidth: u32,
+    /// Whether the operator upgrades from format 1. A late message in that format may then look foreign.
+    pub upgrades: bool,
+    /// What the operator has prepared for the hosts.
+    pub deployment: RefCell<Deployment>,
 }
 
 /// What raft, over the log of this workspace, promises to survive: everything but disks that lie, and bits
@@ -107,6 +115,9 @@ impl Options {
             burst_max,
             rotten: Cell::new(wipe.map(|(node, _)| node)),
             in_chaos: Cell::new(true),
+            bandwidth: 0,
+            upgrades: false,
+            deployment: RefCell::default(),
             wipe,
             late: ms(swarm.pick("late_ms", &[0, 0, 700, 3_000])),
             tail: swarm.pick("tail", &[0, 5, 40]),

@@ -17,7 +17,7 @@ pub struct Cluster {
     pub world: World<Host>,
     /// What the clients asked, and what they were told.
     pub history: History,
-    options: Rc<Options>,
+    pub(super) options: Rc<Options>,
     rng: Rng,
     operations: u64,
 }
@@ -69,6 +69,14 @@ impl Cluster {
     ///
     /// What was broken.
     pub fn chaos(&mut self) -> Result<(), Violation> {
+        self.chaos_with(|_, _| Ok(()))
+    }
+
+    /// Calls `between` before each burst of client operations, with the time of that burst.
+    pub(super) fn chaos_with(
+        &mut self,
+        mut between: impl FnMut(&mut Self, Time) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
         self.world.unleash(self.options.faults.clone());
         let end = self.world.now() + self.options.chaos;
         let mut late = Some(self.options.late).filter(|late| !late.is_zero() && self.options.nodes > 1);
@@ -80,6 +88,7 @@ impl Cluster {
             }
             let interval = self.options.client_interval;
             let next = self.world.now() + self.rng.duration(interval / 2..interval * 3 / 2);
+            between(self, next.min(end))?;
             self.world.run_until(next.min(end))?;
             let nodes: Vec<_> = self.world.alive().map(|(id, _)| id).collect();
             if nodes.is_empty() {
@@ -175,7 +184,7 @@ impl Cluster {
 
     /// How long the slowest node may take to catch up, by what was drawn: entries go one at a time where windows are
     /// tiny, each through a log and a state machine, or a snapshot in pieces.
-    fn patience(&self) -> Duration {
+    pub(super) fn patience(&self) -> Duration {
         let Options { config, write_delay, sync_delay, apply_delay, wake_delay, .. } = &*self.options;
         let step = write_delay.end + sync_delay.end + apply_delay.end + *wake_delay * 4 + ROUND_TRIP;
         let statuses = || self.world.alive().map(|(_, host)| host.status());
@@ -190,14 +199,14 @@ impl Cluster {
     }
 
     /// Waits until all is answered, these operations among it, and all nodes have the same state.
-    fn converge(&mut self, asked: &[OperationId]) -> Result<(), Violation> {
+    pub(super) fn converge(&mut self, asked: &[OperationId]) -> Result<(), Violation> {
         self.world.trace().note_demanded();
         let limit = self.world.now() + self.patience();
         let history = &self.history;
         let converged = self.world.run_while(limit, |world| {
             asked.iter().all(|id| history.answer(*id).is_some())
-                && history.open().is_none()
                 && is_converged(world)
+                && history.open().is_none()
         })?;
         if converged {
             return Ok(());

@@ -25,6 +25,15 @@ pub enum Seen {
         /// The first new index.
         from: Index,
     },
+    /// It wrote a configuration to its log.
+    Configured {
+        /// The entry.
+        id: EntryId,
+        /// The voters, of both sets if it is joint.
+        voters: Vec<NodeId>,
+    },
+    /// An administrative request failed as not done.
+    RequestRefused(u64),
     /// It told what happened to it.
     Told(Event),
     /// Its state machine applied an entry.

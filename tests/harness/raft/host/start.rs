@@ -1,0 +1,90 @@
+//! Starts a host from what a crash or the operator left it.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use quorate_core::{BootId, Time};
+use quorate_raft::engine::Engine;
+use quorate_raft::{Raft, StartError, Storage};
+use quorate_sim::{Start, Trace, Violation};
+
+use super::{Disk, Host, Machine, Options, Recovery, Release, Shadow, Uplink};
+use crate::raft::Medium;
+
+impl Host {
+    /// Starts a node, or starts it again from what its crash left.
+    pub(crate) fn start(start: Start<Self>, options: &Rc<Options>, trace: &Trace) -> Result<Self, Violation> {
+        let Start { node: id, life, now, previous, mut rng, allowance, .. } = start;
+        let damaged = |error| Violation::new("storage recovers", format!("n{id}: {error}"));
+        let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
+        let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
+        let mut wiped = was_wiped || (wipe && previous.is_some());
+        let mut deployment = options.deployment.borrow_mut();
+        let mut lost = previous.as_ref().map(|previous| previous.lost.clone()).unwrap_or_default();
+        let held = previous.as_ref().map(|previous| previous.durable().clone());
+        let (mut opened, mut ledger) = match (deployment.disks.remove(&id), previous) {
+            (Some(disk), _) => {
+                wiped = true;
+                (Medium::open(disk, options), None)
+            }
+            (None, Some(Self { disk: Disk { medium, ledger, .. }, .. })) if was_wiped || !wiped => {
+                let rots = options.may_rot(id) && rng.chance(options.faults.disks.rot);
+                (medium.crash(options, rots, &mut rng), Some(ledger))
+            }
+            _ => (Medium::create(options, &mut rng), None),
+        };
+        if opened.is_err() && options.has_rotted(id) {
+            // The log has found the damage, and refuses to work with it: somebody brings an empty disk.
+            trace.line(|| format!("n{id}        rotten    its disk is replaced"));
+            (opened, ledger, wiped) = (Medium::create(options, &mut rng), None, true);
+        }
+        lost.extend(held.filter(|_| ledger.is_none()));
+        let (mut medium, recovered) = opened.map_err(damaged)?;
+        let (first, end) = (recovered.before_first.index + 1, recovered.last + 1);
+        let entries = medium.storage.entries(first, end, usize::MAX).map_err(damaged)?;
+        let shadow = Shadow::recovered(&recovered, &entries);
+        let mut config = options.config.clone();
+        config.node = id;
+        let is_upgraded = deployment.upgraded.contains(&id);
+        if let Some(list) = deployment.edited_lists.get(&id) {
+            config = config.bootstrap(list.iter().copied());
+        } else if id.get() <= options.nodes && (is_upgraded || !wiped) {
+            config = config.bootstrap(1..=options.nodes);
+        }
+        let boot = BootId::new(id.get() << 32 | life);
+        drop(deployment);
+        let (store, seed) = (recovered.store, rng.next_u64());
+        let raft = if is_upgraded {
+            Engine::new(config, recovered, boot, seed, now).map(Release::New)
+        } else {
+            Raft::new(config, recovered, boot, seed, now).map(Release::Old).map_err(StartError::from)
+        };
+        let raft = raft.map_err(|error| Violation::new("the options are valid", error.to_string()))?;
+        let mut host = Self {
+            id,
+            raft,
+            now,
+            store,
+            lost,
+            uplink: Uplink::default(),
+            open_requests: 0,
+            inbox: Vec::new(),
+            waking: false,
+            disk: Disk::new(medium, shadow.clone()),
+            machine: Machine::default(),
+            applier: VecDeque::new(),
+            applying: false,
+            actions: VecDeque::new(),
+            seen: Vec::new(),
+            memory: shadow.clone(),
+            recovery: ledger.map(|ledger| Recovery { ledger, recovered: shadow }),
+            allowance,
+            wiped,
+            options: Rc::clone(options),
+            rng,
+            trace: trace.clone(),
+        };
+        host.drain();
+        Ok(host)
+    }
+}
