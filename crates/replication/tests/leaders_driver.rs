@@ -362,6 +362,6 @@ async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {
     assert_eq!(nodes[0].read(["a", "b"]).await.unwrap().0, [text("1"), None]);
     // The first, the second and the fourth.
     let told = warnings.0.lock().unwrap().clone();
-    let lost = |index| format!("the write at {index} was lost in a failover, and is taken back");
+    let lost = |index| format!("rolled back the write at log index {index}, which was lost in a failover");
     assert_eq!(told, [lost(3), lost(4), lost(6)]);
 }
