@@ -1,4 +1,4 @@
-//! What is counted, under the names of the README.
+//! What is counted, under the names of `docs/operations.md`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -95,8 +95,8 @@ fn the_documented_names_are_used() {
     ] {
         assert!(seen.contains(expected), "{expected} is missing in {seen:#?}");
     }
-    let readme = include_str!("../README.md");
+    let page = include_str!("../docs/operations.md");
     for name in seen.iter().filter_map(|key| key.split('{').next()) {
-        assert!(readme.contains(name), "{name} is not documented");
+        assert!(page.contains(name), "{name} is not documented");
     }
 }
