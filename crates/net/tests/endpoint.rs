@@ -498,3 +498,16 @@ async fn calls_that_were_given_up_and_run_on_are_limited() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_peer_address_reaches_the_endpoint_through_wrappers() {
+    use quorate_transport::{Faulty, Metered, Traced};
+
+    let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, patient()).await);
+    let _answers = Answers::register(&two);
+    let one = Traced::new(Arc::new(Metered::new(Arc::new(Faulty::new(one, 0)))));
+    let call = || one.call(TWO, Message::new(PROTOCOL, "hello"));
+    assert_eq!(call().await, Err(CallError::NotSent(Reason::UnknownPeer)));
+    one.set_peer_address(TWO, two.local_addr());
+    assert_eq!(soon(call()).await.expect("the address is known"), "hello");
+}
