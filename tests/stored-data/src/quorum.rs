@@ -1,0 +1,104 @@
+//! A quorum store with a keyspace of each consistency mode. Node 3 missed every write, and node 1 holds hints
+//! for it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_clocks::ManualSource;
+use quorate_core::{NodeId, Time};
+use quorate_replication::{
+    AskFirst, Config, Context, Hedge, HintsOnDisk, Keyspace, KeyspaceId, Member, Redb, Repair, Start, Store,
+    View,
+};
+use quorate_transport::MemoryNetwork;
+
+use crate::{Result, pairs};
+
+const CAUSAL: KeyspaceId = KeyspaceId::new(1);
+const LAST_WRITER: KeyspaceId = KeyspaceId::new(2);
+const REGISTER: KeyspaceId = KeyspaceId::new(3);
+const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
+
+async fn start(data: &Path, network: &MemoryNetwork, id: u64, start: Start) -> Result<Store> {
+    let mut config = Config::new(id.into(), View::new(3, [1, 2, 3].map(NodeId::new).map(Member::new)))
+        .keyspace(CAUSAL, Keyspace::CAUSAL)
+        .keyspace(LAST_WRITER, Keyspace::LAST_WRITER)
+        .keyspace(REGISTER, Keyspace::REGISTER)
+        .keyspace(CONSENSUS, Keyspace::CONSENSUS);
+    config.start = start;
+    // Only hints may bring node 3 up to date.
+    config.anti_entropy = None;
+    config.repair = Repair::Off;
+    // A read at level ONE then asks only the local replica.
+    config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::from_secs(2)) };
+    // A fixed wall clock keeps the hints from expiring. Restarts happen a minute after the first start.
+    let wall = Time::from_millis(1_750_000_000_000 + if start == Start::Found { 0 } else { 60_000 });
+    let records = Redb::open(data.join(format!("quorum-{id}.redb")))?;
+    let hints = HintsOnDisk::open(data.join(format!("hints-{id}")))?;
+    let builder = Store::builder(Arc::new(network.join(id.into())), records, config);
+    Ok(builder.hints(hints).wall(ManualSource::new(wall)).start().await?)
+}
+
+pub(crate) async fn write(data: &Path) -> Result {
+    let network = MemoryNetwork::new(1.into());
+    let node = |id| start(data, &network, id, Start::Found);
+    let (one, two, three) = tokio::try_join!(node(1), node(2), node(3))?;
+    tokio::try_join!(one.filled(), two.filled(), three.filled())?;
+    three.shutdown().await;
+    for sibling in ["a", "b"] {
+        one.causal(CAUSAL)?.put("siblings", sibling, &Context::default()).await?;
+    }
+    one.last_writer(LAST_WRITER)?.put("deleted", "old").await?;
+    one.last_writer(LAST_WRITER)?.delete("deleted").await?;
+    for (key, value) in pairs() {
+        one.causal(CAUSAL)?.put(key.clone(), value.clone(), &Context::default()).await?;
+        one.last_writer(LAST_WRITER)?.put(key.clone(), value.clone()).await?;
+        one.register(REGISTER)?.write(key.clone(), value.clone()).await?;
+        one.consensus(CONSENSUS)?.set(key, value).await?;
+    }
+    // A hint is stored one second after its write.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::join!(one.shutdown(), two.shutdown());
+    Ok(())
+}
+
+/// Whether the store's own replica has all the writes that hints cover.
+#[cfg(test)]
+async fn is_complete(store: &Store) -> Result<bool> {
+    let causal = store.causal(CAUSAL)?.at(quorate_replication::Level::ONE);
+    let last_writer = store.last_writer(LAST_WRITER)?.at(quorate_replication::Level::ONE);
+    let mut complete = causal.get("siblings").await?.values == ["a", "b"];
+    complete &= last_writer.get("deleted").await?.is_none();
+    for (key, value) in pairs() {
+        complete &= causal.get(key.clone()).await?.values == [&value];
+        complete &= last_writer.get(key).await? == Some(value);
+    }
+    Ok(complete)
+}
+
+#[tokio::test]
+async fn a_released_store_serves_every_record_and_delivers_its_hints() -> Result {
+    crate::for_each_release(async |data| {
+        let network = MemoryNetwork::new(1.into());
+        let node = |id| start(data, &network, id, Start::Join);
+        let three = node(3).await?;
+        assert!(!is_complete(&three).await?);
+        network.isolate(3.into());
+        let (one, two) = tokio::try_join!(node(1), node(2))?;
+        for store in [&one, &two] {
+            assert!(is_complete(store).await?);
+            for (key, value) in pairs() {
+                assert_eq!(store.register(REGISTER)?.read(key.clone()).await?.as_ref(), Some(&value));
+                assert_eq!(store.consensus(CONSENSUS)?.get(key).await?, Some(value));
+            }
+        }
+        network.mend_all();
+        while !is_complete(&three).await? {}
+        tokio::join!(one.shutdown(), two.shutdown());
+        assert!(is_complete(&three).await?, "node 3 answers alone");
+        three.shutdown().await;
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,61 @@
+//! A write-ahead log of several segments, on which every operation was used.
+
+use std::path::Path;
+
+use quorate_core::StoreId;
+use quorate_wal::{Config, Log, StreamId};
+
+use crate::Result;
+
+const STORE: StoreId = StoreId::new(77);
+const TRIMMED: StreamId = StreamId::new(1);
+const RESET: StreamId = StreamId::new(2);
+const REMOVED: StreamId = StreamId::new(3);
+
+fn payload(index: u64) -> Vec<u8> {
+    format!("record-{index};").repeat(index as usize).into_bytes()
+}
+
+pub(crate) fn write(data: &Path) -> Result {
+    let mut config = Config::with_segment_bytes(64 << 10);
+    config.store_id = Some(STORE);
+    let mut log = Log::open_with(data.join("wal"), config)?;
+    log.append(RESET, 1, b"dropped")?;
+    log.append(REMOVED, 1, b"dropped")?;
+    log.set_state(TRIMMED, b"replaced")?;
+    for index in 1..200 {
+        log.append(TRIMMED, index, b"overwritten")?;
+        log.commit()?;
+        log.truncate(TRIMMED, index)?;
+        log.append(TRIMMED, index, &payload(index))?;
+    }
+    log.remove_prefix(TRIMMED, 10)?;
+    log.set_state(TRIMMED, b"state")?;
+    log.reset(RESET, 500)?;
+    log.append(RESET, 500, &payload(500))?;
+    log.remove_stream(REMOVED)?;
+    log.commit()?;
+    Ok(log.write_sealed("snapshot", &payload(7))?)
+}
+
+#[tokio::test]
+async fn a_released_log_is_read_in_full_and_accepts_appends() -> Result {
+    crate::for_each_release(async |data| {
+        for end in [200, 201] {
+            let mut log = Log::open(data.join("wal"))?;
+            assert_eq!(log.store_id(), STORE);
+            assert_eq!(log.streams().collect::<Vec<_>>(), [TRIMMED, RESET]);
+            for (stream, range) in [(TRIMMED, 10..end), (RESET, 500..501)] {
+                assert_eq!(log.range(stream), range);
+                let records = log.read(stream, range.start, range.end, usize::MAX)?;
+                assert_eq!(records, range.map(|index| (index, payload(index).into())).collect::<Vec<_>>());
+            }
+            assert_eq!(log.state(TRIMMED), Some("state".into()));
+            assert_eq!(log.read_sealed("snapshot")?, Some(payload(7).into()));
+            log.append(TRIMMED, end, &payload(end))?;
+            log.commit()?;
+        }
+        Ok(())
+    })
+    .await
+}
