@@ -1,4 +1,4 @@
-//! A counter that survives crashes: one node, its log in a temporary directory.
+//! A counter on a single Raft node, with its log in a temporary directory.
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ impl StateMachine for Counter {
         Bytes::copy_from_slice(&self.0.to_le_bytes())
     }
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
-        let bytes = snapshot[..].try_into().map_err(|_| RestoreError("not eight bytes".to_owned()))?;
+        let bytes = snapshot[..].try_into().map_err(|_| RestoreError("expected 8 bytes".to_owned()))?;
         self.0 = u64::from_le_bytes(bytes);
         Ok(())
     }
@@ -35,7 +35,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let log = Log::open(directory.path())?;
     let node = Node::start(Config::new(1).bootstrap([1]), log, Counter(0), transport).await?;
-    let total = node.propose(3).await?; // committed, or an error that says whether it is not or unknown
+    let total = node.propose(3).await?; // returns once committed and applied
     let seen = node.read(|counter| counter.0).await?; // linearizable, on any node
     println!("total={total} seen={seen}");
     Ok(())

@@ -7,16 +7,26 @@ use crate::entry::Membership;
 use crate::error::ConfigError;
 use crate::membership::is_valid_address;
 
-/// How a node behaves. The defaults suit a local network and disks that sync within some milliseconds.
+/// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_raft::Config;
+///
+/// let mut config = Config::new(1).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
+/// config.election_timeout_min = Duration::from_secs(1);
+/// config.election_timeout_max = Duration::from_secs(2);
+/// config.validate()?;
+/// # Ok::<(), quorate_raft::ConfigError>(())
+/// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// Which raft group, of the many that can share a transport. Every node of a group has the same. Zero
-    /// unless there are several.
+    /// The Raft group's ID, the same on all its nodes. It separates groups that share a transport. Default 0.
     pub group: u64,
-    /// The first members, if this start is to found the cluster: see [`Config::bootstrap`].
+    /// The initial voters of a new cluster, set by [`Config::members`] or [`Config::bootstrap()`].
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
@@ -39,64 +49,65 @@ pub struct Config {
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
 
-    /// The shortest time without a leader after which a node runs for leader itself. A rule of thumb is ten
-    /// times the sum of a round trip and a slow sync. Shorter finds a dead leader sooner and is fooled by
-    /// stalls more often. Default 300 ms; each wait is drawn from here to `election_timeout_max`.
+    /// The shortest election timeout. Each timeout is random, between this and `election_timeout_max`.
+    /// Default 300 ms.
+    ///
+    /// Use about ten times the sum of a round trip and a slow sync. A shorter timeout detects a failed leader
+    /// sooner, but stalls cause more elections.
     pub election_timeout_min: Duration,
-    /// The longest such time. The wider the range, the rarer two nodes run at once. Default 600 ms.
+    /// The longest election timeout. A wider range makes split votes rarer. Default 600 ms.
     pub election_timeout_max: Duration,
-    /// How often a leader is heard from at the least. Default 60 ms; at most a third of
-    /// `election_timeout_min`, so that two may be lost.
+    /// The interval between heartbeats. At most a third of `election_timeout_min`, so that two can be lost.
+    /// Default 60 ms.
     pub heartbeat_interval: Duration,
-    /// Ask whether an election could be won before disturbing anyone with it (PreVote). On by default; a
-    /// node that was cut off unseats a healthy leader without it.
+    /// PreVote: a node checks that it could win an election before it raises its term. Without it, a node
+    /// that returns from a partition deposes a healthy leader. On by default.
     pub pre_vote: bool,
-    /// A leader that has not heard from a quorum for `election_timeout_max` steps down, at the latest after
-    /// twice that time, and a node that hears
-    /// from a leader refuses others its vote (CheckQuorum). On by default; without it, a leader that is cut
-    /// off never tells its clients.
+    /// CheckQuorum: a leader that hears from no quorum steps down after one to two times
+    /// `election_timeout_max`. A node that hears from a leader also ignores vote requests, except in a
+    /// leadership transfer. Without it, a partitioned leader keeps its role. On by default.
     pub check_quorum: bool,
 
-    /// A leader whose own writes make no durable progress for this long steps down, with
-    /// [`check_quorum`](Config::check_quorum): others may have a disk that works. Default 3 s.
+    /// With [`check_quorum`](Config::check_quorum), a leader steps down when none of its pending writes
+    /// becomes durable for this long. Default 3 s.
     pub disk_stall_max: Duration,
 
-    /// The longest a proposal waits for its outcome. Default 5 s.
+    /// How long a proposal waits to be committed. Default 5 s.
     pub proposal_timeout: Duration,
-    /// The longest a read waits to be confirmed. Default 5 s.
+    /// How long a linearizable read waits for confirmation. Default 5 s.
     pub read_timeout: Duration,
 
-    /// The largest command, in bytes. Default 1 MiB. It must fit in a message of the transport.
+    /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. Default
+    /// 1 MiB.
     pub command_bytes_max: usize,
-    /// How many proposals of this node may wait for their outcome. Default 16,384; more are refused.
+    /// The most pending proposals on this node; more are refused. Default 16,384.
     pub proposals_max: usize,
-    /// How many reads may wait. Default 16,384; more are refused.
+    /// The most pending reads on this node; more are refused. Default 16,384.
     pub reads_max: usize,
-    /// How many bytes of commands may wait: at a leader those that are not yet both committed and on its own
-    /// disk, elsewhere those for which no leader is known. More are refused. Default 64 MiB.
+    /// The most bytes of pending commands; more are refused. A leader counts a command until it is both
+    /// committed and on its own disk. Default 64 MiB.
     pub uncommitted_bytes_max: usize,
 
-    /// How many bytes of entries one append carries, unless a single entry is larger. Default 256 KiB.
+    /// The most bytes of entries in one append, unless a single entry is larger. Default 256 KiB.
     pub append_bytes_max: usize,
-    /// How many appends may be on their way to one follower. Default 64.
+    /// The most appends in flight to one follower. Default 64.
     pub inflight_messages_max: usize,
-    /// How many bytes of entries may be on their way to one follower. Default 8 MiB.
+    /// The most bytes of entries in flight to one follower. Default 8 MiB.
     pub inflight_bytes_max: usize,
-    /// How many bytes of the newest entries are kept in memory; older ones are read from storage when a
-    /// follower or the state machine needs them. Default 16 MiB.
+    /// The size in bytes of the cache of recent entries. Older entries are read from storage. Default 16 MiB.
     pub tail_bytes_max: usize,
-    /// How many bytes of entries the state machine is given at once. Default 1 MiB.
+    /// The most bytes of entries in one apply batch, unless a single entry is larger. Default 1 MiB.
     pub apply_bytes_max: usize,
 
-    /// A snapshot is taken after this many bytes of entries. Default 64 MiB.
+    /// The node takes a snapshot and compacts its log after this many bytes of entries, or after the size of
+    /// the last snapshot if that is larger. Default 64 MiB.
+    #[doc(alias = "log compaction")]
     pub snapshot_after_bytes: u64,
-    /// How many entries before the snapshot stay in the log, for followers that are a little behind. Default
-    /// 10,000.
+    /// How many entries before the snapshot stay in the log, for lagging followers. Default 10,000.
     pub snapshot_keep_entries: u64,
-    /// How many bytes of a snapshot one message carries. Default 256 KiB.
+    /// The size of a snapshot chunk, in bytes. Default 256 KiB.
     pub snapshot_chunk_bytes: usize,
-    /// The largest snapshot that is accepted from a leader, in bytes, since it is gathered in memory. Default
-    /// 4 GiB.
+    /// The largest snapshot to accept from a leader, in bytes. It is assembled in memory. Default 4 GiB.
     pub snapshot_bytes_max: u64,
 }
 
@@ -145,6 +156,8 @@ impl Config {
     /// any other case the node resumes from its storage or waits to join. Editing the list never changes the
     /// membership of an existing cluster; use `Node::change_members`, and then update the list.
     ///
+    /// This needs format 2. In format 1, start a node with a lost disk without a list.
+    ///
     /// ```
     /// use quorate_raft::Config;
     ///
@@ -165,12 +178,14 @@ impl Config {
         self
     }
 
-    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only
-    /// on an empty storage, and may stay in the config for restarts and after a lost disk.
+    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
+    /// an empty storage, and may stay in the config for restarts and after a lost disk.
     ///
     /// Unlike [`Config::members`], it lets a majority form the cluster. So if most listed nodes are empty and
     /// reach no node with data, they form a second, empty cluster. Set
     /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
+    ///
+    /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
     pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
         self.bootstrap = Some(voters.into_iter().collect());
         self
@@ -180,15 +195,15 @@ impl Config {
         self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
-    /// Checks the settings against each other.
+    /// Checks the settings. Starting a node does this too.
     ///
     /// # Errors
     ///
-    /// Names the first field that can't work.
+    /// [`ConfigError`] names the first invalid field.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let check = |ok: bool, field, reason| if ok { Ok(()) } else { Err(ConfigError { field, reason }) };
-        let founds_itself = self.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&self.node));
-        check(founds_itself, "bootstrap", "does not name this node")?;
+        let lists_itself = self.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&self.node));
+        check(lists_itself, "bootstrap", "must include this node")?;
         let addresses = || self.addresses.values().filter(|address| !address.is_empty());
         let valid = addresses().all(|address| is_valid_address(address));
         check(valid, "addresses", "must have at most 512 bytes each and no control characters")?;

@@ -1,8 +1,8 @@
-//! The test kit for implementers of [`Storage`].
+//! Conformance tests for implementations of [`Storage`].
 //!
-//! Implement [`Subject`] for something that can open a storage, crash it and open it again, and call
-//! [`storage`] in a test. It checks the five rules of the trait: by written-out cases, and by random lives of
-//! many crashes against a model. A failure panics with the rule's number and the seed.
+//! Implement [`Subject`] to open and crash your storage, and call [`storage`] in a test. It runs fixed cases,
+//! and compares random sequences of writes and crashes with a model. It does not corrupt stored data, so test
+//! the detection of damage separately.
 //!
 //! ```
 //! use quorate_raft::conformance::{self, Subject};
@@ -36,57 +36,56 @@ use crate::storage::{
     HardState, Recovered, Snapshot, SnapshotMeta, Standing, Storage, StorageError, TermRun, Write, WriteId,
 };
 
-/// A storage under test, over its crashes.
+/// A test fixture that opens a storage and simulates crashes.
+#[doc(alias = "fixture")]
 pub trait Subject {
-    /// What is tested.
+    /// The storage under test.
     type Storage: Storage;
 
-    /// Opens the storage: empty at first, and with what survived after a crash.
+    /// Opens the storage: empty at first, and later with the data that survived.
     ///
     /// # Errors
     ///
-    /// Fails the test, unless [`crash`](Subject::crash) follows: a subject may let the opening fail half-way
-    /// to test that, too.
+    /// An error fails the test, unless it is a fault injected after [`arm`](Subject::arm).
     fn open(&mut self) -> Result<Self::Storage, StorageError>;
 
-    /// The power fails: what was not synced may be lost. The storage has been dropped before. A subject whose
-    /// device keeps what was not synced does nothing here.
+    /// Simulates a power failure, which may lose unsynced data. The storage has already been dropped. Do
+    /// nothing if the device keeps unsynced data.
     fn crash(&mut self);
 
-    /// From now on, an operation of the storage may fail as if its device had: the kit then crashes it.
-    /// Does nothing unless overridden.
+    /// Enables fault injection until the next [`crash`](Subject::crash): opening, recovering, writing or
+    /// syncing may fail. The default does nothing.
     fn arm(&mut self, seed: u64) {
         let _ = seed;
     }
 }
 
-/// Runs the whole kit: [`cases`], and a hundred [`lives`].
+/// Runs [`cases`], and [`lives`] with 100 seeds.
 ///
-/// `fresh` makes a subject that was never opened; its seed is for faults that the subject draws itself, and
-/// for its identity.
+/// `fresh` creates an empty subject. It gets a seed for the store ID and for injected faults.
 ///
 /// # Panics
 ///
-/// If a rule is broken.
+/// If the storage violates a rule.
 pub fn storage<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     cases(&mut fresh);
     lives(0..LIVES, fresh);
 }
 
-/// Runs the written-out cases, one or more for each rule.
+/// Runs the fixed test cases.
 ///
 /// # Panics
 ///
-/// If a rule is broken.
+/// If the storage violates a rule. The message names the rule.
 pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     let cases: [Case<S>; 11] = [
-        ("rule 1: an empty storage recovers as nothing", empty_recovers_as_nothing),
+        ("rule 1: an empty storage recovers the default state", empty_recovers_as_nothing),
         ("rule 1: the fields of a write take effect in order", fields_take_effect_in_order),
-        ("rule 1: a large write is taken in whole", large_is_taken),
+        ("rule 1: a large write is stored completely", large_is_taken),
         ("rule 2: what was synced survives a crash", synced_survives),
         ("rule 2: what is recovered is durable", recovered_is_durable),
         ("rule 2: the identity survives a crash", identity_survives),
-        ("rule 3: what was written is read before it is synced", written_is_read),
+        ("rule 3: reads see unsynced writes", written_is_read),
         ("rule 3: reads keep to their limits", reads_keep_to_limits),
         ("rule 3: a snapshot replaces the one before", snapshots_replace),
         ("rule 4: failure is final", failure_is_final),
@@ -99,19 +98,20 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     }
 }
 
-/// Leads a storage through a random life of six crashes for each seed, and compares what it recovers each
-/// time with a model.
+/// Runs randomized crash tests. Each seed gives six rounds of writes and a crash, and each recovery is
+/// compared with a model.
 ///
 /// # Panics
 ///
-/// If a rule is broken: with the seed, and what was recovered.
+/// If the storage violates a rule. A wrong recovery is reported with its seed.
+#[doc(alias = "crash test")]
 pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     for seed in seeds {
         life::check(&mut fresh(seed), seed);
     }
 }
 
-/// What a case is called, and how it is run.
+/// A case's name and function.
 type Case<S> = (&'static str, fn(&mut S));
 
 fn empty_recovers_as_nothing<S: Subject>(subject: &mut S) {
@@ -180,7 +180,7 @@ fn recovered_is_durable<S: Subject>(subject: &mut S) {
         let first = storage.recover().expect("it recovers").last + 1;
         let entries = vec![entry(round, first), entry(round, first + 1)];
         storage.write(&Write { entries, hard_state: Some(hard(round)), ..write(round) }).expect("written");
-        // The process ends without a sync, and its device goes on: the next one finds what it finds.
+        // The process exits without a sync, but the page cache survives.
         drop(storage);
         let found = open(subject).recover().expect("it recovers");
         // Then the power fails.
@@ -336,7 +336,7 @@ fn snapshot(term: Term, index: Index) -> Snapshot {
     Snapshot { meta, data: Bytes::from(format!("state as of {term}/{index}")) }
 }
 
-/// How many entries the large write has: more bytes than a storage may want to take in at once.
+/// Entries in the large write: enough to exceed a small write buffer.
 const LARGE_ENTRIES: u64 = 20_000;
-/// How many random lives a storage is led through.
+/// The number of seeds that [`storage`] runs.
 const LIVES: u64 = 100;

@@ -1,5 +1,5 @@
-//! The core under tokio. It takes no decision of the protocol: it moves what comes in to the core, and what
-//! comes out to the links, the storage and the state machine.
+//! Runs the engine on Tokio, and connects it to the links, the storage and the state machine. The driver
+//! makes no protocol decisions.
 
 mod applier;
 mod clock;
@@ -42,7 +42,7 @@ use crate::links::Links;
 use crate::state_machine::StateMachine;
 use crate::storage::Storage;
 
-/// The core's task and all that it holds.
+/// The state of the engine's task.
 struct Driver<S: StateMachine> {
     core: Engine,
     clock: Clock,
@@ -57,11 +57,11 @@ struct Driver<S: StateMachine> {
     observer: Observer,
 }
 
-/// What the handles of a node see of its tasks.
+/// The channels through which handles observe the node.
 pub(crate) struct Seen {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) events: broadcast::Receiver<Event>,
-    /// Why it has stopped, once it has let go of everything.
+    /// The stop reason, set after resources are released.
     pub(crate) ended: watch::Receiver<Option<StopReason>>,
 }
 
@@ -101,12 +101,12 @@ impl<S: StateMachine> Driver<S> {
         let reason = self.turns().await;
         let node = self.core.status().node;
         match &reason {
-            StopReason::Shutdown => tracing::info!(%node, "the node stops"),
-            reason => tracing::error!(%node, %reason, "the node stops"),
+            StopReason::Shutdown => tracing::info!(%node, "Raft node is shutting down"),
+            reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
         }
         end.close();
         self.links.stop();
-        // Who waits for a proposal or a read hears of the end by the loss of its sender.
+        // Dropping the senders wakes pending callers.
         let Self { disk, links, jobs, proposals, reads, admin, observer, .. } = self;
         drop((links, jobs, proposals, reads, admin, observer));
         let released = disk.release();
@@ -115,12 +115,15 @@ impl<S: StateMachine> Driver<S> {
             let _ = released.await;
         };
         if timeout(STOP_WAIT_MAX, settled).await.is_err() {
-            tracing::error!(%node, "the storage or the state machine did not come to an end in time");
+            tracing::error!(
+                %node, waited = ?STOP_WAIT_MAX,
+                "the storage or the state machine is still busy after the stop; the log may stay locked"
+            );
         }
         end.tell(reason);
     }
 
-    /// Turns until there is a reason to stop: take all that has come in, carry out all that comes of it.
+    /// Processes batches of input until the node stops.
     async fn turns(&mut self) -> StopReason {
         let mut batch = Batch::default();
         let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));
@@ -132,18 +135,17 @@ impl<S: StateMachine> Driver<S> {
                 Err(payload) => return StopReason::Bug(panic_text(payload.as_ref())),
             }
             self.sleep(alarm.as_mut()).await;
-            // Whoever is about to put something in, too, does so before the batch is taken: larger batches
-            // cost less than the yield.
+            // Let other tasks add to the batch. Batching saves more than the yield costs.
             tokio::task::yield_now().await;
             self.mailbox.take(&mut batch);
         }
     }
 
-    /// Until something has come in, or the core's deadline.
+    /// Waits for input or for the engine's deadline.
     async fn sleep(&mut self, mut alarm: Pin<&mut Sleep>) {
         let deadline = self.core.deadline().map(|deadline| self.clock.instant(deadline));
-        // An alarm that is early does no harm, and setting one costs more: a deadline that moves on, as it
-        // does at each heartbeat, leaves it as it is until it has rung.
+        // An early wake-up is cheaper than resetting the timer at each heartbeat, so a later deadline waits
+        // until the timer fires.
         if let Some(deadline) = deadline {
             if alarm.is_elapsed() || deadline < alarm.deadline() {
                 alarm.as_mut().reset(deadline);
@@ -205,7 +207,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// Carries out all that the core wants, and what comes of it in place.
+    /// Executes the engine's outputs, including those caused by inline storage completions.
     fn outputs(&mut self) -> ControlFlow<StopReason> {
         loop {
             while let Some(output) = self.core.poll() {
@@ -290,21 +292,21 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// If the state machine's task has gone, it has asked for the stop that follows; the job's waiters hear of
-    /// it by the loss of their senders.
+    /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping
+    /// the job wakes its callers.
     fn ask(&self, job: Job<S>) {
         let _ = self.jobs.send(job);
     }
 }
 
-/// Says how a node ended, however it does.
+/// Publishes the stop reason, even if the task is dropped.
 struct End<S: StateMachine> {
     mailbox: Arc<Mailbox<S>>,
     ended: watch::Sender<Option<StopReason>>,
 }
 
 impl<S: StateMachine> End<S> {
-    /// Refuses what comes from now on, and answers what had not been looked at: it had no effect.
+    /// Closes the mailbox, and fails queued requests as not done.
     fn close(&self) {
         for request in self.mailbox.close().requests {
             match request {
@@ -330,5 +332,5 @@ impl<S: StateMachine> Drop for End<S> {
     }
 }
 
-/// How long a node that stops waits for a storage call or an apply under way to come to an end.
+/// How long a stopping node waits for a running storage call or apply.
 pub(crate) const STOP_WAIT_MAX: Duration = Duration::from_secs(10);

@@ -4,34 +4,35 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-/// A term: the reign of at most one leader (Raft, section 5.1). Zero is before the first election.
+/// An election term, which has at most one leader (Raft, section 5.1). Zero precedes the first election.
 pub type Term = u64;
 
 /// A position in the log, counted from one. Zero is before the first entry.
 pub type Index = u64;
 
-/// Names an entry for ever: within a group, two entries with the same term and index are the same entry.
+/// The term and index of a log entry, which identify it uniquely within a cluster.
 ///
-/// Ordered by term, then index: the order in which a vote compares logs (Raft, section 5.4.1).
+/// Ordered by term, then index, as elections compare logs (Raft, section 5.4.1).
+#[doc(alias = "LogId")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct EntryId {
     /// The term whose leader appended it.
     pub term: Term,
-    /// Its position.
+    /// The log index.
     pub index: Index,
 }
 
 impl EntryId {
-    /// Before the first entry.
+    /// The position before the first entry.
     pub const ZERO: Self = Self { term: 0, index: 0 };
 
-    /// The entry of `term` at `index`.
+    /// Creates an ID from a term and an index.
     pub const fn new(term: Term, index: Index) -> Self {
         Self { term, index }
     }
 }
 
-/// `term/index`, as golden scripts and traces write it.
+/// Formats as `term/index`.
 impl fmt::Display for EntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.term, self.index)
@@ -47,14 +48,14 @@ impl fmt::Debug for EntryId {
 /// One entry of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Entry {
-    /// Term and position.
+    /// The term and index.
     pub id: EntryId,
-    /// What it carries.
+    /// The contents.
     pub payload: EntryPayload,
 }
 
 impl Entry {
-    /// What the entry counts against the limits in bytes: its payload and a fixed share for its header.
+    /// The size that counts against byte limits: the payload plus [`ENTRY_OVERHEAD_BYTES`].
     pub fn cost(&self) -> usize {
         let payload = match &self.payload {
             EntryPayload::Blank => 0,
@@ -67,37 +68,41 @@ impl Entry {
     }
 }
 
-/// What an entry carries.
+/// The contents of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EntryPayload {
-    /// Nothing: a new leader's first entry, by which it learns what is committed (Raft, section 8).
+    /// A no-op, which a new leader appends to learn the commit index (Raft, section 8).
+    #[doc(alias = "no-op")]
     Blank,
     /// A command for the state machine, opaque to the protocol.
     Command(Bytes),
-    /// Who votes.
+    /// A cluster configuration.
     Membership(Membership),
 }
 
-/// Who votes, and where each voter can be reached (opaque to the protocol).
+/// A cluster configuration as stored in the log and in snapshots.
+///
+/// Applications read [`Members`](crate::Members) instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
-    /// The voters with their addresses.
+    /// The voters, each with an opaque value. Format 2 encodes the full configuration in the values, so a
+    /// [`Storage`](crate::Storage) must preserve them exactly.
     pub voters: BTreeMap<NodeId, Bytes>,
 }
 
 impl Membership {
-    /// How many voters are a majority of them: floor(n / 2) + 1.
+    /// A simple majority of the voters: floor(n / 2) + 1. It does not account for joint consensus.
     pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 }
 
-/// Voters without addresses, for transports that know where everyone is.
+/// Collects voters with empty values.
 impl<I: Into<NodeId>> FromIterator<I> for Membership {
     fn from_iter<T: IntoIterator<Item = I>>(nodes: T) -> Self {
         Self { voters: nodes.into_iter().map(|node| (node.into(), Bytes::new())).collect() }
     }
 }
 
-/// What an entry costs beside its payload, in bytes: its header on the wire and its place in memory.
+/// The bytes that [`Entry::cost`] adds for an entry's header on the wire and in memory.
 pub const ENTRY_OVERHEAD_BYTES: usize = 32;

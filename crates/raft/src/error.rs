@@ -8,44 +8,51 @@ pub use self::misconfiguration::Misconfiguration;
 use crate::state_machine::CommandError;
 use crate::storage::StorageError;
 
-/// Why a proposal was not answered with its result.
+/// A failed proposal. Check [`outcome`](Self::outcome) before retrying.
+///
+/// ```
+/// use quorate_raft::{Outcome, ProposeError};
+///
+/// assert_eq!(ProposeError::NoLeader.outcome(), Outcome::NotDone); // safe to retry
+/// assert_eq!(ProposeError::TimedOut.outcome(), Outcome::Unknown); // a retry may apply it twice
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError {
     /// Not committed: no leader was known before the proposal's deadline.
-    #[error("not committed: no leader was known in time")]
+    #[error("not committed: no leader within proposal_timeout; check that a majority is reachable")]
     NoLeader,
-    /// Not committed: a limit on what may wait was reached. Try again later.
-    #[error("not committed: too much is waiting ({0})")]
+    /// Not committed: the named queue limit was reached. Retry with backoff.
+    #[error("not committed: queue limit reached ({0}); retry with backoff")]
     Overloaded(&'static str),
     /// Not committed: the command is larger than [`Config::command_bytes_max`](crate::Config).
-    #[error("not committed: the command has {len} bytes, {max} are allowed")]
+    #[error("not committed: the command has {len} bytes, over the limit of {max} (command_bytes_max)")]
     TooLarge {
         /// Its length in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// Not committed: the command could not be put into bytes.
+    /// Not committed: the command failed to encode, or to decode from its own encoding.
     #[error("not committed: {0}")]
     Encode(#[from] CommandError),
     /// Not committed, and never will be: another leader's entry took its place in the log.
-    #[error("not committed: another leader's entry took its place")]
+    #[error("not committed: a new leader replaced the entry; it is safe to retry")]
     LeaderChanged,
     /// Unknown: the proposal may have been appended, and no answer came before its deadline.
-    #[error("unknown: no answer in time, the command may have been committed or may yet be")]
+    #[error("unknown: the proposal timed out and may still take effect; check before retrying")]
     TimedOut,
-    /// Unknown: the leader that had been asked was deposed before it answered.
-    #[error("unknown: the leader was lost, the command may have been committed or may yet be")]
+    /// Unknown: the leader changed before it answered the forwarded proposal.
+    #[error("unknown: the leader changed and the command may still take effect; check before retrying")]
     LeaderLost,
-    /// Unknown: a snapshot covered the entry before its outcome was seen here.
-    #[error("unknown: a snapshot overtook the command")]
+    /// Unknown: a snapshot covered the entry, or its index was applied before the leader's reply arrived.
+    #[error("unknown: the command may have been applied, but its result was lost; check before retrying")]
     Overtaken,
-    /// Unknown, if the command had been handed over; the node has stopped.
-    #[error("unknown: the node has stopped")]
+    /// Unknown: the node stopped while the proposal was pending.
+    #[error("unknown: the node stopped and the command may still take effect; check before retrying")]
     Stopped,
     /// Not committed: the node had already stopped.
-    #[error("not committed: the node had already stopped")]
+    #[error("not committed: the node is not running; retry on another node")]
     NotRunning,
     /// Not committed: the node has no leader, for a reason that needs an operator.
     #[error("not committed: {0}")]
@@ -53,7 +60,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Whether the command took effect: not done, or unknown. Never done: that is a success.
+    /// Whether the command took effect: [`Outcome::NotDone`] or [`Outcome::Unknown`].
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::NoLeader
@@ -68,18 +75,18 @@ impl ProposeError {
     }
 }
 
-/// Why a linearizable read was not answered. It had no effect in any case: it may be retried.
+/// A failed read. Reads have no effect, so retrying is safe.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// No leader confirmed that it still leads before the read's deadline.
-    #[error("no leader confirmed the read in time")]
+    /// The read was not confirmed, or this node did not catch up, within `read_timeout`.
+    #[error("read timed out: no quorum confirmed it, or this node is behind; it is safe to retry")]
     TimedOut,
-    /// A limit on what may wait was reached.
-    #[error("too many reads are waiting")]
+    /// The number of pending reads reached `reads_max`.
+    #[error("read refused: too many pending reads (reads_max); retry with backoff")]
     Overloaded,
     /// The node has stopped.
-    #[error("the node has stopped")]
+    #[error("read failed: the node has stopped; retry on another node")]
     Stopped,
     /// The node has no leader, for a reason that needs an operator. [`Event::Misconfigured`](crate::Event)
     /// and the log give the details.
@@ -88,19 +95,19 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Always not done.
+    /// Returns [`Outcome::NotDone`].
     pub fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }
 }
 
-/// A setting that can't work.
+/// An invalid setting, or recovered state that the node cannot use.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {reason}")]
 pub struct ConfigError {
-    /// The offending field of [`Config`](crate::Config).
+    /// The field of [`Config`](crate::Config), or `recovered`.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// Why it is invalid.
     pub reason: &'static str,
 }
 
@@ -108,20 +115,20 @@ pub struct ConfigError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting can't work.
-    #[error("the configuration is wrong: {0}")]
+    /// A setting or the recovered state is invalid.
+    #[error("invalid Raft config: {0}")]
     Config(#[from] ConfigError),
-    /// The storage can't be read or written.
+    /// The storage cannot be read or written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The transport refused the protocol.
-    #[error("the transport refused the protocol: {0}")]
+    /// The node could not register with the transport or the links.
+    #[error("cannot register Raft with the transport: {0}")]
     Transport(String),
-    /// The operating system gave no random numbers.
-    #[error("no randomness: {0}")]
+    /// The operating system's random number generator failed.
+    #[error("cannot get random numbers from the operating system: {0}")]
     Random(String),
     /// The snapshot could not be restored into the state machine.
-    #[error("the snapshot could not be restored: {0}")]
+    #[error("the node stopped while loading its snapshot: {0}")]
     Restore(String),
     /// The storage belongs to another node or to a fenced cluster.
     #[error(transparent)]
@@ -129,7 +136,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Nothing was proposed: not done.
+    /// Returns [`Outcome::NotDone`].
     pub fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }

@@ -1,4 +1,4 @@
-//! How a node reaches its peers.
+//! The network interface of a node.
 
 mod memory;
 mod transport;
@@ -18,30 +18,32 @@ use crate::state_machine::StateMachine;
 pub use memory::{MemoryHub, MemoryLinks};
 pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 
-/// Carries a node's messages to its peers, and theirs to it.
+/// The network interface that carries Raft messages between nodes.
 ///
-/// [`TransportLinks`] is the one over a `Transport`. Implement it where messages need not be put into bytes,
-/// as [`MemoryLinks`] does, or to filter and count them in a test.
+/// [`TransportLinks`] implements it over a `Transport`. Implement it to skip encoding, as [`MemoryLinks`]
+/// does, or to filter messages in a test. Custom links keep a cluster in format 1 unless they override
+/// [`supports_envelopes`](Links::supports_envelopes).
 ///
-/// What it promises: a message arrives unchanged or not at all, at the node it was sent to, with its true
-/// sender. It may be lost, delayed, duplicated and overtaken; but an answer to forwarded commands that is
-/// overtaken by the append that holds them costs a proposal its outcome, so both should keep their order.
+/// A delivered message must be unchanged, reach the right node and name its true sender. Messages may be
+/// lost, delayed, duplicated or reordered. However, a proposal's outcome can become unknown if an append
+/// overtakes the reply to its forward, so keep those in order.
+#[doc(alias("network", "RaftNetwork"))]
 pub trait Links: Send + Sync + 'static {
-    /// Delivers what arrives for this node to `inbox` from now on, until [`stop`](Links::stop).
+    /// Starts delivering this node's messages to `inbox`, until [`stop`](Links::stop).
     ///
     /// # Errors
     ///
-    /// [`StartError::Transport`] if it can't.
+    /// [`StartError::Transport`] if delivery cannot start.
     fn start(&self, inbox: Inbox) -> Result<(), StartError>;
 
-    /// Sends a message. Doesn't block; what it can't take it drops.
+    /// Sends a message without blocking, or drops it.
     fn send(&self, to: NodeId, message: Message);
 
-    /// Delivers nothing more. Called once, when the node stops.
+    /// Stops delivery. Called once, when the node stops.
     fn stop(&self);
 
-    /// The largest message in bytes. The node keeps its commands and batches so far below it that every
-    /// message fits.
+    /// The largest message, in bytes. It must exceed 16 KiB. The node lowers its command and batch limits to
+    /// fit.
     fn message_bytes_max(&self) -> usize {
         usize::MAX
     }
@@ -70,26 +72,26 @@ pub trait Links: Send + Sync + 'static {
     fn set_address(&self, _node: NodeId, _address: &str) {}
 }
 
-/// Where a node's messages are delivered. Clones are the same inbox.
+/// A node's queue of incoming messages. Clones share the queue.
 ///
-/// It holds 4,096 messages or 64 MiB, whichever is less; what is over is dropped, as by a network.
+/// It drops new messages while it holds 4,096 messages or 64 MiB.
 #[derive(Clone)]
 pub struct Inbox(Arc<dyn Deliver>);
 
-/// Why a message was not taken. It is lost, as messages may be.
+/// Why an [`Inbox`] dropped a message. Raft tolerates the loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InboxError {
-    /// Too much is waiting.
-    #[error("the inbox is full")]
+    /// The queue is at its limit.
+    #[error("message dropped: the inbox is full")]
     Full,
     /// The node has stopped.
-    #[error("the node has stopped")]
+    #[error("message dropped: the node has stopped")]
     Stopped,
 }
 
 impl InboxError {
-    /// Always not done.
+    /// Returns [`Outcome::NotDone`](crate::Outcome::NotDone).
     pub fn outcome(&self) -> quorate_core::Outcome {
         quorate_core::Outcome::NotDone
     }
@@ -100,7 +102,7 @@ impl Inbox {
         Self(mailbox)
     }
 
-    /// Takes a message in. Never blocks.
+    /// Delivers a message without blocking.
     ///
     /// # Errors
     ///

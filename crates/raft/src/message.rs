@@ -1,4 +1,4 @@
-//! What nodes say to each other. The layout on the wire is in [`wire`](crate::wire).
+//! Raft messages. [`wire`](crate::wire) defines their encoding.
 
 use bytes::Bytes;
 use quorate_core::{BootId, StoreId};
@@ -6,151 +6,155 @@ use quorate_core::{BootId, StoreId};
 use crate::entry::{Entry, EntryId, Index, Term};
 use crate::storage::{SnapshotMeta, Standing};
 
-/// A message between two nodes of a group.
+/// A Raft message between two nodes of a group.
 ///
-/// Who sent it is not a part of it: the transport knows, and a peer can't claim to be another.
+/// The transport identifies the sender. Format 2 wraps the message in an
+/// [`Envelope`](crate::engine::Envelope).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The sender's term. In [`Payload::PreVote`] the term it would run in.
+    /// The sender's term. For [`Payload::PreVote`], the term of the proposed election.
     pub term: Term,
-    /// The sender's store.
+    /// The sender's store ID.
     pub store: StoreId,
-    /// Whether that store may vote; a standby's acknowledgements do not count.
+    /// Whether that store's votes and acknowledgements count in format 1.
     pub standing: Standing,
-    /// What it says.
+    /// The request or reply.
     pub payload: Payload,
 }
 
-/// What a message says.
+/// The request or reply in a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
-    /// Would you vote for me? Nobody changes a term over it (Ongaro's thesis, section 9.6).
+    /// Asks whether the receiver would grant a vote, without changing its term (Ongaro's thesis, section
+    /// 9.6).
     PreVote {
         /// The candidate's last entry.
         last: EntryId,
     },
-    /// The answer. `round` is the term asked about.
+    /// The reply to [`Payload::PreVote`].
     PreVoteReply {
-        /// The term that the question was about.
+        /// The term of the proposed election.
         round: Term,
-        /// Yes or no.
+        /// Whether the sender would grant its vote.
         granted: bool,
     },
-    /// Vote for me in this term (Raft, section 5.2).
+    /// RequestVote: asks for a vote in the message's term (Raft, section 5.2).
+    #[doc(alias = "RequestVote")]
     Vote {
         /// The candidate's last entry.
         last: EntryId,
     },
-    /// The answer, in the message's term.
+    /// The reply to [`Payload::Vote`].
     VoteReply {
-        /// Yes or no. A yes has been persisted.
+        /// Whether the vote is granted. A granted vote is already durable.
         granted: bool,
     },
-    /// Entries to append after `previous` (Raft, section 5.3).
+    /// AppendEntries: replicates the entries after `previous` (Raft, section 5.3).
+    #[doc(alias = "AppendEntries")]
     Append {
         /// The entry before the first of `entries`.
         previous: EntryId,
-        /// What the leader knows to be committed.
+        /// The leader's commit index.
         commit: Index,
         /// The entries; empty in a probe.
         entries: Vec<Entry>,
     },
-    /// The follower's log is the leader's up to `matched`, durably.
+    /// The follower's log matches the leader's, and is durable, up to `matched`.
     AppendAccepted {
         /// The last index that is certain to match.
         matched: Index,
     },
     /// The follower has another entry, or none, at `previous`.
     AppendRejected {
-        /// The index that did not match, as it was asked.
+        /// The index of `previous` in the rejected append.
         previous: Index,
-        /// The last entry of the follower that could match: at or before `previous`, and of a term not
-        /// after that of the leader's entry there.
+        /// The follower's last entry that could match: its index and term are at most those of the append's
+        /// `previous`.
         hint: EntryId,
     },
-    /// More is committed, and there was no append to say it with. Not answered: the next heartbeat says it
-    /// again.
+    /// Advances the commit index when there is no append to carry it. It has no reply; the next heartbeat
+    /// repeats it.
     Commit {
-        /// The last committed entry of those that the receiver is known to hold.
+        /// The last committed entry that the receiver is known to hold.
         id: EntryId,
     },
-    /// The leader lives.
+    /// Asserts leadership, and asks the follower to confirm it.
     Heartbeat {
-        /// The last committed entry of those that the receiver is known to hold.
+        /// The last committed entry that the receiver is known to hold.
         commit: EntryId,
-        /// Counts the rounds in which the leader asks to be confirmed.
+        /// The number of the confirmation round.
         round: u64,
     },
-    /// It does for me, in this term.
+    /// Confirms the leader of this term, or reports a newer term to a deposed one.
     HeartbeatReply {
         /// The round that is confirmed.
         round: u64,
-        /// The last index that was appended to the follower's log, durable or not: the leader sees by it that
-        /// an append was lost.
+        /// The follower's last index, durable or not.
         last: Index,
     },
-    /// A piece of a snapshot, for a follower whose entries are gone from the leader's log.
+    /// InstallSnapshot: one chunk, for a follower that needs entries which the leader has compacted.
+    #[doc(alias = "InstallSnapshot")]
     Snapshot {
-        /// What the snapshot covers.
+        /// The snapshot's last entry and configuration.
         meta: SnapshotMeta,
-        /// The bytes of the whole snapshot.
+        /// The snapshot's size in bytes.
         total: u64,
-        /// Where this piece begins.
+        /// The chunk's byte offset.
         offset: u64,
-        /// The piece.
+        /// The chunk; empty in a probe.
         data: Bytes,
     },
-    /// How much of it has arrived.
+    /// The reply to [`Payload::Snapshot`].
     SnapshotReply {
         /// The last entry that the snapshot covers.
         last: EntryId,
-        /// How far it has come.
+        /// The state of the transfer.
         progress: SnapshotProgress,
     },
-    /// Commands for the leader of the message's term, and no other: a copy that arrives in a later term is
-    /// dropped without an answer, so a command is appended at most once.
+    /// Forwards proposals to the leader of the message's term. A copy that arrives in a later term is dropped
+    /// without a reply, so a command is appended at most once.
     Forward {
-        /// The sender's boot.
+        /// The sender's process incarnation.
         boot: BootId,
-        /// Counts the sender's forwards within its boot.
+        /// The request's number within that incarnation, from one. Zero is reserved for carrying envelopes.
         sequence: u64,
         /// The commands.
         commands: Vec<Bytes>,
     },
-    /// Where the leader appended the commands of a [`Payload::Forward`]: all in its term, one after another.
+    /// The reply to [`Payload::Forward`]. Accepted commands have consecutive indexes in the leader's term.
     Forwarded {
         /// As in the request.
         boot: BootId,
         /// As in the request.
         sequence: u64,
-        /// The index of the first; `None` if none was appended, nor will be.
+        /// The first command's index, or `None` if the leader refused them all.
         first: Option<Index>,
     },
-    /// From which index on is a read linearizable? (Ongaro's thesis, section 6.4)
+    /// Asks the leader for the index at which a read is linearizable (Ongaro's thesis, section 6.4).
     ReadIndex {
-        /// The sender's boot.
+        /// The sender's process incarnation.
         boot: BootId,
-        /// Counts the sender's requests within its boot.
+        /// The request's number within that incarnation.
         sequence: u64,
     },
-    /// The answer, for the request and all before it of the same boot.
+    /// The reply to a [`Payload::ReadIndex`] and to earlier ones of the same incarnation.
     ReadIndexReply {
         /// As in the request.
         boot: BootId,
         /// As in the request.
         sequence: u64,
-        /// The index that must have been applied; `None` if the receiver does not lead.
+        /// The index to apply before reading, or `None` if the replying node is not the leader.
         index: Option<Index>,
     },
 }
 
-/// How far a snapshot has come at the follower.
+/// The state of a snapshot transfer on the follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotProgress {
-    /// So many bytes have arrived, from its start on.
+    /// The number of contiguous bytes received from the start.
     Received(u64),
-    /// It is installed, durably, or was not needed.
+    /// The snapshot is installed and durable, or was not needed.
     Installed,
-    /// It is larger than the follower accepts.
+    /// The snapshot exceeds the follower's `snapshot_bytes_max`.
     Refused,
 }

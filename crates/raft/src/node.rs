@@ -18,11 +18,51 @@ use crate::membership::Configuration;
 use crate::state_machine::{Command, CommandError, StateMachine};
 use crate::storage::{Recovered, Storage, StorageError};
 
-/// A member of a raft group, running on the current tokio runtime. Clones are handles on the same node.
+/// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
-/// Every node takes proposals and linearizable reads: one that doesn't lead forwards them. Each call is
-/// answered, with a typed error at the latest when its timeout in [`Config`] is over. When the last handle is
-/// dropped, or [`shutdown`](Node::shutdown) is called, all tasks of the node end and its storage is let go.
+/// Any member accepts proposals and linearizable reads; a follower forwards them to the leader. The timeouts
+/// in [`Config`] bound the wait for consensus, but not for a busy state machine.
+/// [`shutdown`](Node::shutdown), or dropping the last handle, stops the node and releases its storage.
+///
+/// Three nodes in one process, with the `Register` from [`StateMachine`]'s example:
+///
+/// ```
+/// use std::sync::Arc;
+/// use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
+/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # struct Register(Bytes);
+/// # impl StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///
+/// let hub = MemoryHub::new();
+/// let mut nodes = Vec::new();
+/// for id in 1..=3u64 {
+///     let config = Config::new(id).bootstrap([1, 2, 3]);
+///     let (storage, links) = (Memory::new(u128::from(id)), Arc::new(hub.links(id)));
+///     let draws = Draws { boot: quorate_raft::BootId::new(id), seed: id };
+///     nodes.push(Node::start_with(config, storage, Register("old".into()), links, draws).await?);
+/// }
+///
+/// assert_eq!(nodes[0].propose("new").await?, "old");
+/// assert_eq!(nodes[2].read(|register| register.0.clone()).await?, "new");
+///
+/// // Without a quorum, only local reads succeed.
+/// hub.isolate(3);
+/// assert!(nodes[2].read(|_| ()).await.is_err());
+/// assert_eq!(nodes[2].local(|register| register.0.clone()).await?, "new");
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias("consensus", "leader election", "replicated log"))]
 pub struct Node<S: StateMachine>(Arc<Shared<S>>);
 
 struct Shared<S: StateMachine> {
@@ -37,21 +77,22 @@ struct Shared<S: StateMachine> {
     reads: Gauge,
 }
 
-/// What a node draws at random when it starts.
+/// The random values that a node needs at start. Tests can set them explicitly.
+#[doc(alias("entropy", "random seed"))]
 #[derive(Clone, Copy, Debug)]
 pub struct Draws {
-    /// This run of the node.
+    /// The process incarnation, which must be new at each start.
     pub boot: BootId,
-    /// For its election timeouts.
+    /// The seed for election timeouts, which must differ between nodes.
     pub seed: u64,
 }
 
 impl Draws {
-    /// From the operating system's generator.
+    /// Gets the values from the operating system's random number generator.
     ///
     /// # Errors
     ///
-    /// [`StartError::Random`] if that has failed.
+    /// [`StartError::Random`] if the generator fails.
     pub fn random() -> Result<Self, StartError> {
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         Ok(Self { boot: BootId::new(draw()?), seed: draw()? })
@@ -59,20 +100,19 @@ impl Draws {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Starts a node over a transport, for the only raft group on it.
+    /// Starts a node whose group is the only Raft group on `transport`. See the [example](crate).
     ///
-    /// `machine` is the state before any command; the storage's snapshot, if there is one, is restored into
-    /// it before this returns. Commands after the snapshot are applied once they are known to be committed:
-    /// a [`read`](Node::read) waits for them. Limits in bytes that are larger than the transport's messages,
-    /// or than the entries that the storage takes, are lowered to fit.
+    /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
+    /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
+    /// Byte limits in `config` are lowered to fit the transport and the storage.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped, whatever had started ends again.
+    /// Dropping the future stops any tasks that it started.
     ///
     /// # Errors
     ///
-    /// [`StartError`], with nothing left running.
+    /// [`StartError`]. Nothing is left running.
     pub async fn start(
         config: Config,
         storage: impl Storage,
@@ -80,24 +120,24 @@ impl<S: StateMachine> Node<S> {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "is not the transport's own node" }.into());
+            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
         }
         let links = TransportGroups::new(transport)?.links(config.group);
         Self::start_with(config, storage, machine, Arc::new(links), Draws::random()?).await
     }
 
-    /// Starts a node over links of any kind, with what it would draw at random given: for several groups on
-    /// one transport ([`TransportGroups`](crate::TransportGroups)), for links of one's own, and for tests.
+    /// Starts a node with explicit [`Links`] and random values. See the [example](Node).
     ///
-    /// The boot must not have been used before for the same node of the same group.
+    /// Use it for several groups on one transport ([`TransportGroups`]), for custom links, and in tests.
+    /// `draws.boot` must be new for this node and group.
     ///
     /// # Cancel safety
     ///
-    /// As [`start`](Node::start).
+    /// As for [`start`](Node::start).
     ///
     /// # Errors
     ///
-    /// As [`start`](Node::start).
+    /// As for [`start`](Node::start).
     pub async fn start_with(
         mut config: Config,
         storage: impl Storage,
@@ -135,21 +175,20 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Proposes a command, and waits until it is committed and applied here: the state machine's response to
-    /// it.
+    /// Replicates a command, and returns its response once it is committed and applied on this node.
     ///
-    /// Proposals that wait at the same time are appended, synced and sent together. One task's proposals that
-    /// are awaited one after another are applied in that order; concurrent ones in any.
+    /// Concurrent proposals are batched, and may be applied in any order. A proposal made after another has
+    /// succeeded is applied after it. See the [example](Node).
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped nobody waits for the answer any longer, but the command may still be
-    /// committed: its outcome is unknown.
+    /// If the future is dropped, the command may still be committed.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]; its [`outcome`](ProposeError::outcome) says whether the command was not committed,
-    /// so that it may be proposed again, or whether that is unknown.
+    /// [`ProposeError`]. Its [`outcome`](ProposeError::outcome) is either not done, so a retry is safe, or
+    /// unknown.
+    #[doc(alias("write", "client_write"))]
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
         let command = command.into().encode()?;
         let (len, max) = (command.len(), self.0.command_bytes_max);
@@ -175,20 +214,20 @@ impl<S: StateMachine> Node<S> {
         answer.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// Reads the state machine, linearizably: the closure sees every command whose proposal was answered,
-    /// anywhere, before this call. Costs a round of heartbeats to a quorum, which concurrent reads share, and
-    /// no write.
+    /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.
     ///
-    /// The closure runs on the state machine's task, between two batches: it should be quick. If it panics,
-    /// the panic is raised here.
+    /// It costs one round of heartbeats, shared with concurrent reads, and no disk write. The closure runs on
+    /// the state machine's task, so keep it short. A panic in it resumes in the caller. See the
+    /// [example](Node).
     ///
     /// # Cancel safety
     ///
-    /// A read has no effect; the closure may run or not when the future is dropped.
+    /// If the future is dropped, the closure may still run.
     ///
     /// # Errors
     ///
-    /// [`ReadError`]: the read may be repeated.
+    /// [`ReadError`]. Retrying is safe.
+    #[doc(alias("linearizable read", "ReadIndex"))]
     pub async fn read<R: Send + 'static>(
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
@@ -196,16 +235,16 @@ impl<S: StateMachine> Node<S> {
         self.look(Request::Read, read).await
     }
 
-    /// Reads the state machine as it is on this node, which may be behind by any amount: without a message,
-    /// even where there is no leader.
+    /// Reads this node's state, which may be arbitrarily stale. It sends no message and needs no leader.
     ///
     /// # Cancel safety
     ///
-    /// As [`read`](Node::read).
+    /// As for [`read`](Node::read).
     ///
     /// # Errors
     ///
     /// [`ReadError::Overloaded`] or [`ReadError::Stopped`].
+    #[doc(alias = "stale read")]
     pub async fn local<R: Send + 'static>(
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
@@ -229,8 +268,8 @@ impl<S: StateMachine> Node<S> {
                 }
             };
             drop(permit);
-            // What was read is dropped here if the caller has gone, and the closure if there is nothing to
-            // see. Should that panic, it is the end of a value that nobody waits for, and of nothing else.
+            // If the caller is gone, the result is dropped here. A panic in its destructor must not stop the
+            // node.
             let _ = catch_unwind(AssertUnwindSafe(|| sender.send(seen)));
         });
         self.0.mailbox.push_request(request(job)).map_err(|(error, _)| match error {
@@ -245,23 +284,22 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Which node this is.
+    /// This node's ID.
     pub fn id(&self) -> NodeId {
         self.0.node
     }
 
-    /// How the node stands. Its last standing, once it has stopped.
+    /// The node's current status, or its last one if it has stopped.
     pub fn status(&self) -> Status {
         *self.0.status.borrow()
     }
 
-    /// A view of the status that tells its changes; quick ones may be seen as one. Its sender is gone once
-    /// the node has stopped.
+    /// Subscribes to the status. Rapid changes may be coalesced. The channel closes when the node stops.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.0.status.clone()
     }
 
-    /// Waits for a status. It has no timeout of its own: give it one with `tokio::time::timeout`.
+    /// Waits until the status satisfies `until`. Use `tokio::time::timeout` to limit the wait.
     ///
     /// # Cancel safety
     ///
@@ -269,7 +307,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// The reason, if the node stops first.
+    /// The [`StopReason`], if the node stops first.
     pub async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
         let mut status = self.0.status.clone();
         if let Ok(status) = status.wait_for(until).await {
@@ -278,7 +316,7 @@ impl<S: StateMachine> Node<S> {
         Err(self.stopped().await)
     }
 
-    /// Waits until the node has stopped and let go of its storage: why it did.
+    /// Waits until the node has stopped and released its storage, and returns the reason.
     ///
     /// # Cancel safety
     ///
@@ -304,12 +342,12 @@ impl<S: StateMachine> Node<S> {
         self.stopped().await
     }
 
-    /// How many messages of peers were dropped because too many were waiting.
+    /// The number of peer messages dropped because the [`Inbox`] was full.
     pub fn messages_dropped(&self) -> u64 {
         self.0.mailbox.messages_dropped()
     }
 
-    /// How many proposals and reads wait for their answer, of all handles together.
+    /// The number of pending proposals and reads, across all handles.
     pub fn waiting(&self) -> usize {
         self.0.proposals.used() + self.0.reads.used()
     }
@@ -333,16 +371,15 @@ impl<S: StateMachine> Drop for Shared<S> {
     }
 }
 
-/// Lowers the limits on what goes into one message to what the links carry, and that on a command to what
-/// the storage takes as well.
+/// Lowers the size limits to fit the links and the storage.
 fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) -> Result<(), ConfigError> {
     let room = message_bytes_max.saturating_sub(MESSAGE_OVERHEAD_BYTES);
     let field = "command_bytes_max";
     if room == 0 {
-        return Err(ConfigError { field, reason: "no message of the links can carry one" });
+        return Err(ConfigError { field, reason: "needs a transport message limit above 16 KiB" });
     }
     if entry_bytes_max == 0 {
-        return Err(ConfigError { field, reason: "no entry of the storage can hold one" });
+        return Err(ConfigError { field, reason: "needs a storage entry limit above zero" });
     }
     config.configuration_bytes_max = config.configuration_bytes_max.min(entry_bytes_max);
     if let Some(first) = &config.bootstrap {
@@ -361,17 +398,16 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
     Ok(())
 }
 
-/// Recovers, on a thread that may block if the storage does.
+/// Recovers the storage on the blocking pool.
 async fn recover(mut storage: Box<dyn Storage>) -> Result<(Box<dyn Storage>, Recovered), StartError> {
     let work = move || storage.recover().map(|recovered| (storage, recovered));
     let found = spawn_blocking(move || catch_unwind(AssertUnwindSafe(work))).await;
     match found {
         Ok(Ok(found)) => Ok(found?),
-        Ok(Err(_)) => Err(StorageError::Failed("the recovery panicked".to_owned()).into()),
+        Ok(Err(_)) => Err(StorageError::Failed("Storage::recover panicked".to_owned()).into()),
         Err(_) => Err(StorageError::Failed("the runtime was shut down".to_owned()).into()),
     }
 }
 
-/// What a message needs beside its commands, at the most: its header, one entry's, and the members' addresses
-/// in a snapshot's first piece.
+/// Space reserved in a message for headers and for a snapshot chunk's configuration.
 const MESSAGE_OVERHEAD_BYTES: usize = 16 << 10;

@@ -1,4 +1,4 @@
-//! What a node must remember: the trait to implement, and what passes through it.
+//! The storage trait and its data types.
 
 #[cfg(feature = "wal")]
 mod layout;
@@ -19,63 +19,65 @@ use quorate_core::{BootId, NodeId, Outcome, StoreId};
 
 use crate::entry::{Entry, EntryId, Index, Membership, Term};
 
-/// Where a node keeps its log, its vote and its snapshot.
+/// Durable storage for a node's log, hard state and snapshot.
 ///
-/// The calls block; a driver makes them from a thread of its own, and the simulator makes them directly.
-/// There are five rules, and [`conformance`](crate::conformance) tests each:
+/// Calls may block; `Node` makes them on Tokio's blocking pool. An implementation must follow five rules.
+/// Test it with [`conformance`](crate::conformance).
 ///
-/// 1. **Order.** Writes take effect in the order of the calls. Within one [`Write`], the order of its fields.
-/// 2. **Prefix durability.** After [`sync`](Storage::sync) returns, every write before it survives a crash.
-///    Before, a crash may lose any suffix of the writes that were not synced, but never one in the middle. It
-///    may also cut the last one that survives, between two of its fields or two of its entries; a snapshot
-///    that survives without the restart that follows it is completed by the recovery. What
-///    [`recover`](Storage::recover) reports is durable by then, even if the one who wrote it never synced it:
-///    a node acknowledges a recovered entry at once.
-/// 3. **Read your writes.** [`entries`](Storage::entries) sees what was written, synced or not.
-/// 4. **Failure is final.** After an error from `write` or `sync`, the storage refuses everything else. A
-///    failed fsync must not be retried: the kernel may have dropped the pages it failed to write.
-/// 5. **No guessing.** Damage is an error, never a shorter log.
+/// 1. **Order.** Writes take effect in call order, and the fields of a [`Write`] in declaration order.
+/// 2. **Prefix durability.** After [`sync`](Storage::sync) returns, all earlier writes survive a crash. A
+///    crash may lose a suffix of the unsynced writes, and may tear the last surviving one between two fields
+///    or two entries. If a snapshot survives without its `restart_after`, recovery completes the reset.
+///    [`recover`](Storage::recover) must make what it returns durable, since the node may acknowledge it.
+/// 3. **Read your writes.** [`entries`](Storage::entries) sees unsynced writes.
+/// 4. **Failure is final.** After an error from `write` or `sync`, the storage refuses further calls. Do not
+///    retry a failed fsync: the kernel may have dropped the dirty pages.
+/// 5. **Report corruption.** Damaged data must produce an error, not a shorter log.
+///
+/// Preserve the values of [`Membership::voters`] and all of [`HardState::stores`] exactly. They hold the
+/// configuration and the node's identity in binary form.
+#[doc(alias("log store", "RaftLogStorage"))]
 pub trait Storage: Send + 'static {
-    /// What survived, all of it durable. Called once, before anything else.
+    /// Returns the stored state, after making it durable. Called once, before any read or write.
     fn recover(&mut self) -> Result<Recovered, StorageError>;
 
-    /// Takes a write in: visible to reads at once, durable after the next [`sync`](Storage::sync). Refuses an
-    /// entry that does not follow the last one, and the truncation of what was discarded.
+    /// Applies a write, which is visible at once and durable after the next [`sync`](Storage::sync).
+    ///
+    /// It must fail if an entry does not follow the last one, or if it truncates discarded entries.
     fn write(&mut self, write: &Write) -> Result<(), StorageError>;
 
     /// Makes every write so far durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// The entries from `from` up to, and without, `to`: as many as fit in `max_bytes` of
-    /// [`cost`](Entry::cost), but at least one. Empty if `from` has been discarded or is not there yet.
+    /// Reads the entries in `from..to` whose total [`cost`](Entry::cost) fits in `max_bytes`, but at least
+    /// one. Returns none if the range is empty or `from` is not in the log.
     fn entries(&mut self, from: Index, to: Index, max_bytes: usize) -> Result<Vec<Entry>, StorageError>;
 
-    /// The newest snapshot that was written, if any. `Bytes` clones are cheap; an implementation keeps what
-    /// it read if it can afford to, because a transfer asks once a chunk.
+    /// Returns the newest snapshot. Cache it if possible, because a transfer calls this once per chunk.
     fn snapshot(&mut self) -> Result<Option<Snapshot>, StorageError>;
 
-    /// Whether a call can wait for a device. A driver makes the calls of a storage that can't in place, which
-    /// saves two changes of thread a write. Asked once.
+    /// Whether calls can block on I/O. If not, the driver makes them inline, which saves two thread switches
+    /// per write. Called once.
     fn blocks(&self) -> bool {
         true
     }
 
-    /// The largest payload of an entry that fits, in bytes. A [`Node`](crate::Node) takes no commands that
-    /// are larger, because one that is committed and can't be written would stop every node that meets it:
-    /// give the nodes of a group storages with the same limit. Asked once.
+    /// The largest entry payload, in bytes. `Node` refuses larger commands. Called once.
+    ///
+    /// Use the same limit on all nodes of a group: a node stops at an entry that it cannot store.
     fn entry_bytes_max(&self) -> usize {
         usize::MAX
     }
 }
 
-/// One ordered write. Its fields take effect from the first to the last.
+/// A batch of storage changes. Its fields take effect in declaration order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Write {
-    /// Names the write to the core, which waits for it in [`Input::Persisted`](crate::Input::Persisted).
+    /// The ID to report in [`Input::Persisted`](crate::Input::Persisted).
     pub id: WriteId,
-    /// Term and vote, as one atomic record. First, so that no entry of a term is durable before the term is.
+    /// The hard state, written atomically. It comes first, so that no entry is durable before its term.
     pub hard_state: Option<HardState>,
-    /// A snapshot, durable before anything below it is: it replaces the one before.
+    /// A snapshot that replaces the previous one. It must become durable before the following fields do.
     pub snapshot: Option<Snapshot>,
     /// Drop the whole log; the next entry follows this one.
     pub restart_after: Option<EntryId>,
@@ -87,77 +89,83 @@ pub struct Write {
     pub entries: Vec<Entry>,
 }
 
-/// Names a [`Write`]: totally ordered within one boot, so that a completion can stand for all before it.
+/// Identifies a [`Write`]. Within a process incarnation, completing a write also completes earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct WriteId {
-    /// The boot that wrote it; completions of another boot are ignored.
+    /// The process incarnation. The engine ignores completions from another one.
     pub boot: BootId,
-    /// How many truncations and restarts the log had seen in this boot: a completed append that was
-    /// truncated since says nothing about the entries that replaced it.
+    /// The number of log truncations and resets in this incarnation. It distinguishes truncated entries from
+    /// their replacements.
     pub truncation: u64,
-    /// Its place in the order, from one.
+    /// The sequence number, from one.
     pub sequence: u64,
 }
 
-/// Term and vote, and the stores that the other voters were first heard from.
+/// A node's persistent term, vote and identity.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
-    /// The newest term this node has heard of.
+    /// The current term.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that this node voted for in that term.
     pub vote: Option<NodeId>,
-    /// Whether the store may vote at all.
+    /// Whether the store may vote in format 1.
     pub standing: Standing,
-    /// For each voter, the store it was first heard from: a vote or an acknowledgement from another store
-    /// of the same node is from a wiped disk, and does not count.
+    /// Store IDs and identity data, which a [`Storage`] must preserve exactly.
+    ///
+    /// Two reserved keys, which are not members, hold the owning node and its cluster instance. Format 1 also
+    /// records the first store heard from each other voter, and counts answers from that store only. Format 2
+    /// records the voters' stores in the log.
     pub stores: BTreeMap<NodeId, StoreId>,
 }
 
-/// Whether a store may vote.
+/// Whether a store may vote in format 1.
+///
+/// In format 2 the configuration decides; see [`Status::voter`](crate::Status::voter).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub enum Standing {
-    /// It was never bootstrapped: it follows and serves, but neither votes nor counts. A wiped disk that
-    /// comes back is a standby, so it can't vote against what it has forgotten.
+    /// A non-voting member in format 1: it replicates and serves calls, but counts toward no quorum. A wiped
+    /// disk that starts without a member list has this standing.
+    #[doc(alias = "non-voting member")]
     #[default]
     Standby,
-    /// It was bootstrapped with the first members.
+    /// The store was bootstrapped as an initial member.
     Voter,
 }
 
 /// A state machine's state as of an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Snapshot {
-    /// As of when.
+    /// The last entry and the configuration that it covers.
     pub meta: SnapshotMeta,
     /// The state, in the state machine's own format.
     pub data: Bytes,
 }
 
-/// What a snapshot covers.
+/// A snapshot's position in the log and its configuration.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotMeta {
     /// The last entry it covers.
     pub last: EntryId,
-    /// Who voted as of that entry.
+    /// The configuration at that entry.
     pub membership: Membership,
 }
 
-/// What [`Storage::recover`] found.
+/// The stored state that [`Storage::recover`] returns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
-    /// Whose memory this is. Drawn when the storage was made.
+    /// The store ID, chosen at random when the storage was created.
     pub store: StoreId,
-    /// Term and vote.
+    /// The last hard state written, or the default.
     pub hard_state: HardState,
-    /// What the newest snapshot covers.
+    /// The newest snapshot's metadata.
     pub snapshot: Option<SnapshotMeta>,
-    /// The entry before the first one that is still there: [`EntryId::ZERO`] for a log from its start.
+    /// The entry before the first retained one, or [`EntryId::ZERO`] if none was discarded.
     pub before_first: EntryId,
     /// The index of the last entry, or `before_first.index` if there is none.
     pub last: Index,
-    /// Where each term begins in the entries that are there, in order of index.
+    /// The first retained index of each term, in index order.
     pub terms: Vec<TermRun>,
-    /// The membership entries that are there, in order of index.
+    /// The retained membership entries, in index order.
     pub memberships: Vec<(Index, Membership)>,
 }
 
@@ -179,29 +187,29 @@ pub struct TermRun {
     pub term: Term,
 }
 
-/// What went wrong in a storage.
+/// A storage failure. It stops a running node.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// What is stored contradicts itself or its checksums. Nothing was changed. The node must not start from
-    /// it: restore the disk, or replace the member.
-    #[error("the stored state is damaged: {0}")]
+    /// The stored data is corrupt or inconsistent. Nothing was changed. Start the node with an empty
+    /// directory, not with an old copy; see `docs/operations.md`.
+    #[doc(alias = "corruption")]
+    #[error("Raft storage is damaged: {0}")]
     Damaged(String),
-    /// The write or sync did not complete, or an earlier one did not. What was asked may or may not survive a
-    /// crash; the node must stop.
-    #[error("the storage has failed: {0}")]
+    /// This or an earlier operation failed. Unsynced writes may or may not survive. Fix the cause and restart
+    /// the node.
+    #[error("Raft storage failed, and unsynced writes may be lost: {0}")]
     Failed(String),
-    /// It can't be opened now: another process has it, or the system refuses. Nothing was changed.
-    #[error("the storage can't be opened: {0}")]
+    /// The storage cannot be opened: it is locked, unreadable or misconfigured. Nothing was changed.
+    #[error("cannot open Raft storage: {0}")]
     Unavailable(String),
-    /// The device is full. The write may be partly there; the node must stop, and can start again once there
-    /// is space.
-    #[error("the storage is full: {0}")]
+    /// The device is full, and the write may be partial. Free space and restart the node.
+    #[error("Raft storage is full (free space and restart the node): {0}")]
     Full(String),
 }
 
 impl StorageError {
-    /// Whether the write took effect: unknown after a failure, not done otherwise.
+    /// Whether the write took effect: unknown for `Failed` and `Full`, otherwise not done.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Damaged(_) | Self::Unavailable(_) => Outcome::NotDone,

@@ -5,11 +5,13 @@ use serde::de::DeserializeOwned;
 
 use crate::state_machine::{Command, CommandError};
 
-/// A command that serde puts into bytes, in the default codec's format.
+/// A [`Command`] for a serde type, encoded with bincode.
 ///
-/// For a start, and where the shape of the commands is settled: the format carries no field names, so a field
-/// that is added or moved makes older logs unreadable. Add variants to the end of an enum instead, or
-/// implement [`Command`] by hand with a version in front.
+/// The format has no field names, so adding or moving a field makes older logs unreadable. Add variants at
+/// the end of an enum instead, or implement [`Command`] with a version prefix.
+///
+/// Avoid serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`. `Node::propose` refuses a value that
+/// does not decode from its own encoding.
 ///
 /// ```
 /// use quorate_raft::{Command, Typed};
@@ -22,6 +24,7 @@ use crate::state_machine::{Command, CommandError};
 /// assert_eq!(Typed::<Add>::decode(bytes)?.0, Add(3));
 /// # Ok::<(), quorate_raft::CommandError>(())
 /// ```
+#[doc(alias("serde", "bincode"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Typed<T>(pub T);
 

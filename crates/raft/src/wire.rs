@@ -1,22 +1,23 @@
-//! The layout of messages in bytes: written by hand, little-endian, without a copy of any payload.
+//! The wire format of Raft messages. Integers are little-endian.
 //!
-//! A message is a head (28 bytes, the fields of its kind, and for each entry or command its own head)
-//! followed by the payloads, one after another. The head is built in one buffer; the payloads stay the
-//! `Bytes` they were, so an append to many followers shares them. Decoding slices the payloads out of the
-//! buffer that arrived.
+//! [`encode_envelope`] and [`decode_envelope`] handle formats 1 and 2. [`encode`] and [`decode`] handle only
+//! the format 1 message below, which format 2 wraps.
 //!
-//! | offset | size | field |
+//! A message is a header followed by its payloads. The header has 28 fixed bytes, the fields of the message
+//! kind, and a descriptor for each entry or command. Commands and snapshot data are not copied: encoding
+//! shares them, and decoding slices the input.
+//!
+//! | Offset | Size | Field |
 //! |---|---|---|
-//! | 0 | 1 | version of the layout: 1 |
-//! | 1 | 1 | kind of payload |
-//! | 2 | 1 | standing: 0 standby, 1 voter |
+//! | 0 | 1 | format version: 1 |
+//! | 1 | 1 | message kind |
+//! | 2 | 1 | standing: 0 non-voting, 1 voter |
 //! | 3 | 1 | zero |
 //! | 4 | 8 | term |
-//! | 12 | 16 | store |
-//! | 28 | | the payload's fields in the order of their declaration |
+//! | 12 | 16 | store ID |
+//! | 28 | | the fields of the message kind |
 //!
-//! Whatever arrives is checked: a length that is claimed is compared with what is there before anything is
-//! allocated, and bytes that are left over are an error.
+//! The decoder checks lengths against the input before it allocates, and rejects trailing bytes.
 
 pub(crate) mod configuration;
 mod envelope;
@@ -31,21 +32,21 @@ use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::message::{Message, Payload, SnapshotProgress};
 use crate::storage::{SnapshotMeta, Standing};
 
-/// A message that can't be decoded. It is dropped: like one that was lost.
+/// A message failed to decode. Treat it as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WireError {
-    /// It ends before it should.
-    #[error("the message is cut short")]
+    /// The message is truncated.
+    #[error("the message is truncated")]
     Short,
-    /// There are bytes after its end.
-    #[error("the message has bytes after its end")]
+    /// The message has trailing bytes.
+    #[error("the message has trailing bytes")]
     Trailing,
-    /// It is of a version of the layout that is not known here.
-    #[error("the message has layout version {0}")]
+    /// The format version is not supported.
+    #[error("the message has unsupported format version {0}")]
     Version(u8),
-    /// A field has a value that it can't have.
-    #[error("the message has an impossible {0}")]
+    /// The named field has an invalid value.
+    #[error("the message has an invalid {0}")]
     Field(&'static str),
 }
 
@@ -56,7 +57,7 @@ impl WireError {
     }
 }
 
-/// Encodes a message: its head, and the payloads that follow it.
+/// Encodes a message in format 1. Returns the header and the payloads to send after it.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(HEAD_BYTES + 64);
     let mut payloads = Vec::new();
@@ -77,11 +78,11 @@ fn put_message(message: &Message, head: &mut BytesMut, payloads: &mut Vec<Bytes>
     encode_payload(&message.payload, head, payloads);
 }
 
-/// Decodes a message from the bytes of its head and payloads, one after another.
+/// Decodes a format 1 message from its concatenated header and payloads.
 ///
 /// # Errors
 ///
-/// If they are not a whole message and nothing else.
+/// [`WireError`] unless `bytes` is exactly one valid message.
 pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     let mut reader = Reader::new(bytes);
     let version = reader.u8()?;
@@ -104,7 +105,7 @@ pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     Ok(Message { term, store, standing, payload })
 }
 
-/// A membership in bytes: a count, then for each voter its node, the length of its address and the address.
+/// Encodes a count, and then each voter's ID, value length and value.
 pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_u32_le(membership.voters.len() as u32);
@@ -278,7 +279,7 @@ fn put_id(head: &mut BytesMut, id: EntryId) {
     head.put_u64_le(id.index);
 }
 
-/// An entry's head: kind, term and length. Its index follows from its place.
+/// Encodes an entry's kind, term and length. Its position implies the index.
 fn put_entry(entry: &Entry, head: &mut BytesMut, payloads: &mut Vec<Bytes>) {
     let (kind, payload) = match &entry.payload {
         EntryPayload::Blank => (ENTRY_BLANK, Bytes::new()),

@@ -1,4 +1,4 @@
-//! Random lives of a storage: writes, syncs and crashes, beside a model.
+//! Compares a storage with a model under random writes, syncs and crashes.
 
 use bytes::Bytes;
 use quorate_core::Rng;
@@ -7,7 +7,7 @@ use super::{Subject, membership, write};
 use crate::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::storage::{Memory, Recovered, Snapshot, SnapshotMeta, Storage, StorageError, Write};
 
-/// What can be seen of a storage from outside.
+/// The observable state of a storage.
 #[derive(Clone, PartialEq, Debug)]
 struct Seen {
     recovered: Recovered,
@@ -15,10 +15,8 @@ struct Seen {
     snapshot: Option<Snapshot>,
 }
 
-/// Leads a storage through a life of several crashes.
-///
-/// After each, it must be as the model was at some moment between the last sync and the crash. A write need
-/// not be atomic: it may have been cut between two of its fields, or two of its entries.
+/// Crashes a storage several times. Each recovery must equal a state of the model between the last sync and
+/// the crash. A write may be torn between two fields or two entries.
 pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
     let mut rng = Rng::from_seed(seed);
     let store = opened(subject, seed).1.recovered.store;
@@ -41,7 +39,7 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
     }
 }
 
-/// One stretch between two crashes: the states that may be found after it. None if it did not even open.
+/// Runs until the next crash, and returns the valid recoveries. `None` if the storage failed to open.
 fn live<S: Subject>(subject: &mut S, survivor: &mut Memory, rng: &mut Rng) -> Option<Vec<(Seen, Memory)>> {
     let mut model = survivor.fork();
     let mut candidates = vec![(see(&mut model), model.fork())];
@@ -101,8 +99,8 @@ fn see(model: &mut Memory) -> Seen {
     Seen { recovered, entries, snapshot }
 }
 
-/// The moments at which a crash may cut a write. A snapshot and the restart of the log behind it are one: a
-/// recovery that finds the first completes the second.
+/// Splits a write into atomic steps. A snapshot and its log reset are one step, because recovery completes
+/// the reset.
 fn steps(write: &Write) -> Vec<Write> {
     let mut steps = Vec::new();
     let id = write.id;
@@ -125,7 +123,7 @@ fn steps(write: &Write) -> Vec<Write> {
     steps
 }
 
-/// A write that a correct core could make in this state.
+/// A random write that the engine could issue in this state.
 fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
     let seen = see(model);
     let covered = seen.recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
@@ -196,5 +194,5 @@ fn noise(rng: &mut Rng, len_max: u64) -> Bytes {
     vec![byte; rng.range(0..len_max) as usize].into()
 }
 
-/// How often a storage crashes in one life.
+/// Crashes per seed.
 const CRASHES: u64 = 6;

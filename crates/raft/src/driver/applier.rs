@@ -18,20 +18,18 @@ use crate::recovery::Backup;
 use crate::state_machine::{Command, StateMachine};
 use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 
-/// The state machine's task: applies, reads and snapshots happen here, in the order in which the core asks.
+/// The state machine's task. It runs applies, reads and snapshots in the engine's order.
 ///
-/// A batch is applied on the task itself, which costs no change of thread; the core bounds its bytes. Taking
-/// and restoring snapshots, which last as long as the state is large, go to the runtime's blocking pool.
-///
-/// It ends when the core's task has gone and all that was asked is done, or when the state machine fails.
+/// Batches are bounded, so they run inline. Snapshots and restores run on the blocking pool. The task ends
+/// when the queue is closed and drained, or when the state machine fails.
 pub(crate) async fn run<S: StateMachine>(
     machine: S,
     jobs: mpsc::UnboundedReceiver<Job<S>>,
     mailbox: Arc<Mailbox<S>>,
 ) {
     let mut served = pin!(serve(machine, jobs, &mailbox));
-    // What the application calls its own is dropped in many places. A panic in one of them that went past
-    // here would take this task away without a word, and the node would wait for it for ever.
+    // Application destructors run in many places. An uncaught panic in one would end this task silently and
+    // hang the node.
     let served = poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
         Ok(poll) => poll,
         Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
@@ -75,7 +73,7 @@ async fn serve<S: StateMachine>(
                 mailbox.push_completion(Input::Applied(applied.index));
             }
         }
-        // The core's task may share this one's thread: let it have its turn between two batches.
+        // Yield to the engine's task, which may share this thread.
         tokio::task::consume_budget().await;
     }
     Ok(())
@@ -90,8 +88,7 @@ fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<
         for (committed, reply) in batch {
             applied = committed.id;
             if let EntryPayload::Command(bytes) = committed.payload {
-                // What arrived is a slice of a whole message or read, all of which a state machine that kept
-                // the command would keep.
+                // Copy, so that a retained command does not pin a whole message or read buffer.
                 let command = S::Command::decode(Bytes::copy_from_slice(&bytes));
                 let at = |error| StopReason::StateMachine(format!("entry {}: {error}", committed.id));
                 commands.push(command.map_err(at)?);
@@ -102,13 +99,12 @@ fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<
     })?;
     if responses.len() != replies.len() {
         let (responses, commands) = (responses.len(), replies.len());
-        let text = format!("apply gave {responses} responses for {commands} commands");
+        let text = format!("apply returned {responses} responses for {commands} commands");
         return Err(StopReason::StateMachine(text));
     }
     let mut answered = Ok(());
     for (reply, response) in replies.into_iter().zip(responses) {
-        // A response for which nobody waits is dropped here. Each by itself, because a second that panicked
-        // while the first did would end the process.
+        // Unwanted responses are dropped here, one at a time, because a double panic would abort the process.
         let sent = guarded(|| {
             match reply {
                 Some(reply) => reply.send(Ok(response)),
@@ -121,7 +117,7 @@ fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<
     answered.map(|()| applied)
 }
 
-/// The snapshot to restore; `None` if the storage has gone, whose own failure is then the reason to stop.
+/// Waits for the snapshot to restore. `None` if the storage has stopped, which it reports itself.
 async fn await_snapshot(
     meta: &SnapshotMeta,
     snapshot: oneshot::Receiver<Result<Option<Snapshot>, StorageError>>,
@@ -130,11 +126,11 @@ async fn await_snapshot(
     let covers = |snapshot: &Snapshot| snapshot.meta.last.index >= meta.last.index;
     match loaded?.filter(covers) {
         Some(snapshot) => Ok(Some(snapshot)),
-        None => Err(StorageError::Damaged(format!("the snapshot as of {} is not there", meta.last)).into()),
+        None => Err(StorageError::Damaged(format!("the snapshot at {} is missing", meta.last)).into()),
     }
 }
 
-/// Does something long with the state machine on a thread that may block, and takes it back.
+/// Moves the state machine to the blocking pool for one operation.
 async fn aside<S: StateMachine, R: Send + 'static>(
     mut machine: S,
     work: impl FnOnce(&mut S) -> Result<R, StopReason> + Send + 'static,
@@ -144,7 +140,7 @@ async fn aside<S: StateMachine, R: Send + 'static>(
         Ok((machine, result))
     });
     task.await.unwrap_or_else(|error| {
-        // Panics at work are caught inside; one in the drop of a state machine that has failed is not.
+        // `guarded` does not cover the destructor of a failed state machine.
         Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
     })
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 use quorate_core::Time;
 use tokio::time::Instant;
 
-/// Tokio's clock, which a test can pause, as the core's time: nanoseconds since the start.
+/// Converts Tokio's pausable clock to the engine's time since start.
 pub(crate) struct Clock {
     start: Instant,
     last: Time,
@@ -20,7 +20,7 @@ impl Clock {
         self.last
     }
 
-    /// What it showed when it was last read.
+    /// The last reading.
     pub(crate) fn last(&self) -> Time {
         self.last
     }

@@ -12,7 +12,7 @@ use crate::entry::Entry;
 use crate::state_machine::StateMachine;
 use crate::storage::{Snapshot, Storage, StorageError, Write, WriteId};
 
-/// What is asked of the storage.
+/// A storage operation.
 pub(crate) enum DiskJob {
     Write(Write),
     Load(LoadRequest),
@@ -20,13 +20,12 @@ pub(crate) enum DiskJob {
     Restore(oneshot::Sender<Result<Option<Snapshot>, StorageError>>),
 }
 
-/// The storage, at work beside the core's task.
+/// Runs storage operations, with group commit.
 ///
-/// Jobs are gathered over a turn of the core and handed over together. A storage that blocks works on a
-/// thread of the runtime's blocking pool, which it occupies only while there is work: it takes all that is
-/// queued, writes it, syncs once, reports the newest write and looks again. So the writes of many turns share
-/// a sync when the disk is slow, an idle group costs no thread, and a paused clock stands still meanwhile. A
-/// storage that doesn't block works in place.
+/// A blocking storage occupies a thread of the blocking pool only while jobs are queued. The thread runs all
+/// queued jobs, syncs once, reports the newest write and repeats. So writes share a sync on a slow disk, and
+/// an idle group needs no thread. A paused clock does not advance while the thread runs. A non-blocking
+/// storage runs inline.
 pub(crate) struct Disk<S: StateMachine> {
     pending: Vec<DiskJob>,
     mailbox: Arc<Mailbox<S>>,
@@ -41,11 +40,11 @@ enum Place {
 #[derive(Default)]
 struct Queue {
     jobs: Vec<DiskJob>,
-    /// At rest; elsewhere while a thread works with it.
+    /// `None` while a worker holds the storage.
     storage: Option<Box<dyn Storage>>,
-    /// Nothing more will come. Told once the storage has been let go.
+    /// Set at shutdown, and notified once the storage is dropped.
     released: Option<oneshot::Sender<()>>,
-    /// Failed, and let go.
+    /// The storage failed and was dropped.
     gone: bool,
 }
 
@@ -60,12 +59,12 @@ impl<S: StateMachine> Disk<S> {
         Self { pending: Vec::new(), mailbox, place }
     }
 
-    /// Takes a job for the end of the turn.
+    /// Queues a job for the next flush.
     pub(crate) fn push(&mut self, job: DiskJob) {
         self.pending.push(job);
     }
 
-    /// Hands the turn's jobs over. In place, they are done at once and their completions given to `done`.
+    /// Submits the queued jobs. An inline storage runs them now and passes completions to `done`.
     pub(crate) fn flush(&mut self, mut done: impl FnMut(Input)) -> Result<(), StopReason> {
         if self.pending.is_empty() {
             return Ok(());
@@ -90,7 +89,7 @@ impl<S: StateMachine> Disk<S> {
         }
     }
 
-    /// Lets the storage go once it has done what is queued.
+    /// Drops the storage after the submitted jobs finish.
     pub(crate) fn release(self) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         match self.place {
@@ -103,7 +102,7 @@ impl<S: StateMachine> Disk<S> {
                 if guard.gone {
                     let _ = sender.send(());
                 } else if let Some(storage) = guard.storage.take() {
-                    // Letting go of files may block too.
+                    // Closing files may block too.
                     runtime.spawn_blocking(move || {
                         drop(storage);
                         let _ = sender.send(());
@@ -117,7 +116,7 @@ impl<S: StateMachine> Disk<S> {
     }
 }
 
-/// Works until nothing is queued, on a thread that may block.
+/// Drains the queue on the blocking pool.
 fn work<S: StateMachine>(queue: &Mutex<Queue>, mut storage: Box<dyn Storage>, mailbox: &Mailbox<S>) {
     let mut jobs = Vec::new();
     loop {
@@ -138,7 +137,7 @@ fn work<S: StateMachine>(queue: &Mutex<Queue>, mut storage: Box<dyn Storage>, ma
         if let Err(reason) =
             run(storage.as_mut(), jobs.drain(..), &mut |input| mailbox.push_completion(input))
         {
-            // Let go first: who hears of the end may open the storage again.
+            // Drop first: a caller that sees the stop may reopen the storage.
             drop(storage);
             let mut guard = lock(queue);
             guard.gone = true;
@@ -153,7 +152,7 @@ fn work<S: StateMachine>(queue: &Mutex<Queue>, mut storage: Box<dyn Storage>, ma
     }
 }
 
-/// Does the jobs in order, syncs once if any was a write, and reports the newest write then.
+/// Runs the jobs in order. If any was a write, syncs once and reports the newest.
 fn run(
     storage: &mut dyn Storage,
     jobs: impl Iterator<Item = DiskJob>,
@@ -187,13 +186,12 @@ fn run(
     }
 }
 
-/// What the entries of a write count, in bytes.
+/// The total cost of a write's entries, in bytes.
 fn cost(write: &Write) -> usize {
     write.entries.iter().map(Entry::cost).sum()
 }
 
-/// Whether the job is a write that could as well have been the end of the write before, and of no more bytes
-/// than this.
+/// Whether the job only appends, and at most `bytes_max`, so it can merge into the previous write.
 fn appends(job: &DiskJob, bytes_max: usize) -> bool {
     let DiskJob::Write(write) = job else { return false };
     let Write { id: _, hard_state, snapshot, restart_after, discard_before, truncate_from, entries: _ } =
@@ -250,6 +248,5 @@ fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
     queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// How many bytes of entries are handed to the storage as one write, unless one write of the core has more. A
-/// larger one is no faster, and an application's storage would have to take it.
+/// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.
 const MERGED_BYTES_MAX: usize = 8 << 20;

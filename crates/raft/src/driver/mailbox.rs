@@ -10,11 +10,10 @@ use crate::engine::{Envelope, Input};
 use crate::message::Payload;
 use crate::state_machine::StateMachine;
 
-/// Where everything that a node waits for comes in: one lock, three classes, one waker.
+/// The driver's input: three queues behind one lock and one waker.
 ///
-/// The core's task takes all of it at once, so that whatever came in while it was at work becomes one batch.
-/// Pushing costs a lock of some 20 ns, and a wake-up only if the task sleeps. Messages are bounded in number
-/// and bytes, requests in number; completions are bounded by what the core has asked for.
+/// The engine's task takes all queued input as one batch. Messages are bounded by count and bytes, requests
+/// by count, and completions by the engine's outstanding work.
 pub(crate) struct Mailbox<S: StateMachine> {
     inner: Mutex<Inner<S>>,
     requests_max: usize,
@@ -29,22 +28,22 @@ struct Inner<S: StateMachine> {
     shutting_down: bool,
 }
 
-/// What was waiting.
+/// The queued input.
 pub(crate) struct Batch<S: StateMachine> {
-    /// Completions and answers, which free resources: first.
+    /// Handled first, because they free resources.
     pub(crate) completions: Vec<Input>,
     /// Messages of peers, in order.
     pub(crate) messages: Vec<(NodeId, Envelope)>,
-    /// What the application asks for.
+    /// Application requests.
     pub(crate) requests: Vec<Request<S>>,
-    /// Why the node is to stop, if it is.
+    /// Set when the node must stop.
     pub(crate) stop: Option<StopReason>,
 }
 
-/// Why something could not be put in.
+/// Why a push failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PushError {
-    /// The class is at its limit.
+    /// The queue is at its limit.
     Full,
     /// The node has stopped.
     Closed,
@@ -87,7 +86,7 @@ impl<S: StateMachine> Mailbox<S> {
         Ok(())
     }
 
-    /// Hands the request back if it can't be taken.
+    /// Returns the request if it cannot be queued.
     pub(crate) fn push_request(&self, request: Request<S>) -> Result<(), (PushError, Request<S>)> {
         let mut inner = self.lock();
         if inner.closed || inner.shutting_down {
@@ -119,7 +118,7 @@ impl<S: StateMachine> Mailbox<S> {
         }
     }
 
-    /// Ready once there is something to take; the waker is called at the next push until then.
+    /// Ready when input is queued. Otherwise the next push wakes the task.
     pub(crate) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut inner = self.lock();
         if !inner.batch.is_empty() {
@@ -131,7 +130,7 @@ impl<S: StateMachine> Mailbox<S> {
         Poll::Pending
     }
 
-    /// Takes everything that is there into `batch`, which must be empty and lends its allocations.
+    /// Swaps the queued input with the empty `batch`, reusing its allocations.
     pub(crate) fn take(&self, batch: &mut Batch<S>) {
         let mut inner = self.lock();
         inner.waker = None;
@@ -139,7 +138,7 @@ impl<S: StateMachine> Mailbox<S> {
         std::mem::swap(&mut inner.batch, batch);
     }
 
-    /// Takes nothing more, and gives back what was waiting.
+    /// Refuses further input, and returns what was queued.
     pub(crate) fn close(&self) -> Batch<S> {
         let mut inner = self.lock();
         inner.closed = true;
@@ -157,7 +156,7 @@ impl<S: StateMachine> Mailbox<S> {
     }
 }
 
-/// Wakes the task, if it sleeps, after the lock is let go: it would run into it otherwise.
+/// Unlocks before waking the task, to avoid contention.
 fn wake<S: StateMachine>(mut inner: MutexGuard<'_, Inner<S>>) {
     let waker = inner.waker.take();
     drop(inner);
@@ -166,7 +165,7 @@ fn wake<S: StateMachine>(mut inner: MutexGuard<'_, Inner<S>>) {
     }
 }
 
-/// What a message counts for against the limit in bytes.
+/// A message's size for the byte limit.
 fn message_bytes(envelope: &Envelope) -> usize {
     let Some(message) = envelope.message() else { return CONTROL_MESSAGE_BYTES };
     let payload = match &message.payload {
@@ -199,7 +198,7 @@ impl<S: StateMachine> fmt::Debug for Mailbox<S> {
     }
 }
 
-/// How many messages of peers may wait for the core. More are dropped, as a network would.
+/// The most queued peer messages. More are dropped.
 const INBOX_MESSAGES_MAX: usize = 4096;
 /// How many bytes of messages may wait before more are dropped.
 const INBOX_BYTES_MAX: usize = 64 << 20;

@@ -5,21 +5,21 @@ use crate::storage::StorageError;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was asked to, or its last handle was dropped. It can be started again from its storage.
+    /// The node was shut down, or its last handle was dropped. It can restart from its storage.
     #[error("the node was shut down")]
     Shutdown,
-    /// The storage failed. What was being written may or may not survive; start again from what does.
+    /// The storage failed. [`StorageError`] says how to recover.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The state machine panicked, met a command or a snapshot that it can't read, or broke its contract. To
-    /// go on would let the nodes' states drift apart.
+    /// The state machine panicked, could not decode a command or snapshot, or returned a wrong number of
+    /// responses. Continuing would make replicas diverge.
     #[error("the state machine failed: {0}")]
     StateMachine(String),
-    /// The runtime that the node ran on was shut down under it.
-    #[error("the runtime was shut down")]
+    /// The Tokio runtime shut down while the node was running.
+    #[error("the node stopped because its Tokio runtime shut down")]
     Runtime,
-    /// The node itself is at fault: please report it, with the text.
-    #[error("a bug in the node: {0}")]
+    /// An internal panic. Please report it with the message.
+    #[error("internal error in quorate-raft (please report it): {0}")]
     Bug(String),
     /// Continuing could serve a second history. The storage is intact.
     #[error(transparent)]

@@ -14,7 +14,7 @@ use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
 use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 
-/// Where the answer to a proposal goes. Dropped without one, it says that the node has stopped.
+/// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
 pub(crate) struct Reply<T> {
     sender: oneshot::Sender<Result<T, ProposeError>>,
     _permits: [Permit; 2],
@@ -25,25 +25,25 @@ impl<T> Reply<T> {
         Self { sender, _permits: permits }
     }
 
-    /// Answers; for nothing if the asker has gone.
+    /// Sends the result, if the caller is still waiting.
     pub(crate) fn send(self, result: Result<T, ProposeError>) {
         let _ = self.sender.send(result);
     }
 }
 
-/// A read that waits. Called once: with the state, or with why there is none to see.
+/// A pending read, called with the state or an error.
 pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
 
-/// What the application asks of the core's task.
+/// An application request to the engine's task.
 pub(crate) enum Request<S: StateMachine> {
-    /// Append this.
+    /// Replicate a command.
     Propose {
         command: Bytes,
         reply: Reply<S::Response>,
     },
-    /// Read, linearizably.
+    /// A linearizable read.
     Read(ReadJob<S>),
-    /// Read what there is.
+    /// A possibly stale read.
     Local(ReadJob<S>),
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
@@ -54,10 +54,10 @@ pub(crate) enum Request<S: StateMachine> {
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
-/// A committed entry, and who waits for its result.
+/// A committed entry and its reply channel.
 pub(crate) type Answerable<S> = (Committed, Option<Reply<<S as StateMachine>::Response>>);
 
-/// What the core's task asks of the state machine's task.
+/// Work for the state machine's task.
 pub(crate) enum Job<S: StateMachine> {
     Apply(Vec<Answerable<S>>),
     Read(ReadJob<S>),
@@ -66,7 +66,7 @@ pub(crate) enum Job<S: StateMachine> {
     Restore(SnapshotMeta, oneshot::Receiver<Result<Option<Snapshot>, StorageError>>),
 }
 
-/// Counts what is under way, in whatever unit, against a limit. Clones count together.
+/// A non-blocking counting semaphore. Clones share the count.
 #[derive(Clone, Debug)]
 pub(crate) struct Gauge {
     used: Arc<AtomicUsize>,
@@ -85,7 +85,7 @@ impl Gauge {
         Self { used: Arc::new(AtomicUsize::new(0)), max }
     }
 
-    /// A share, if it fits, or if nothing else is under way.
+    /// Returns a permit if `amount` fits, or if nothing else is in use.
     pub(crate) fn acquire(&self, amount: usize) -> Option<Permit> {
         // Relaxed: the count protects no other memory.
         let before = self.used.fetch_add(amount, Ordering::Relaxed);
@@ -104,7 +104,7 @@ impl Drop for Permit {
     }
 }
 
-/// What waits for an answer, by an id that is unique within a boot: a slot and how often it was used.
+/// A slab of pending calls. An ID combines a slot and its generation.
 pub(crate) struct Waiting<T> {
     slots: Vec<(u32, Option<T>)>,
     free: Vec<u32>,
@@ -115,7 +115,7 @@ impl<T> Waiting<T> {
         Self { slots: Vec::new(), free: Vec::new() }
     }
 
-    /// Keeps it, and names it.
+    /// Stores a call and returns its ID.
     pub(crate) fn insert(&mut self, waiter: T) -> u64 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
@@ -127,7 +127,7 @@ impl<T> Waiting<T> {
         u64::from(*uses) << 32 | u64::from(slot)
     }
 
-    /// Gives it back, once.
+    /// Removes a call. Returns `None` for a stale ID.
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
         let slot = id as u32;
         let (uses, kept) = self.slots.get_mut(slot as usize)?;

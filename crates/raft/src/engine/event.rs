@@ -4,27 +4,27 @@ use crate::entry::{EntryId, Index, Term};
 use crate::error::Misconfiguration;
 use crate::membership::Members;
 
-/// Something that happened to a node, for logs, metrics and tests. Nothing depends on it being read.
+/// A change on a node, for logs, metrics and tests. Ignoring events is safe.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// The node took on a role.
+    /// The node's role changed.
     RoleChanged {
-        /// In which term.
+        /// The current term.
         term: Term,
-        /// Which.
+        /// The new role.
         role: RoleKind,
     },
-    /// The node knows another leader, or none.
+    /// The known leader changed.
     LeaderChanged {
-        /// In which term.
+        /// The current term.
         term: Term,
-        /// Who leads.
+        /// The new leader, if one is known.
         leader: Option<NodeId>,
     },
-    /// More is known to be committed.
+    /// The commit index advanced.
     Committed {
-        /// The last index.
+        /// The new commit index.
         index: Index,
     },
     /// A snapshot from the leader replaced the log.
@@ -35,31 +35,31 @@ pub enum Event {
     /// A follower refused a snapshot: it is larger than its
     /// [`snapshot_bytes_max`](crate::Config::snapshot_bytes_max). It is offered again from time to time.
     SnapshotRefused {
-        /// Which follower.
+        /// The follower.
         node: NodeId,
         /// The last entry that the snapshot covers.
         last: EntryId,
     },
-    /// The log before this index was given up for a snapshot.
+    /// The log was compacted after a snapshot.
     Compacted {
-        /// The first index that is left.
+        /// The first retained index.
         first: Index,
     },
-    /// A voter speaks from another disk than before: it was wiped. Its votes and acknowledgements are not
-    /// counted.
+    /// A voter answered from a different store, for instance after a disk replacement. Its votes and
+    /// acknowledgements do not count until it is promoted, which needs format 2.
     StoreChanged {
-        /// Which voter.
+        /// The voter.
         node: NodeId,
-        /// The store it was known by.
+        /// The previous store ID.
         known: StoreId,
-        /// The store it has now.
+        /// The new store ID.
         now: StoreId,
     },
-    /// A message was ignored because no correct peer, on the disk it is known by, would send it.
+    /// A message was ignored because it violates the protocol.
     Refused {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What was wrong with it.
+        /// The violation.
         reason: &'static str,
     },
     /// A new configuration is committed. Also emitted after a start, for the stored one.
@@ -85,15 +85,15 @@ pub enum Event {
     Misconfigured(Misconfiguration),
 }
 
-/// The part that a node plays (Raft, figure 4; pre-candidate from Ongaro's thesis, section 9.6).
+/// A node's Raft role (Raft, figure 4; Ongaro's thesis, section 9.6).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub enum RoleKind {
-    /// Listens to a leader.
+    /// Replicates the leader's log, or waits for a leader. Learners have this role too.
     Follower,
-    /// Asks whether it could win, before it disturbs anyone.
+    /// Runs a PreVote round, without raising its term.
     PreCandidate,
-    /// Runs for leader.
+    /// Requests votes in a new term.
     Candidate,
-    /// Leads.
+    /// Appends and replicates entries.
     Leader,
 }

@@ -1,4 +1,4 @@
-//! What goes into the core and what comes out.
+//! The inputs and outputs of the base protocol.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -9,57 +9,57 @@ use crate::error::{ProposeError, ReadError};
 use crate::message::Message;
 use crate::storage::{SnapshotMeta, Write, WriteId};
 
-/// What can happen to a [`Raft`](crate::Raft).
+/// An input to [`Raft`](crate::Raft), or to the engine through [`EngineInput`](super::EngineInput).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
     Message {
-        /// From whom, as the transport knows.
+        /// The sender, as identified by the transport.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// Time has passed. Harmless when early or late.
+    /// The timer fired. An early or late timer is safe.
     Deadline,
     /// The application proposes a command. It is answered exactly once: by [`Output::Apply`] with its id, or
     /// by [`Output::ProposalFailed`].
     Propose {
-        /// Chosen by the driver, unique within the boot.
+        /// Chosen by the driver, and unique within the process incarnation.
         id: ProposalId,
         /// The command.
         command: Bytes,
     },
-    /// The application wants to read. Answered exactly once: by [`Output::ReadReady`] or
+    /// The application requests a linearizable read. It is answered once, by [`Output::ReadReady`] or
     /// [`Output::ReadFailed`].
     Read {
-        /// Chosen by the driver, unique within the boot.
+        /// Chosen by the driver, and unique within the process incarnation.
         id: ReadId,
     },
-    /// The write and all before it are durable. Completions may be skipped: the newest stands for all.
+    /// This write and all earlier ones are durable. Reporting only the newest is enough.
     Persisted(WriteId),
-    /// What an [`Output::Load`] asked for.
+    /// The result of [`Output::Load`].
     Loaded {
         /// As in the request.
         request: LoadRequest,
         /// The entries from `request.from` on; empty if they have been discarded.
         entries: Vec<Entry>,
     },
-    /// What an [`Output::LoadSnapshot`] asked for; not given if there is no snapshot.
+    /// The result of [`Output::LoadSnapshot`]. Omit it if there is no snapshot.
     SnapshotLoaded {
         /// As in the request.
         to: NodeId,
-        /// What the newest snapshot covers.
+        /// The newest snapshot's metadata.
         meta: SnapshotMeta,
         /// Its size in bytes.
         total: u64,
         /// As in the request.
         offset: u64,
-        /// The bytes from there on.
+        /// The chunk at `offset`.
         data: Bytes,
     },
-    /// The state machine has applied all up to and with this index, or was restored as of it.
+    /// The state machine has applied, or was restored to, this index.
     Applied(Index),
-    /// The state machine's snapshot, as [`Output::TakeSnapshot`] asked.
+    /// The result of [`Output::TakeSnapshot`].
     SnapshotTaken {
         /// As in the request.
         last: EntryId,
@@ -68,103 +68,101 @@ pub enum Input {
     },
 }
 
-/// What a [`Raft`](crate::Raft) wants done. To be carried out in the order given.
+/// An action for the driver of [`Raft`](crate::Raft) or [`Engine`](super::Engine). Execute them in order.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a message. It may be lost.
     Send {
-        /// To whom.
+        /// The receiver.
         to: NodeId,
-        /// What.
+        /// The message.
         message: Message,
     },
-    /// Write, then tell with [`Input::Persisted`] when it is durable. Writes are done in order.
+    /// Write to storage, in order, and report [`Input::Persisted`] once the write is durable.
     Persist(Write),
-    /// Read entries that are no longer in memory, in order with the writes.
+    /// Read entries, in order with the writes, and report [`Input::Loaded`].
     Load(LoadRequest),
-    /// Read a piece of the newest snapshot, in order with the writes.
+    /// Read a chunk of the newest snapshot, in order with the writes, and report [`Input::SnapshotLoaded`].
     LoadSnapshot {
-        /// For whom: returned with the answer.
+        /// The follower that needs the chunk.
         to: NodeId,
-        /// From where.
+        /// The chunk's byte offset.
         offset: u64,
-        /// How much at the most.
+        /// The largest chunk to return.
         max_bytes: usize,
     },
-    /// Apply committed entries, in order, then tell with [`Input::Applied`].
+    /// Apply committed entries in order, and report [`Input::Applied`].
     Apply(Vec<Committed>),
-    /// Replace the state machine's state with the newest snapshot in the storage, which covers at least
-    /// `meta.last`, then tell with [`Input::Applied`]. The snapshot is read in order with the writes: as of
-    /// those that came before.
+    /// Restore the state machine from the newest stored snapshot, and report [`Input::Applied`]. Read the
+    /// snapshot in order with the writes. It covers at least the given entry.
     Restore(SnapshotMeta),
-    /// Take a snapshot of the state machine as it is after the applies so far, then tell with
-    /// [`Input::SnapshotTaken`].
+    /// Snapshot the state machine after the preceding applies, and report [`Input::SnapshotTaken`].
     TakeSnapshot {
         /// The last entry it will cover.
         last: EntryId,
     },
-    /// The proposal was not committed, or that is not known: the error says which.
+    /// A proposal failed. The error says whether it may still be committed.
     ProposalFailed {
-        /// Which.
+        /// The proposal.
         id: ProposalId,
-        /// Why.
+        /// The cause.
         error: ProposeError,
     },
-    /// The state machine may be read once it has applied the outputs so far.
+    /// Run a read after the preceding applies and restores.
     ReadReady {
-        /// Which.
+        /// The read.
         id: ReadId,
     },
-    /// The read can't be answered.
+    /// A read failed.
     ReadFailed {
-        /// Which.
+        /// The read.
         id: ReadId,
-        /// Why.
+        /// The cause.
         error: ReadError,
     },
-    /// Something that an observer would want to know.
+    /// An event for logs and metrics.
     Event(Event),
 }
 
 /// A committed entry.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// Term and position.
+    /// The term and index.
     pub id: EntryId,
-    /// What it carries; only commands concern the state machine.
+    /// The contents. Only commands go to the state machine.
     pub payload: EntryPayload,
-    /// The proposal that it answers, if it was made on this node in this boot.
+    /// The proposal to answer, if this process incarnation made it.
     pub proposal: Option<ProposalId>,
 }
 
-/// Asks for entries from storage.
+/// A request to read entries from storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LoadRequest {
-    /// For what.
+    /// Why the engine needs the entries.
     pub purpose: LoadPurpose,
     /// The first index.
     pub from: Index,
     /// The index after the last.
     pub to: Index,
-    /// How many bytes at the most, but at least one entry.
+    /// The byte limit. Return at least one entry, even if it is larger.
     pub max_bytes: usize,
-    /// How often the log was truncated when the question was put: an older answer is stale.
+    /// The log's truncation count at the time of the request, which identifies stale results.
     pub truncation: u64,
 }
 
-/// What loaded entries are for.
+/// The purpose of a [`LoadRequest`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoadPurpose {
-    /// To be sent to a peer that is behind.
+    /// Replication to a lagging peer.
     Send(NodeId),
-    /// To be applied.
+    /// Applying to the state machine.
     Apply,
 }
 
-/// Names a proposal within a boot.
+/// Identifies a proposal within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ProposalId(pub u64);
 
-/// Names a read within a boot.
+/// Identifies a read within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadId(pub u64);

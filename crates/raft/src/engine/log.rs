@@ -1,4 +1,4 @@
-//! The log as the core sees it: which term each index has, and the newest entries.
+//! The engine's in-memory view of the log.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -6,13 +6,11 @@ use std::hash::{Hash, Hasher};
 use crate::entry::{Entry, EntryId, Index, Term};
 use crate::storage::TermRun;
 
-/// A view of the log that answers every question of the protocol without reading storage.
-///
-/// Terms are kept as runs (a handful for a log of any length), entries only from the end, up to a limit in
-/// bytes. Whoever needs older entries asks the storage for them.
+/// The term boundaries of the whole log, and a bounded cache of its newest entries. Older entries must be
+/// loaded from storage.
 #[derive(Clone, Debug)]
 pub(super) struct LogView {
-    /// The entry before the first: where a snapshot ends.
+    /// The last discarded entry.
     before: EntryId,
     last: Index,
     runs: VecDeque<TermRun>,
@@ -20,13 +18,13 @@ pub(super) struct LogView {
     tail: VecDeque<Entry>,
     tail_bytes: usize,
     tail_bytes_max: usize,
-    /// All up to here is durable.
+    /// The last durable index.
     stable: Index,
-    /// Writes under way: once the write of this sequence is durable, the log is up to this index.
+    /// Writes in flight, as (sequence, last index that the write makes durable).
     marks: VecDeque<(u64, Index)>,
 }
 
-/// Entries, or word that they must be loaded.
+/// The result of a cache lookup.
 pub(super) enum Slice {
     Entries(Vec<Entry>),
     InStorage,
@@ -64,7 +62,7 @@ impl LogView {
         EntryId::new(term, self.last)
     }
 
-    /// All up to this index is durable.
+    /// The last durable index.
     pub(super) fn stable(&self) -> Index {
         self.stable
     }
@@ -141,7 +139,7 @@ impl LogView {
         self.marks = marks;
     }
 
-    /// Drops the entries up to and with `through`, which a snapshot covers.
+    /// Drops the entries up to and including `through`, which a snapshot covers.
     pub(super) fn discard(&mut self, through: Index) {
         let Some(term) = self.term(through) else { return };
         if through <= self.before.index {
@@ -162,7 +160,7 @@ impl LogView {
         self.stable = self.stable.max(through);
     }
 
-    /// Notes that the write of this sequence carries all that is in the log now.
+    /// Records that write `sequence` covers the current log.
     pub(super) fn mark(&mut self, sequence: u64) {
         self.marks.push_back((sequence, self.last));
     }
@@ -176,7 +174,7 @@ impl LogView {
         }
     }
 
-    /// Entries from `from` up to, and without, `to`: as many as fit in `max_bytes`, but at least one.
+    /// The entries in `from..to` that fit in `max_bytes`, but at least one.
     pub(super) fn slice(&self, from: Index, to: Index, max_bytes: usize) -> Slice {
         let start = self.last + 1 - self.tail.len() as u64;
         if from < start {
@@ -193,8 +191,7 @@ impl LogView {
         Slice::Entries(fitting.cloned().collect())
     }
 
-    /// Gives up the oldest entries in memory beyond the limit. Called only once they have been handed to the
-    /// storage, which reads what it was given.
+    /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
     pub(super) fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
             self.pop_tail();
@@ -208,7 +205,7 @@ impl LogView {
     }
 }
 
-/// What the protocol can tell apart: the entries' terms and how far they are durable, not what is in memory.
+/// Hashes the terms and the durable index. The cache does not affect the protocol.
 impl Hash for LogView {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.before, self.last, self.stable).hash(state);

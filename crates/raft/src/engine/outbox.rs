@@ -10,11 +10,9 @@ use crate::entry::{Entry, EntryId, Index};
 use crate::message::Payload;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
 
-/// Gathers what one wake-up wants written into a single [`Write`], and holds back every output that promises
-/// something until the write it depends on is durable.
+/// Batches storage changes into a [`Write`], and holds back the outputs that depend on it.
 ///
-/// A promise is pushed with [`Outbox::promise`]. There is no way to poll it before `persisted` has passed the
-/// write, so an answer that is sent too early can't be expressed.
+/// An output queued with [`Outbox::promise`] cannot be polled until its write is durable.
 #[derive(Clone, Debug)]
 pub(super) struct Outbox {
     boot: BootId,
@@ -24,7 +22,7 @@ pub(super) struct Outbox {
     persisted: u64,
     /// The write that holds the newest term and vote.
     hard_state: u64,
-    /// Being gathered; its sequence will be `sealed + 1`.
+    /// The write being built. Its sequence will be `sealed + 1`.
     staged: Write,
     is_staged: bool,
     promised: VecDeque<(u64, EngineOutput)>,
@@ -61,7 +59,7 @@ impl Outbox {
         self.hard_state = self.sequence();
     }
 
-    /// Writes something beside term and vote that no message waits for.
+    /// Writes the hard state without delaying messages.
     pub(super) fn note_in_hard_state(&mut self, hard_state: &HardState) {
         self.is_staged = true;
         self.staged.hard_state = Some(hard_state.clone());
@@ -91,8 +89,8 @@ impl Outbox {
         self.staged.restart_after = Some(after);
     }
 
-    /// The fields of a write take effect in their own order, so a change of the log's shape that comes after
-    /// entries were staged needs a write of its own.
+    /// A write's fields take effect in a fixed order, so a truncation or snapshot after staged log changes
+    /// needs a new write.
     fn seal_before_reshaping(&mut self) {
         let staged = &self.staged;
         let reshaped =
@@ -103,7 +101,7 @@ impl Outbox {
         self.is_staged = true;
     }
 
-    /// Hands the gathered write out. True if there was one.
+    /// Emits the staged write. Returns whether there was one.
     pub(super) fn seal(&mut self) -> bool {
         if !self.is_staged {
             return false;
@@ -116,7 +114,7 @@ impl Outbox {
         true
     }
 
-    /// An output that depends on nothing.
+    /// Queues an output that waits for no write.
     pub(super) fn push(&mut self, output: impl Into<EngineOutput>) {
         self.ready.push_back(output.into());
     }
@@ -142,7 +140,7 @@ impl Outbox {
         }
         // The queue is in order of sequence, so a promise behind a later one waits for that too.
         let sequence = self.promised.back().map_or(sequence, |(last, _)| sequence.max(*last));
-        // What a later answer makes needless is dropped, so that a disk that hangs gathers only so many.
+        // Drop superseded replies, to limit the queue while the disk is stalled.
         let recent = self.promised.len().saturating_sub(PROMISES_COMPARED)..;
         let needless = self
             .promised
@@ -154,7 +152,7 @@ impl Outbox {
         self.promised.push_back((sequence, output));
     }
 
-    /// Takes a completion in; false if it is none of this boot's writes.
+    /// Releases the outputs that waited for this write. Returns false if this incarnation did not issue it.
     pub(super) fn persisted(&mut self, id: WriteId) -> bool {
         if id.boot != self.boot || id.sequence > self.sealed {
             return false;
@@ -173,7 +171,7 @@ impl Outbox {
         true
     }
 
-    /// Takes back restores that are still held: a newer snapshot has replaced what they would read.
+    /// Cancels held restores, because a newer snapshot has replaced theirs.
     pub(super) fn withdraw_restores(&mut self) {
         self.promised.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
@@ -183,7 +181,7 @@ impl Outbox {
     }
 }
 
-/// Whether a later message to the same node, in the same term, says all that an earlier one does.
+/// Whether a later message to the same node, in the same term, makes an earlier one redundant.
 fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
     let (EngineOutput::Send { to: a, envelope: later }, EngineOutput::Send { to: b, envelope: earlier }) =
         (later, earlier)

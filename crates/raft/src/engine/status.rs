@@ -3,17 +3,17 @@ use quorate_core::NodeId;
 use super::event::RoleKind;
 use crate::entry::{EntryId, Index, Term};
 
-/// How a node stands: a copy, taken at one moment.
+/// A node's role and log positions at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// Which node.
+    /// The node's ID.
     pub node: NodeId,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Its role.
+    /// The current role.
     pub role: RoleKind,
-    /// Who leads, as far as it knows.
+    /// The leader, if known. It may already have been replaced.
     pub leader: Option<NodeId>,
     /// The last index that it knows to be committed.
     pub commit: Index,

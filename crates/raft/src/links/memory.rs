@@ -9,16 +9,16 @@ use crate::envelope::Envelope;
 use crate::error::StartError;
 use crate::message::Message;
 
-/// Links the nodes of one process, without encoding: for tests and benches. Clones are the same hub.
+/// An in-process network for tests and benchmarks. Clones share the network.
 ///
-/// Messages arrive at once and in order, unless their way is cut.
+/// Messages arrive immediately, in order and without encoding. See the example on [`Node`](crate::Node).
 #[derive(Clone, Default)]
 pub struct MemoryHub(Arc<Mutex<Table>>);
 
 #[derive(Default)]
 struct Table {
     inboxes: BTreeMap<NodeId, Inbox>,
-    /// Ways that carry nothing: from, to.
+    /// Blocked directions, as (from, to).
     cut: BTreeSet<(NodeId, NodeId)>,
     isolated: BTreeSet<NodeId>,
     sent: u64,
@@ -32,22 +32,23 @@ pub struct MemoryLinks {
 }
 
 impl MemoryHub {
-    /// A hub without nodes.
+    /// Creates an empty hub.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A node's links.
+    /// Returns the links for `node`.
     pub fn links(&self, node: impl Into<NodeId>) -> MemoryLinks {
         MemoryLinks { hub: self.clone(), node: node.into() }
     }
 
-    /// Loses what `from` sends to `to` from now on. The other direction is not touched.
+    /// Drops messages from `from` to `to`. The reverse direction is unaffected.
+    #[doc(alias = "partition")]
     pub fn cut(&self, from: impl Into<NodeId>, to: impl Into<NodeId>) {
         self.lock().cut.insert((from.into(), to.into()));
     }
 
-    /// Loses everything from and to this node from now on.
+    /// Drops all messages from and to `node`.
     pub fn isolate(&self, node: impl Into<NodeId>) {
         self.lock().isolated.insert(node.into());
     }
@@ -59,7 +60,7 @@ impl MemoryHub {
         table.isolated.clear();
     }
 
-    /// How many messages were sent, lost ones included.
+    /// The number of messages sent, including dropped ones.
     pub fn sent(&self) -> u64 {
         self.lock().sent
     }
@@ -73,7 +74,7 @@ impl Links for MemoryLinks {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
         let mut table = self.hub.lock();
         if table.inboxes.contains_key(&self.node) {
-            return Err(StartError::Transport(format!("node {} is there already", self.node)));
+            return Err(StartError::Transport(format!("node {} is already running on this hub", self.node)));
         }
         table.inboxes.insert(self.node, inbox);
         Ok(())
@@ -96,7 +97,7 @@ impl Links for MemoryLinks {
         let inbox = if lost { None } else { table.inboxes.get(&to).cloned() };
         drop(table);
         if let Some(inbox) = inbox {
-            // A full inbox loses it, as a network may.
+            // A full inbox counts as message loss.
             let _ = inbox.deliver_envelope(self.node, envelope);
         }
         Ok(())

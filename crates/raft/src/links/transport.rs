@@ -14,13 +14,14 @@ use crate::error::StartError;
 use crate::message::{Message, Payload};
 use crate::wire;
 
-/// The number under which raft's messages travel.
+/// The transport protocol ID of Raft messages, in both formats.
 pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 
-/// The raft groups that share a transport: each message's channel says to which one it belongs.
+/// Multiplexes Raft groups over one transport, with one channel for each group.
 ///
-/// Clones are the same groups. The protocol stays registered until the last clone and the last of the
-/// [`TransportLinks`] are dropped. For a single group, [`Node::start`](crate::Node::start) makes its own.
+/// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. For a single group,
+/// use [`Node::start`](crate::Node::start).
+#[doc(alias = "multi-raft")]
 #[derive(Clone)]
 pub struct TransportGroups(Arc<Groups>);
 
@@ -30,8 +31,8 @@ struct Groups {
     _registration: Registration,
 }
 
-/// Hands each message to the inbox of its group. It is apart from the transport it hangs in, so that neither
-/// keeps the other alive.
+/// Routes messages to their group's inbox. It is separate from `Groups` to avoid a reference cycle with the
+/// transport.
 #[derive(Default)]
 struct Router {
     inboxes: RwLock<BTreeMap<u64, Inbox>>,
@@ -39,11 +40,11 @@ struct Router {
 }
 
 impl TransportGroups {
-    /// Registers raft's protocol with the transport.
+    /// Registers [`RAFT_PROTOCOL`] with the transport.
     ///
     /// # Errors
     ///
-    /// [`StartError::Transport`] if it has a handler already, or is closed.
+    /// [`StartError::Transport`] if the protocol is already registered or the transport is closed.
     pub fn new(transport: Arc<dyn Transport>) -> Result<Self, StartError> {
         let router = Arc::new(Router::default());
         let registration = transport
@@ -52,12 +53,12 @@ impl TransportGroups {
         Ok(Self(Arc::new(Groups { transport, router, _registration: registration })))
     }
 
-    /// The links of one group, which [`Config::group`](crate::Config) names.
+    /// Returns the links for a group. Pass the value of [`Config::group`](crate::Config::group).
     pub fn links(&self, group: u64) -> TransportLinks {
         TransportLinks { groups: self.clone(), group }
     }
 
-    /// How many messages could not be decoded. None, between nodes that speak the same version.
+    /// The number of received messages that failed to decode.
     pub fn refused(&self) -> u64 {
         self.0.router.refused.load(Ordering::Relaxed)
     }
@@ -78,7 +79,10 @@ impl Links for TransportLinks {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
         let mut inboxes = self.groups.0.router.inboxes.write().unwrap_or_else(PoisonError::into_inner);
         if inboxes.contains_key(&self.group) {
-            return Err(StartError::Transport(format!("group {} is there already", self.group)));
+            return Err(StartError::Transport(format!(
+                "group {} is already running on this transport",
+                self.group
+            )));
         }
         inboxes.insert(self.group, inbox);
         Ok(())
@@ -120,13 +124,16 @@ impl Handler for Router {
         let Some(inbox) = inboxes.get(&incoming.channel).cloned() else { return };
         drop(inboxes);
         match wire::decode_envelope(incoming.body) {
-            // A full inbox loses it, as a network may.
+            // A full inbox counts as message loss.
             Ok(message) => drop(inbox.deliver_envelope(from.node, message)),
             Err(error) => {
-                // Once for each power of two, so that a peer can't fill the log.
+                // Log at powers of two, so that a peer cannot flood the log.
                 let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
                 if refused.is_power_of_two() {
-                    tracing::warn!(peer = %from.node, %error, refused, "a message can't be decoded");
+                    tracing::warn!(
+                        peer = %from.node, %error, refused,
+                        "dropped a Raft message that failed to decode; check the peer's version"
+                    );
                 }
             }
         }

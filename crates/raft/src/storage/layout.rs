@@ -1,13 +1,13 @@
-//! What a [`Log`](super::Log) keeps, in bytes: written by hand, little-endian. Checksums are the log's own.
+//! The disk format of [`Log`](super::Log). Integers are little-endian, and the WAL adds checksums.
 //!
 //! An entry is a record of its group's stream, under its own index: kind (u8: 0 blank, 1 command,
 //! 2 membership), term (u64), payload.
 //!
-//! The stream's state is: version (u8, 1 or 2), term (u64), whether there is a vote (u8), the vote (u64), standing
-//! (u8: 0 standby, 1 voter), term and index of the entry before the first (u64 each), a count (u32) and for
-//! each voter's store its node (u64) and store (u128).
+//! The stream's state is: version (u8, 1 or 2), term (u64), whether there is a vote (u8), the vote (u64),
+//! standing (u8: 0 non-voting, 1 voter), term and index of the entry before the first (u64 each), a count
+//! (u32) and for each item of `HardState::stores` its node (u64) and store (u128).
 //!
-//! A snapshot is a sealed file: version (u8, 1), term and index of the last entry it covers (u64 each), the
+//! A snapshot is a separate file: version (u8, 1), term and index of the last entry it covers (u64 each), the
 //! length of the membership (u32), the membership as on the wire, the state machine's data.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -20,18 +20,18 @@ use crate::wire::{
     ENTRY_BLANK, ENTRY_COMMAND, ENTRY_MEMBERSHIP, WireError, decode_membership, encode_membership,
 };
 
-/// Why bytes are not what they should be.
+/// A stored record failed to decode.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LayoutError {
-    #[error("it is cut short")]
+    #[error("truncated data")]
     Short,
-    #[error("there are bytes after its end")]
+    #[error("trailing bytes")]
     Trailing,
-    #[error("it has layout version {0}")]
+    #[error("unsupported format version {0}; use the release that wrote it")]
     Version(u8),
-    #[error("it has an impossible {0}")]
+    #[error("invalid {0}")]
     Field(&'static str),
-    #[error("its membership can't be read: {0}")]
+    #[error("invalid membership: {0}")]
     Membership(#[from] WireError),
 }
 
@@ -41,7 +41,7 @@ impl From<TryGetError> for LayoutError {
     }
 }
 
-/// What is in front of an entry's payload, and the payload.
+/// Returns the entry's header and payload.
 pub(super) fn encode_entry(entry: &Entry) -> ([u8; ENTRY_HEAD_BYTES], Bytes) {
     let (kind, payload) = match &entry.payload {
         EntryPayload::Blank => (ENTRY_BLANK, Bytes::new()),
@@ -164,7 +164,7 @@ fn id(bytes: &mut Bytes) -> Result<EntryId, LayoutError> {
     Ok(EntryId::new(bytes.try_get_u64_le()?, bytes.try_get_u64_le()?))
 }
 
-/// What a record needs beside the entry's payload.
+/// The size of an entry's header.
 pub(super) const ENTRY_HEAD_BYTES: usize = 9;
 const VERSION: u8 = 1;
 const STORE_BYTES: usize = 24;

@@ -12,14 +12,21 @@ use super::outline::Outline;
 use super::{HardState, Recovered, Snapshot, SnapshotMeta, Storage, StorageError, Write};
 use crate::entry::{Entry, EntryId, Index};
 
-/// The storage on disk, over a `quorate_wal::Log`: one stream of it for each raft group.
+/// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///
-/// A write costs one write to a file that lies there already, a sync one `fdatasync`, whatever they hold.
-/// Entries are records, term and vote are the stream's state, a snapshot is a sealed file beside the log.
-/// Space returns as snapshots let entries go. The newest snapshot that was read is kept in memory, because a
-/// transfer to a follower asks for it piece by piece.
+/// An ordinary append costs one write to a preallocated file, and a sync one `fdatasync`. A snapshot is an
+/// atomically replaced file beside the log; once read, it is cached in memory for transfers. Log compaction
+/// frees disk space. [`group`](Log::group) shares the log with other groups.
 ///
-/// [`group`](Log::group) gives storages of further groups on the same log.
+/// ```
+/// use quorate_raft::{Log, StorageError};
+///
+/// let directory = tempfile::tempdir()?;
+/// let log = Log::open(directory.path())?; // pass this to `Node::start`
+/// assert!(matches!(Log::open(directory.path()), Err(StorageError::Unavailable(_))));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("WAL", "write-ahead log"))]
 pub struct Log<D: Disk = Directory> {
     wal: Arc<Mutex<quorate_wal::Log<D>>>,
     group: u64,
@@ -31,12 +38,12 @@ pub struct Log<D: Disk = Directory> {
     failure: Option<StorageError>,
 }
 
-/// What the log under it takes.
+/// Size limits derived from the WAL's config.
 #[derive(Clone, Copy)]
 struct Limits {
     /// The largest payload of an entry.
     entry_bytes_max: usize,
-    /// How much may be staged before it is written.
+    /// The most bytes to buffer before writing.
     stage_bytes_max: usize,
 }
 
@@ -50,12 +57,13 @@ impl Limits {
 }
 
 impl Log {
-    /// Opens the log in a directory, made new if it is missing, for group 0.
+    /// Opens or creates the log in a directory, and returns the storage of group 0.
     ///
     /// # Errors
     ///
-    /// [`StorageError::Unavailable`] if it is in use by another process or can't be read,
-    /// [`StorageError::Damaged`] if what is there can't be trusted.
+    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, and
+    /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
+    /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let config = quorate_wal::Config { sealed_bytes_max: SNAPSHOT_BYTES_MAX, ..Default::default() };
         let limits = Limits::of(&config);
@@ -65,24 +73,24 @@ impl Log {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log on a disk of any kind, made new if it has none, for group 0.
+    /// Opens or creates the log on any [`Disk`], and returns the storage of group 0.
     ///
-    /// The limit on a record is that on a command and 9 bytes: a [`Node`](crate::Node) on it takes none that
-    /// are larger. The limit on a state must leave room for 39 bytes and 24 for each voter.
+    /// A command can be as large as the WAL's record limit minus 9 bytes. The WAL's state limit must allow 87
+    /// bytes, of which 48 are the node's identity, plus 24 for each voter.
     ///
     /// # Errors
     ///
-    /// As [`Log::open`].
+    /// As for [`Log::open`].
     pub fn with_disk(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
         let limits = Limits::of(&config);
         let wal = quorate_wal::Log::with_disk(disk, config).map_err(opening)?;
         Ok(Self::on(Arc::new(Mutex::new(wal)), limits, 0))
     }
 
-    /// The storage of another group on the same log. Ask once for each: two storages of one group at a time
-    /// would not know of each other's writes.
+    /// Returns the storage of another group on the same log. Keep only one for each group, because two would
+    /// not see each other's writes.
     ///
-    /// The groups' syncs go one after another, and each makes durable what all of them have written.
+    /// Syncs are serialized, and each makes all groups' writes durable.
     pub fn group(&self, group: u64) -> Self {
         Self::on(Arc::clone(&self.wal), self.limits, group)
     }
@@ -104,7 +112,7 @@ impl<D: Disk> Log<D> {
         StreamId::new(self.group)
     }
 
-    /// Makes a failure final.
+    /// Runs an operation, and returns its error from all later ones.
     fn guarded<R>(
         &mut self,
         work: impl FnOnce(&mut Self, &mut quorate_wal::Log<D>) -> Result<R, StorageError>,
@@ -154,7 +162,7 @@ impl<D: Disk> Log<D> {
                 return Err(StorageError::Failed(format!("entry {} doesn't follow {last}", entry.id)));
             }
             let (head, payload) = encode_entry(entry);
-            // A write may hold more than may be staged: what is staged is brought to the file in between.
+            // Flush the buffer when a large write would overflow it.
             let staged = wal.staged_bytes();
             if staged > 0 && staged + payload.len() + RECORD_OVERHEAD_BYTES > self.limits.stage_bytes_max {
                 wal.write().map_err(failed)?;
@@ -170,15 +178,15 @@ impl<D: Disk> Log<D> {
         wal.set_state(self.stream(), &state).map_err(failed)
     }
 
-    /// Drops the log. The state follows the reset, so that a state is never ahead of what it describes; if a
-    /// crash comes between the two, the snapshot tells where the log goes on.
+    /// Resets the log, and then writes the state, so that the state is never ahead of the log. After a crash
+    /// between the two, recovery takes the position from the snapshot.
     fn restart(&mut self, wal: &mut quorate_wal::Log<D>, after: EntryId) -> Result<(), StorageError> {
         wal.reset(self.stream(), after.index + 1).map_err(failed)?;
         self.outline = Outline::new(after);
         self.put_state(wal)
     }
 
-    /// Brings the stream's start up to where the state says that it is.
+    /// Removes the records that the state marks as discarded.
     fn drop_discarded(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
         let first = self.outline.before_first().index + 1;
         if wal.range(self.stream()).start < first {
@@ -196,7 +204,7 @@ impl<D: Disk> Log<D> {
         let older =
             self.snapshot.replace(snapshot.meta.clone()).filter(|older| older.last != snapshot.meta.last);
         if let Some(older) = older {
-            // One that stays takes room, and is removed when the log is next opened.
+            // If this fails, the next recovery removes the file.
             let _ = wal.remove_sealed(&self.name(older.last));
         }
         self.read = None;
@@ -212,7 +220,7 @@ impl<D: Disk> Log<D> {
         self.snapshot = self.read.as_ref().map(|snapshot| snapshot.meta.clone());
         let mut floor = EntryId::ZERO;
         if let Some(state) = wal.state(self.stream()) {
-            (self.hard, floor) = decode_state(state).map_err(|error| damaged("the state", error))?;
+            (self.hard, floor) = decode_state(state).map_err(|error| damaged("the hard state", error))?;
         }
         let covered = self.snapshot.as_ref().map_or(EntryId::ZERO, |snapshot| snapshot.last);
         self.scan(wal, floor, covered)?;
@@ -220,7 +228,7 @@ impl<D: Disk> Log<D> {
         if covered.index < before_first.index {
             return Err(damaged(
                 "the log",
-                format!("it begins after {before_first}, but nothing covers that"),
+                format!("no snapshot covers the discarded entries up to {before_first}"),
             ));
         }
         if self.outline.term(covered.index) != Some(covered.term) {
@@ -240,7 +248,7 @@ impl<D: Disk> Log<D> {
         Ok(self.outline.recovered(wal.store_id(), self.hard.clone(), self.snapshot.clone()))
     }
 
-    /// Reads every entry once, for the outline.
+    /// Rebuilds the outline by reading all entries.
     fn scan(
         &mut self,
         wal: &quorate_wal::Log<D>,
@@ -258,7 +266,7 @@ impl<D: Disk> Log<D> {
             // The log was dropped for the snapshot, and a crash came before the state said so.
             self.outline = Outline::new(covered);
         } else if range.start > next || range.end < next {
-            let text = format!("it holds entries {} to {}, after {floor}", range.start, range.end);
+            let text = format!("entries {}..{} do not continue from {floor}", range.start, range.end);
             return Err(damaged("the log", text));
         }
         let mut at = self.outline.last().index + 1;
@@ -299,7 +307,7 @@ impl<D: Disk> Log<D> {
         last: EntryId,
         name: &str,
     ) -> Result<Snapshot, StorageError> {
-        let missing = || damaged("the snapshot", format!("{name} has gone"));
+        let missing = || damaged("the snapshot", format!("{name} is missing"));
         let bytes = wal.read_sealed(name).map_err(reading)?.ok_or_else(missing)?;
         let snapshot = decode_snapshot(bytes).map_err(|error| damaged("the snapshot", error))?;
         if snapshot.meta.last != last {
@@ -325,7 +333,7 @@ impl<D: Disk> Storage for Log<D> {
     fn sync(&mut self) -> Result<(), StorageError> {
         self.guarded(|_, wal| {
             wal.sync().map_err(failed)?;
-            // A log that can't copy its records forward any more would grow until the disk is full.
+            // A WAL whose compaction has failed would grow until the disk is full.
             wal.health().map_err(reading)
         })
     }
@@ -365,15 +373,15 @@ impl<D: Disk> Storage for Log<D> {
     }
 }
 
-/// The last storage of a log notes that all of it is durable, so that the next opening takes damage anywhere
-/// for damage: one small write and a sync, and nothing if that is noted already or something is unsynced.
+/// Dropping a log's last storage marks its end as durable, so that recovery can tell corruption from a torn
+/// write. This costs one small write and a sync. It is skipped if the mark exists or writes are unsynced.
 impl<D: Disk> Drop for Log<D> {
     fn drop(&mut self) {
         if self.failure.is_some() || std::thread::panicking() {
             return;
         }
         if let Some(wal) = Arc::get_mut(&mut self.wal) {
-            // The records are durable without the note; a failure shows when the log is next opened.
+            // The records are durable without the mark.
             let _ = wal.get_mut().unwrap_or_else(PoisonError::into_inner).mark();
         }
     }
@@ -398,7 +406,7 @@ fn damaged(what: &str, error: impl fmt::Display) -> StorageError {
     StorageError::Damaged(format!("{what}: {error}"))
 }
 
-/// What an error on the way in means.
+/// Maps an error from a write or sync.
 fn failed(error: WalError) -> StorageError {
     match error {
         WalError::Full { .. } => StorageError::Full(error.to_string()),
@@ -406,7 +414,7 @@ fn failed(error: WalError) -> StorageError {
     }
 }
 
-/// What an error on the way out means.
+/// Maps an error from a read.
 fn reading(error: WalError) -> StorageError {
     match error {
         WalError::Damaged { .. } | WalError::Foreign { .. } | WalError::Version { .. } => {
@@ -416,7 +424,7 @@ fn reading(error: WalError) -> StorageError {
     }
 }
 
-/// What an error at the start means.
+/// Maps an error from opening the log.
 fn opening(error: WalError) -> StorageError {
     match error {
         WalError::Locked | WalError::Config { .. } | WalError::Read { .. } => {
@@ -433,11 +441,11 @@ fn opening(error: WalError) -> StorageError {
     }
 }
 
-/// The largest snapshot that [`Log::open`] keeps: room for the largest that a node accepts, and its header.
+/// The snapshot limit of [`Log::open`]: above the default `snapshot_bytes_max` plus a header.
 const SNAPSHOT_BYTES_MAX: u64 = 5 << 30;
-/// How much of a write is staged before it is brought to the file: beyond this a larger piece is no faster.
+/// The most bytes to buffer before writing. Larger writes are no faster.
 const STAGE_BYTES_MAX: usize = 8 << 20;
-/// What an entry takes of the stage beside its payload, at the most: two of the log's headers and its own.
+/// An upper bound for two WAL headers and the entry's own.
 const RECORD_OVERHEAD_BYTES: usize = 128;
-/// How much is read at a time when the log is opened.
+/// The read size during recovery.
 const SCAN_BYTES: usize = 1 << 20;

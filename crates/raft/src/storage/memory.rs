@@ -8,11 +8,10 @@ use super::outline::Outline;
 use super::{HardState, Recovered, Snapshot, Storage, StorageError, Write};
 use crate::entry::{Entry, EntryId, Index};
 
-/// A storage in memory: for tests, and for groups that may forget everything when their processes end.
+/// In-memory [`Storage`], for tests and for groups that need no durability.
 ///
-/// A clone is another handle on the same memory. [`crash`](Memory::crash) loses what was not synced, as a
-/// power failure would, and cuts the handles from before it off, as the process they belonged to is gone. A
-/// write costs no system call and doesn't block, so a driver makes it in place.
+/// Clones share the data. [`crash`](Memory::crash) simulates a power failure. Calls do no I/O, so the driver
+/// makes them inline.
 ///
 /// ```
 /// use quorate_raft::{Memory, Storage, Write};
@@ -24,6 +23,7 @@ use crate::entry::{Entry, EntryId, Index};
 /// assert!(storage.sync().is_err());
 /// # Ok::<(), quorate_raft::StorageError>(())
 /// ```
+#[doc(alias = "MemStorage")]
 #[derive(Clone)]
 pub struct Memory {
     shared: Arc<Mutex<Shared>>,
@@ -49,8 +49,7 @@ struct State {
 }
 
 impl Memory {
-    /// An empty storage with this identity. Draw it at random where several nodes, or several lives of one,
-    /// must be told apart.
+    /// Creates an empty storage. Use a different store ID for each node and for each replacement disk.
     pub fn new(store: impl Into<StoreId>) -> Self {
         let shared = Shared {
             epoch: 0,
@@ -64,17 +63,16 @@ impl Memory {
         Self { shared: Arc::new(Mutex::new(shared)), epoch: 0 }
     }
 
-    /// Loses every write that was not synced, and returns the handle of the process that starts after it. All
-    /// handles from before refuse everything.
+    /// Drops all unsynced writes, and returns a handle for the restart. Storage calls on older handles fail.
     pub fn crash(&self) -> Self {
         self.crash_keeping(0)
     }
 
-    /// As [`crash`](Memory::crash), but the first `writes` of those that were not synced happen to survive.
+    /// Like [`crash`](Memory::crash), but the first `writes` unsynced writes survive.
     pub fn crash_keeping(&self, writes: usize) -> Self {
         let mut shared = self.lock();
         for write in shared.unsynced.drain(..).take(writes).collect::<Vec<_>>() {
-            // It was taken in once, after the same writes.
+            // Cannot fail: `current` accepted the same sequence.
             let _ = shared.durable.take_in(&write);
         }
         shared.current = shared.durable.clone();
@@ -83,7 +81,7 @@ impl Memory {
         Self { shared: Arc::clone(&self.shared), epoch: shared.epoch }
     }
 
-    /// A memory of its own, with the same identity, as this one is now: all of it synced.
+    /// Returns an independent, fully synced copy with the same store ID.
     pub fn fork(&self) -> Self {
         let shared = self.lock();
         let copy = Self::new(shared.store);
@@ -93,17 +91,17 @@ impl Memory {
         copy
     }
 
-    /// Makes the next write or sync end with this error, and everything after it.
+    /// Makes reads, writes and syncs fail with `error` until the next [`crash`](Memory::crash).
     pub fn fail(&self, error: StorageError) {
         self.lock().failure = Some(error);
     }
 
-    /// How many syncs have completed.
+    /// The number of completed syncs.
     pub fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 
-    /// How many writes wait for a sync.
+    /// The number of unsynced writes.
     pub fn unsynced(&self) -> usize {
         self.lock().unsynced.len()
     }
@@ -127,7 +125,7 @@ impl Memory {
 impl Storage for Memory {
     fn recover(&mut self) -> Result<Recovered, StorageError> {
         let mut shared = self.usable()?;
-        // Who recovers relies on all of it, as after a start from a disk whose cache a crash had spared.
+        // Rule 2: recovered state must be durable.
         shared.make_durable();
         let state = &shared.current;
         let mut outline = Outline::new(state.before_first);
@@ -182,7 +180,7 @@ impl Storage for Memory {
 impl Shared {
     fn make_durable(&mut self) {
         for write in self.unsynced.drain(..) {
-            // It was taken in once, after the same writes.
+            // Cannot fail: `current` accepted the same sequence.
             let _ = self.durable.take_in(&write);
         }
     }
@@ -207,14 +205,14 @@ impl State {
         }
         if let Some(from) = write.truncate_from {
             if from <= self.before_first.index {
-                return Err("a truncation of entries that were discarded");
+                return Err("cannot truncate discarded entries");
             }
             self.entries.truncate((from - self.before_first.index - 1) as usize);
         }
         for entry in &write.entries {
             let last = self.entries.back().map_or(self.before_first, |last| last.id);
             if entry.id.index != last.index + 1 || entry.id.term < last.term {
-                return Err("an entry that doesn't follow the last one");
+                return Err("the appended entry does not follow the last one");
             }
             self.entries.push_back(entry.clone());
         }

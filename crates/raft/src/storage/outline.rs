@@ -3,8 +3,7 @@ use quorate_core::StoreId;
 use super::{HardState, Recovered, SnapshotMeta, TermRun};
 use crate::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 
-/// The shape of a log: where it begins and ends, and where its terms and memberships are. A handful of words
-/// for a log of any length, kept along with the writes.
+/// A log's metadata: its bounds, term boundaries and membership entries.
 #[derive(Clone, Debug)]
 pub(super) struct Outline {
     before_first: EntryId,
@@ -14,7 +13,7 @@ pub(super) struct Outline {
 }
 
 impl Outline {
-    /// Of an empty log that goes on after `before_first`.
+    /// Describes an empty log that continues after `before_first`.
     pub(super) fn new(before_first: EntryId) -> Self {
         Self { before_first, last: before_first.index, terms: Vec::new(), memberships: Vec::new() }
     }
@@ -67,7 +66,7 @@ impl Outline {
         self.last = self.last.min(from.saturating_sub(1)).max(self.before_first.index);
     }
 
-    /// Drops the entries before this one; no more than there are.
+    /// Drops the entries before `first`.
     #[cfg(feature = "wal")]
     pub(super) fn discard(&mut self, first: Index) {
         let through = first.saturating_sub(1).min(self.last);
@@ -86,7 +85,7 @@ impl Outline {
         self.memberships.retain(|(index, _)| *index > through);
     }
 
-    /// What a recovery reports.
+    /// Builds the result of a recovery.
     pub(super) fn recovered(
         &self,
         store: StoreId,
