@@ -141,6 +141,10 @@ impl Transport for Watched {
         self.inner.local()
     }
 
+    fn set_peer_address(&self, node: NodeId, address: &str) {
+        self.inner.set_peer_address(node, address);
+    }
+
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
         let (here, hash) = (self.local().node, digest_of(Kind::OneWay, &message));
         let number = self.wires.sent(here, to, hash);
