@@ -5,6 +5,14 @@
 
 #![expect(clippy::unwrap_used, reason = "what is unwrapped in a test is what it expects")]
 
+// Reserving a port for another process relies on the Linux meaning of SO_REUSEADDR.
+#[cfg(target_os = "linux")]
+#[path = "cluster/hosts.rs"]
+mod hosts;
+#[cfg(target_os = "linux")]
+#[path = "cluster/load.rs"]
+mod load;
+
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
@@ -141,7 +149,8 @@ async fn a_tour_loses_and_doubles_nothing() {
     assert_eq!(code, Some(0), "{text}\n{errors}");
     assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
     assert!(lines.iter().any(|line| line.starts_with("killing node ")), "{text}");
-    assert_eq!(ports(&lines).len(), 4, "three nodes start and one of them again: {text}");
+    assert_eq!(ports(&lines).len(), 5, "three starts, a restart and a new disk: {text}");
+    assert!(text.contains("votes again"), "{text}");
     assert!(figure(&lines, "writes acknowledged") > 0, "{text}");
     assert!(figure(&lines, "keys read back") > 100, "the packages of the lock file: {text}");
 }

@@ -1,16 +1,19 @@
 //! The program.
 
 use std::fmt::Display;
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use clap::{CommandFactory as _, FromArgMatches as _, Subcommand as _};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tracing::level_filters::LevelFilter;
 
 use crate::cli::{Cli, Internal, NodeOptions, Options, RestartAfter, StoreKind};
 use crate::console::Console;
 use crate::directory::{Directory, DirectoryError, Wanted};
+use crate::host;
 use crate::node::{self, NodeError};
 use crate::supervisor::{Cluster, ClusterError, Plan, REFUSE_AFTER, Shutdown};
 use crate::tour::{self, Copies, Findings, Report, TourError};
@@ -20,11 +23,27 @@ use crate::tour::{self, Copies, Findings, Report, TourError};
 /// The exit code is 0 if everything went as it should, 1 if it didn't (something acknowledged was lost, a
 /// node can't run), 2 for wrong arguments, 130 if a tour was interrupted or the end itself was.
 pub fn main() -> ExitCode {
+    let about = Cli::command().get_about().cloned().unwrap_or_default();
+    let matches = host::Command::augment_subcommands(Cli::command()).about(about).get_matches();
+    if let Ok(command) = host::Command::from_arg_matches(&matches) {
+        return run_host(command);
+    }
     let cli = Cli::read(std::env::args_os()).unwrap_or_else(|error| error.exit());
-    start_tracing();
+    start_tracing(LevelFilter::OFF);
     match cli.internal {
         Some(Internal::Node(options)) => run_node(options),
         None => run_cluster(cli.options),
+    }
+}
+
+fn run_host(command: host::Command) -> ExitCode {
+    start_tracing(LevelFilter::INFO);
+    match node_runtime().map_err(Into::into).and_then(|runtime| runtime.block_on(command.run())) {
+        Ok(text) => {
+            Console::default().line(text);
+            ExitCode::SUCCESS
+        }
+        Err(error) => fail(error),
     }
 }
 
@@ -109,14 +128,14 @@ async fn supervise(options: Options, console: &Console) -> Result<End, AppError>
 }
 
 /// What asks the program to end. Asked again, it ends at once.
-struct Signals {
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
 }
 
 impl Signals {
-    fn new() -> std::io::Result<Self> {
+    pub(crate) fn new() -> std::io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -124,7 +143,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) {
+    pub(crate) async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}
@@ -176,13 +195,14 @@ fn restart_after(options: &Options) -> RestartAfter {
     }
 }
 
-/// A log for whoever sets QUORATE_LOG to error, warn, info, debug or trace; otherwise the program says only
-/// what its output is. Installed here because this is the program: the crates never do.
-pub(crate) fn start_tracing() {
-    let level = std::env::var("QUORATE_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok());
-    if let Some(level) = level {
-        tracing_subscriber::fmt().with_max_level(level).with_writer(std::io::stderr).init();
-    }
+/// Logs to standard error, at the level that QUORATE_LOG names.
+pub(crate) fn start_tracing(default: LevelFilter) {
+    let level = std::env::var("QUORATE_LOG").ok().and_then(|level| level.parse().ok()).unwrap_or(default);
+    tracing_subscriber::fmt()
+        .with_max_level(level)
+        .with_ansi(std::io::stderr().is_terminal())
+        .with_writer(std::io::stderr)
+        .init();
 }
 
 /// Two threads, so that a state machine at a long batch doesn't keep the node from its heartbeats. One thread

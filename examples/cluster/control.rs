@@ -21,7 +21,7 @@ pub enum Report {
     },
     /// It has the cluster's founding on its disk.
     Founded,
-    /// It has all that a replica must have for its word to count: there is no leader to wait for.
+    /// It has caught up, and counts towards quorums.
     Full,
 }
 

@@ -13,9 +13,8 @@ use crate::cli::{LevelName, StoreKind};
 
 /// The data directory of a cluster: a folder for each node, and a file that says which cluster it is.
 ///
-/// The file also says whether the cluster is founded. Founding is an explicit act: only while the file says
-/// that it isn't done are nodes started with the list of the first voters. A node whose folder is lost later
-/// comes back as a standby and can't vote against what it has forgotten.
+/// The file also records that the cluster has been bootstrapped, so that losing all node folders does not
+/// silently start an empty one.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -48,7 +47,9 @@ impl Directory {
             Ok(text) => Self::load(path.to_owned(), &text, wanted),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut others = fs::read_dir(path).map_err(DirectoryError::io(path.display()))?;
-                if others.next().is_some() {
+                // A new file system and an interrupted first start leave these.
+                let harmless = ["lost+found".into(), format!("{FILE}.new").into()];
+                if others.any(|entry| !entry.is_ok_and(|entry| harmless.contains(&entry.file_name()))) {
                     return Err(DirectoryError::Foreign(path.to_owned()));
                 }
                 Self::make(path.to_owned(), wanted, None)
@@ -367,6 +368,14 @@ mod tests {
             Directory::open(Some(path.path()), Wanted::default()),
             Err(DirectoryError::Version { .. })
         ));
+    }
+
+    #[test]
+    fn an_interrupted_first_start_on_a_new_file_system_is_repeated() {
+        let path = TempDir::new().unwrap();
+        fs::create_dir(path.path().join("lost+found")).unwrap();
+        fs::write(path.path().join("cluster.new"), "ver").unwrap();
+        assert_eq!(Directory::open(Some(path.path()), Wanted::default()).unwrap().nodes(), 3);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-#![doc = include_str!("README.md")]
+//! A replicated key-value store for Redis clients. `README.md` explains how to run it.
 #![forbid(unsafe_code)]
 
 mod app;
@@ -7,6 +7,7 @@ pub mod cli;
 pub mod console;
 pub mod control;
 pub mod directory;
+mod host;
 pub mod node;
 pub mod resp;
 pub mod store;

@@ -39,7 +39,7 @@ struct Cli {
 /// Runs the program with the process's arguments: 0 if everything that it tells was observed, otherwise 1.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    start_tracing();
+    start_tracing(tracing::level_filters::LevelFilter::OFF);
     if let Some(Internal::Node(options)) = cli.internal {
         return run_node(options);
     }

@@ -17,12 +17,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::quorum::{KEYSPACES, RECORDS_FILE};
+pub(crate) use self::raft::Replicated;
 use crate::cli::{NodeOptions, StoreKind};
 use crate::control::{Order, Report};
 use crate::resp::{Backend, Server};
 
 /// A replica, of whatever kind.
-trait Member: Backend + Clone {
+pub(crate) trait Member: Backend + Clone {
     /// Tells the parent how the replica stands, until it stops.
     fn follow(self) -> impl Future<Output = ()> + Send;
 

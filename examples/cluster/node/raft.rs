@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_raft::{Config, Log, Node, ProposeError, ReadError, RoleKind};
 use quorate_transport::Transport;
@@ -12,12 +13,12 @@ use quorate_transport::Transport;
 use super::{Member, NodeError, tell};
 use crate::cli::NodeOptions;
 use crate::control;
-use crate::resp::{Backend, Found, Obstacle, Query, Refused, Report};
+use crate::resp::{Backend, Found, Obstacle, Query, Refused, Report, Token};
 use crate::store::{Answer, Batch, COMMAND_BYTES_MAX, Store};
 
 /// Writes go through the log, reads are linearizable, on whichever node they come in.
 #[derive(Clone)]
-pub(super) struct Replicated {
+pub(crate) struct Replicated {
     node: Node<Store>,
 }
 
@@ -27,14 +28,26 @@ pub(super) async fn start(
     transport: Arc<dyn Transport>,
 ) -> Result<Replicated, NodeError> {
     let mut config = Config::new(options.id);
-    config.command_bytes_max = COMMAND_BYTES_MAX;
+    config.bootstrap_requires_all = options.nodes > 1;
     let refuse_after = Duration::from_millis(options.refuse_after);
     (config.proposal_timeout, config.read_timeout) = (refuse_after, refuse_after);
     if options.found {
         config = config.bootstrap(1..=options.nodes);
     }
-    let log = tokio::task::spawn_blocking(move || Log::open(directory)).await.map_err(io::Error::other)??;
-    Ok(Replicated { node: Node::start(config, log, Store::default(), transport).await? })
+    Replicated::start(config, directory, transport).await
+}
+
+impl Replicated {
+    pub(crate) async fn start(
+        mut config: Config,
+        directory: PathBuf,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, NodeError> {
+        config.command_bytes_max = COMMAND_BYTES_MAX;
+        let log =
+            tokio::task::spawn_blocking(move || Log::open(directory)).await.map_err(io::Error::other)??;
+        Ok(Self { node: Node::start(config, log, Store::default(), transport).await? })
+    }
 }
 
 impl Member for Replicated {
@@ -44,13 +57,16 @@ impl Member for Replicated {
         let mut told = None;
         loop {
             let now = *status.borrow_and_update();
-            let news = (now.term, now.leader, now.role, now.durable > 0);
+            let news = (now.term, now.leader, now.role, now.durable > 0, now.voter);
             if told != Some(news) {
                 told = Some(news);
                 if now.durable > 0 {
                     tell(&control::Report::Founded);
                 }
                 tell(&control::Report::Leader { term: now.term, leader: now.leader.map(NodeId::get) });
+                if now.voter && now.leader.is_some() {
+                    tell(&control::Report::Full);
+                }
             }
             if status.changed().await.is_err() {
                 return;
@@ -77,7 +93,10 @@ impl Backend for Replicated {
                 // It was certainly not committed, so it can't be done twice.
                 Err(ProposeError::LeaderChanged) if tries < TRIES_MAX => tries += 1,
                 Err(error) => {
-                    let down = matches!(error, ProposeError::NoLeader | ProposeError::NotRunning);
+                    let down = matches!(
+                        error,
+                        ProposeError::NoLeader | ProposeError::NotRunning | ProposeError::Misconfigured(_)
+                    );
                     return refused(count, down, error.outcome(), &error);
                 }
             }
@@ -90,6 +109,10 @@ impl Backend for Replicated {
         self.node.read(find).await.unwrap_or_else(|error| {
             refused(count, !matches!(error, ReadError::Overloaded), Outcome::NotDone, &error)
         })
+    }
+
+    async fn raft(&self, words: &[Bytes]) -> Token {
+        crate::host::admin::answer(&self.node, words).await
     }
 
     async fn report(&self) -> Report {
@@ -105,6 +128,8 @@ impl Backend for Replicated {
             ("raft_applied", status.applied.to_string()),
             ("raft_first", status.first.to_string()),
             ("raft_last", status.last.index.to_string()),
+            ("raft_voter", u8::from(status.voter).to_string()),
+            ("raft_format", status.format_version.to_string()),
         ];
         Report { keys, bytes, section: "Raft", fields }
     }

@@ -48,6 +48,7 @@ impl Session {
                 _ => error(wrong_arity("ping")),
             },
             Admin::Echo => vec![Token::Bulk(args[1].clone())],
+            Admin::Raft => vec![shared.backend().raft(args).await],
             Admin::Hello => self.hello(args),
             Admin::Auth => error(
                 "ERR AUTH <password> called without any password configured for the default user. \

@@ -5,6 +5,7 @@ use std::future::Future;
 use bytes::Bytes;
 use quorate_core::Outcome;
 
+use super::Token;
 use crate::store::{Answer, Batch, Page, Store};
 
 /// Where writes and reads go: the replicated store in a node, a plain one in tests.
@@ -17,6 +18,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// What INFO tells: the node's own view, which may be behind.
     fn report(&self) -> impl Future<Output = Report> + Send;
+
+    /// Answers the `RAFT` administration command.
+    fn raft(&self, _words: &[Bytes]) -> impl Future<Output = Token> + Send {
+        async { Token::Error("ERR this store does not use Raft".into()) }
+    }
 }
 
 /// A question to the store.

@@ -146,7 +146,7 @@ macro_rules! admin {
 
 admin! {
     ping Ping echo Echo hello Hello auth Auth client Client command Command config Config info Info
-    select Select reset Reset quit Quit
+    select Select reset Reset quit Quit raft Raft
 }
 
 /// Checks what the log and the store can take.

@@ -33,6 +33,7 @@ pub(super) enum Admin {
     Select,
     Reset,
     Quit,
+    Raft,
 }
 
 /// The text of an error reply, from its code on.
@@ -145,6 +146,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("command", -1, SERVER, NONE, ("2.8.13", "Tells of the commands."), parse::command),
     spec("config", -2, SERVER, NONE, ("2.0.0", "Tells the settings."), parse::config),
     spec("info", -1, SERVER, NONE, ("1.0.0", "Tells of the server."), parse::info),
+    spec("raft", -2, SERVER, NONE, ("1.0.0", "Administers the Raft cluster."), parse::raft),
     spec("select", 2, CONNECTION, NONE, ("1.0.0", "Chooses the database: there is only 0."), parse::select),
     spec("reset", 1, CONNECTION, NONE, ("6.2.0", "Makes the connection as new."), parse::reset),
     spec("quit", -1, CONNECTION, NONE, ("1.0.0", "Closes the connection."), parse::quit),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -41,6 +42,10 @@ struct Slot {
     killed: bool,
     // Somebody wants another process as soon as it is.
     wanted: bool,
+    // The next process gets an empty directory.
+    new_disk: bool,
+    // The previous directory, kept until the new one has caught up.
+    old_disk: Option<PathBuf>,
     // When to start it, if it has no process; when to give it up, if it has one that doesn't serve yet.
     due: Option<Instant>,
 }
@@ -86,6 +91,10 @@ impl Keep {
                         if let Some(process) = self.nodes.get(&node).and_then(|slot| slot.process.as_ref()) {
                             process.halt(stands_still);
                         }
+                    }
+                    Some(Order::ReplaceDisk(node)) => {
+                        self.nodes.entry(node).and_modify(|slot| (slot.new_disk, slot.wanted) = (true, true));
+                        self.kill(&[node]);
                     }
                     Some(Order::Cut(nodes)) => self.cut(&nodes),
                     Some(Order::Heal) => self.tell_all(|_| NodeOrder::Heal),
@@ -135,7 +144,12 @@ impl Keep {
             faulty: self.plan.faulty,
         };
         slot.starts += 1;
-        match child::start(&recipe, slot.starts, self.sender.clone()) {
+        let mut moved = Ok(());
+        if std::mem::take(&mut slot.new_disk) {
+            let old = recipe.dir.with_extension(format!("replaced-{}", std::process::id()));
+            moved = std::fs::rename(&recipe.dir, &old).map(|()| slot.old_disk = Some(old));
+        }
+        match moved.and_then(|()| child::start(&recipe, slot.starts, self.sender.clone())) {
             Ok(process) => {
                 slot.process = Some(process);
                 slot.due = Some(Instant::now() + START_TIMEOUT);
@@ -173,6 +187,11 @@ impl Keep {
                 }
             }
             What::Reported(Report::Full) => {
+                if let Some(Err(error)) = slot.old_disk.take().map(std::fs::remove_dir_all) {
+                    self.plan
+                        .console
+                        .line(format_args!("cannot remove the old disk of node {node}: {error}"));
+                }
                 self.view.send_modify(|view| view.nodes.entry(node).or_default().full = true);
             }
             What::Reported(Report::Leader { term, leader }) => {

@@ -43,7 +43,7 @@ pub async fn tour(
     console: &Console,
 ) -> Result<Report, TourError> {
     let items: Arc<[Item]> = items.into();
-    cluster.whole().await?;
+    let uses_raft = cluster.whole().await?.leader.is_some();
     console.line(format_args!("loading {} items through {} connections", items.len(), load::CLIENTS));
     let load = Load::start(items.clone(), run.clone(), cluster.watch());
     let mut victim = None;
@@ -77,6 +77,12 @@ pub async fn tour(
             return Err(TourError::Stalled);
         }
         sleep(STEP).await;
+    }
+    if let Some(victim) = victim.filter(|_| uses_raft) {
+        cluster.start_again(victim).await?;
+        console.line(format_args!("replacing the disk of node {victim} with an empty one, under load"));
+        cluster.replace_disk(victim).await?;
+        console.line(format_args!("node {victim} has caught up and votes again"));
     }
     let loaded = load.finish().await;
     drop(progress);

@@ -1,0 +1,196 @@
+//! Nodes started by `serve` and operated by `admin`, under a load whose history is checked.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::process::Stdio;
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpSocket;
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::load::Load;
+use super::{PATIENCE, ask, signal};
+
+struct Hosts {
+    dir: tempfile::TempDir,
+    /// Bound but not listening, which keeps other tests off a node's port while it restarts.
+    ports: BTreeMap<u64, TcpSocket>,
+    processes: BTreeMap<u64, Child>,
+    load: Load,
+}
+
+fn reserve(address: &str) -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(address.parse().unwrap()).unwrap();
+    socket
+}
+
+impl Hosts {
+    fn new() -> Self {
+        let ports = (1..=5).map(|id| (id, reserve("127.0.0.1:0"))).collect();
+        Self { dir: tempfile::tempdir().unwrap(), ports, processes: BTreeMap::new(), load: Load::start() }
+    }
+
+    fn list(&self, ids: impl IntoIterator<Item = u64>) -> String {
+        let entry = |id| format!("{id}={}", self.ports[&id].local_addr().unwrap());
+        ids.into_iter().map(entry).collect::<Vec<_>>().join(",")
+    }
+
+    fn command(&self, program: &str, words: &str) -> Command {
+        let mut command = Command::new(program);
+        command.args(words.split(' ')).current_dir(&self.dir).env("QUORATE_LOG", "off").kill_on_drop(true);
+        command
+    }
+
+    /// Returns the first line of output, which ends with the Redis port.
+    async fn spawn(&mut self, id: u64, program: &str, words: &str) -> String {
+        let mut child =
+            self.command(program, words).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+        let line = timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap().expect("the node starts");
+        self.load.add(id, line.rsplit_once(':').unwrap().1.parse().unwrap());
+        self.processes.insert(id, child);
+        line
+    }
+
+    async fn serve(&mut self, id: u64, peers: &str) {
+        let listen = self.ports[&id].local_addr().unwrap();
+        let words =
+            format!("serve --id {id} --dir {id} --peers {peers} --listen {listen} --redis 127.0.0.1:0");
+        self.spawn(id, PROGRAM, &words).await;
+    }
+
+    async fn stop(&mut self, id: u64, how: &str) {
+        self.load.remove(id);
+        let mut child = self.processes.remove(&id).unwrap();
+        assert!(signal(how, child.id().unwrap()).await);
+        timeout(PATIENCE, child.wait()).await.unwrap().unwrap();
+    }
+
+    fn wipe(&self, id: u64) {
+        std::fs::remove_dir_all(self.dir.path().join(id.to_string())).unwrap();
+    }
+
+    async fn run(&self, words: &str) -> Result<String, String> {
+        let output = timeout(PATIENCE, self.command(PROGRAM, words).output()).await.unwrap().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    async fn admin(&self, id: u64, words: &str) -> String {
+        self.run(&format!("admin --at 127.0.0.1:{} {words}", self.load.port(id))).await.unwrap()
+    }
+
+    async fn until_voter(&self, id: u64) {
+        let promoted = async {
+            self.load.progress().await;
+            while !self.admin(id, "members --local").await.contains(&format!("id={id} role=voter")) {
+                self.load.progress().await;
+            }
+        };
+        timeout(PATIENCE, promoted).await.expect("the node becomes a voter");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_grows_replaces_every_disk_and_shrinks() {
+    let mut hosts = Hosts::new();
+    hosts.serve(1, &hosts.list([1])).await;
+    for size in [3, 5] {
+        hosts.load.progress().await;
+        for id in [size - 1, size] {
+            hosts.serve(id, &hosts.list(1..=size)).await;
+        }
+        let members = hosts.admin(size - 2, &format!("change --add {}", hosts.list([size - 1, size]))).await;
+        assert_eq!(members.matches("role=voter").count() as u64, size, "{members}");
+    }
+    for id in 1..=5 {
+        hosts.stop(id, "KILL").await;
+        hosts.wipe(id);
+        hosts.serve(id, &hosts.list(1..=5)).await;
+        hosts.until_voter(id).await;
+    }
+    hosts.admin(3, "transfer 1").await;
+    let members = hosts.admin(4, "change --remove 1,2").await;
+    assert_eq!((members.matches("role=voter").count(), members.lines().count()), (3, 4), "{members}");
+    for id in [1, 2, 3] {
+        hosts.stop(id, "TERM").await;
+    }
+    hosts.load.check(4).await;
+}
+
+#[tokio::test]
+async fn a_cluster_is_recovered_by_force_and_from_a_backup() {
+    let mut hosts = Hosts::new();
+    let peers = hosts.list(1..=3);
+    for id in 1..=3 {
+        hosts.serve(id, &peers).await;
+    }
+    hosts.load.progress().await;
+    assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":1");
+    hosts.admin(2, "backup saved").await;
+    assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":2");
+    for id in 1..=3 {
+        hosts.stop(id, "TERM").await;
+    }
+    let error = hosts.run("recover --id 2 --dir 1 --accept-data-loss").await.unwrap_err();
+    assert!(error.contains("node 2 was given the storage of node 1"), "{error}");
+    hosts.run("recover --id 1 --dir 1 --accept-data-loss").await.unwrap();
+    hosts.serve(1, &peers).await;
+    assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":3");
+    hosts.serve(2, &peers).await;
+    let fenced = timeout(PATIENCE, hosts.processes.get_mut(&2).unwrap().wait()).await;
+    assert_eq!(fenced.unwrap().unwrap().code(), Some(1));
+    hosts.load.remove(2);
+
+    hosts.stop(1, "KILL").await;
+    hosts.wipe(1);
+    hosts.run("restore --id 1 --dir 1 saved").await.unwrap();
+    hosts.serve(1, &peers).await;
+    assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":2");
+}
+
+#[tokio::test]
+async fn the_released_cluster_is_upgraded_one_node_at_a_time() {
+    let Ok(released) = std::env::var("QUORATE_RELEASED_CLUSTER") else {
+        let line = b"skipped: rolling upgrade: QUORATE_RELEASED_CLUSTER is not set; run `.ci/run upgrade`\n";
+        return std::io::stderr().write_all(line).unwrap();
+    };
+    let old = |id| format!("node --id {id} --dir {id} --cluster 1 --nodes 3 --store raft --found");
+    let (mut hosts, mut addresses) = (Hosts::new(), BTreeMap::new());
+    for id in 1..=3 {
+        let ready = hosts.spawn(id, &released, &old(id)).await;
+        addresses.insert(id, ready.split(' ').nth(1).unwrap().to_owned());
+    }
+    for (id, address) in &addresses {
+        for child in hosts.processes.values_mut() {
+            child
+                .stdin
+                .as_mut()
+                .unwrap()
+                .write_all(format!("peer {id} {address}\n").as_bytes())
+                .await
+                .unwrap();
+        }
+    }
+    let peers = addresses.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",");
+    hosts.load.progress().await;
+    for id in 1..=3 {
+        hosts.stop(id, "TERM").await;
+        hosts.ports.insert(id, reserve(&addresses[&id]));
+        hosts.serve(id, &peers).await;
+        assert_eq!(ask(hosts.load.port(id), "EXISTS absent").await, ":0");
+        hosts.load.progress().await;
+    }
+    hosts.serve(4, &peers).await;
+    hosts.admin(2, &format!("change --add {} --remove 1", hosts.list([4]))).await;
+    hosts.stop(1, "TERM").await;
+    hosts.stop(2, "KILL").await;
+    hosts.load.check(4).await;
+    let refused = hosts.command(&released, &old(2)).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("layout version 2"), "{refused:?}");
+}
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-cluster");
