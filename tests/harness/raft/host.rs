@@ -33,6 +33,8 @@ pub struct Host {
     lost: Vec<Shadow>,
     uplink: Uplink,
     open_requests: usize,
+    /// The latest request that succeeded.
+    pub(super) succeeded: u64,
     inbox: Vec<EngineInput>,
     waking: bool,
     disk: Disk,
@@ -325,6 +327,9 @@ impl Host {
                 EngineOutput::Send { to, envelope } => self.send(to, envelope),
                 EngineOutput::AdminDone { id, result } => {
                     self.open_requests -= 1;
+                    if result.is_ok() {
+                        self.succeeded = id;
+                    }
                     self.trace.line(|| format!("n{}        request   #{id}: {result:?}", self.id));
                     if result.is_err_and(|error| error.outcome() == Outcome::NotDone) {
                         self.seen.push(Seen::RequestRefused(id));

@@ -207,19 +207,15 @@ impl Operator {
         })?;
         let everyone = (1..=self.hosts).fold(Change::new(), |change, node| change.add_voter(node, ""));
         let limit = cluster.world.now() + cluster.patience() * 2 + Duration::from_secs(20);
-        let newest = cluster.options.deployment.borrow().newest_configuration;
+        let earlier = self.requests;
         while cluster.world.now() < limit {
             let leader = cluster.world.alive().find(|(_, host)| host.status().role == RoleKind::Leader);
             if let Some((node, _)) = leader.filter(|(_, host)| !host.has_open_requests()) {
                 self.request(cluster, node, AdminRequest::Change(everyone.clone()));
             }
             cluster.world.run_until(cluster.world.now() + Duration::from_secs(1))?;
-            let is_settled = |host: &Host| {
-                let members = host.members().filter(|members| members.version != newest);
-                host.status().voter
-                    && members.is_some_and(|members| members.nodes.iter().all(|member| !member.changing))
-            };
-            if cluster.world.alive().all(|(_, host)| is_settled(host)) {
+            let hosts = || cluster.world.alive().map(|(_, host)| host);
+            if hosts().any(|host| host.succeeded > earlier) && hosts().all(|host| host.status().voter) {
                 return Ok(());
             }
         }

@@ -156,7 +156,8 @@ impl Engine {
         } else if !self.may_campaign() {
             return;
         }
-        if self.config.pre_vote {
+        // A node that has heard of its removal could still raise the term through a lagging member.
+        if self.config.pre_vote || self.problem().is_some() {
             self.ask_before_running();
         } else {
             self.campaign(false);

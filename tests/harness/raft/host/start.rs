@@ -68,6 +68,7 @@ impl Host {
             lost,
             uplink: Uplink::default(),
             open_requests: 0,
+            succeeded: 0,
             inbox: Vec::new(),
             waking: false,
             disk: Disk::new(medium, shadow.clone()),
