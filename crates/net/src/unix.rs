@@ -171,7 +171,7 @@ pub struct UnixAcceptor {
     path: PathBuf,
     inode: (u64, u64),
     /// Held until the socket has been removed: fields are dropped after `drop` has run.
-    _lock: File,
+    _lock: Lock,
 }
 
 #[async_trait]
@@ -201,13 +201,23 @@ impl Drop for UnixAcceptor {
     }
 }
 
+/// Unlocks explicitly: a child process holds a copy of the descriptor between fork and exec.
+#[derive(Debug)]
+struct Lock(File);
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 fn halved(stream: UnixStream) -> Stream {
     let (reader, writer) = stream.into_split();
     Stream::from_halves(reader, writer)
 }
 
 /// Takes the lock that says whose the path is.
-fn lock(path: &Path) -> Result<File, UnixError> {
+fn lock(path: &Path) -> Result<Lock, UnixError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".lock");
     // Do not follow a symlink placed by another user of the directory.
@@ -221,7 +231,7 @@ fn lock(path: &Path) -> Result<File, UnixError> {
     let failed = |source| UnixError::Io { path: path.to_owned(), source };
     let file = opened.map_err(failed)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
+        Ok(()) => Ok(Lock(file)),
         Err(rustix::io::Errno::WOULDBLOCK) => Err(UnixError::InUse { path: path.to_owned() }),
         Err(error) => Err(failed(error.into())),
     }
@@ -276,3 +286,14 @@ fn inode_of(path: &Path) -> io::Result<(u64, u64)> {
 
 /// Opens no file through a symbolic link.
 const NO_LINK: i32 = i32::from_ne_bytes(OFlags::NOFOLLOW.bits().to_ne_bytes());
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_inherited_descriptor_does_not_keep_the_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        let _inherited = super::lock(&path).unwrap().0.try_clone().unwrap();
+        assert!(super::lock(&path).is_ok());
+    }
+}
