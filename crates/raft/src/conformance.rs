@@ -323,7 +323,8 @@ fn members(term: Term, index: Index) -> Entry {
 }
 
 fn membership() -> Membership {
-    [1u64, 2, 3].into_iter().collect()
+    // Format 2 keeps the configuration in the values, which are not text.
+    Membership { voters: (1..=3).map(|node| (node.into(), vec![0, 0xff, node as u8].into())).collect() }
 }
 
 fn hard(term: Term) -> HardState {

@@ -117,14 +117,14 @@ impl Engine {
         seed: u64,
         now: Time,
     ) -> Result<Self, StartError> {
-        Identity::check_owner(&recovered, config.node)?;
+        let is_owner = Identity::check_owner(&recovered, config.node)?;
         let is_empty = recovered.latest_membership().is_none();
         let mut engine = Self::unmanaged(config, recovered, boot, seed, now)?;
         if engine.identity.fenced {
             return Err(Misconfiguration::Fenced.into());
         }
         engine.managed = true;
-        if Identity::read(&engine.hard).is_none() {
+        if is_owner && Identity::read(&engine.hard).is_none() {
             // A storage may come back empty under its old ID, so an empty one always becomes a new store.
             if is_empty && engine.config.format_version >= 2 {
                 engine.identity.salt = engine.unique();

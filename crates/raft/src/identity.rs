@@ -47,7 +47,7 @@ pub(crate) struct Identity {
     pub(crate) instance: Option<Instance>,
     /// The store has seen an existing cluster, so it never bootstraps one.
     pub(crate) joining: bool,
-    /// A recovered cluster has replaced `instance`.
+    /// Another cluster has replaced `instance`, or claims this node.
     pub(crate) fenced: bool,
 }
 
@@ -76,8 +76,8 @@ impl Identity {
         StoreId::new(disk.get() ^ u128::from(self.salt))
     }
 
-    /// Refuses state that another node wrote.
-    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<(), Misconfiguration> {
+    /// Refuses state that another node wrote. Returns false if format 1 state leaves the owner in doubt.
+    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<bool, Misconfiguration> {
         let hard = &recovered.hard_state;
         let owners: Vec<NodeId> = match (Self::read(hard), recovered.latest_membership()) {
             (Some(identity), _) => vec![identity.node],
@@ -90,7 +90,7 @@ impl Identity {
             _ => Vec::new(),
         };
         if owners.is_empty() || owners.contains(&node) {
-            return Ok(());
+            return Ok(owners.len() <= 1);
         }
         Err(Misconfiguration::WrongNode { node, owners })
     }

@@ -148,6 +148,7 @@ impl<S: StateMachine> Node<S> {
         config.validate()?;
         fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max())?;
         if !links.supports_envelopes() {
+            tracing::warn!("these links keep the cluster in format 1; see `Links::supports_envelopes`");
             config.format_version = 1;
         }
         let (storage, recovered) = recover(Box::new(storage)).await?;

@@ -134,7 +134,8 @@ fn draw(model: &mut Memory, rng: &mut Rng, sequence: u64) -> Write {
         hard.term += rng.range(1..3);
         hard.vote = rng.chance(500_000).then(|| rng.range(1..4).into());
         if rng.chance(300_000) {
-            hard.stores.insert(rng.range(1..4).into(), u128::from(rng.next_u64()).into());
+            // Format 2 uses the whole range of keys and values.
+            hard.stores.insert(rng.range(1..4).reverse_bits().into(), (!u128::from(rng.next_u64())).into());
         }
         write.hard_state = Some(hard.clone());
     }

@@ -106,6 +106,9 @@ impl Engine {
             let Some(successor) = self.successor() else {
                 return self.answer_admin(id, Err(AdminError::NoSuccessor));
             };
+            if let Some(leader) = self.leader_state() {
+                leader.next_handover = Time::ZERO;
+            }
             self.begin_handover(successor);
             sent = Some(Control::Transfer(successor));
         }

@@ -67,7 +67,7 @@ impl Engine {
         let bootstrapped = self.identity.instance.is_some_and(|ours| !ours.is_upgraded())
             && configuration.predecessors.is_empty();
         if from_leader && bootstrapped && configuration.members.len() == 1 {
-            self.stop(Misconfiguration::ForeignCluster { peer });
+            self.fence(Misconfiguration::ForeignCluster { peer });
         }
     }
 
@@ -123,7 +123,9 @@ impl Engine {
         self.problems.latest(self.now, window).filter(|_| self.leader.is_none())
     }
 
-    pub(super) fn stop(&mut self, reason: Misconfiguration) {
+    /// Stops the node, and keeps a supervisor from restarting it on this state.
+    pub(super) fn fence(&mut self, reason: Misconfiguration) {
+        self.set_identity(Identity { fenced: true, ..self.identity });
         self.stopped = true;
         self.outbox.seal();
         self.outbox.push(EngineOutput::Stop(reason));

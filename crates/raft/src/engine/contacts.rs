@@ -14,6 +14,8 @@ pub(super) struct Contacts {
     peers: BTreeMap<NodeId, Contact>,
     /// Each address with the version of the configuration that it came from.
     addresses: BTreeMap<NodeId, (Index, String)>,
+    /// For peers with two addresses, a count of unanswered hellos that selects between them.
+    attempts: BTreeMap<NodeId, u8>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -49,6 +51,24 @@ impl Contacts {
             return false;
         }
         std::mem::replace(known, (version, address.to_owned())).1 != address
+    }
+
+    /// Counts a hello, and switches between the recorded and the configured address while none is answered.
+    /// Otherwise wrong recorded addresses could leave no majority to correct them.
+    pub(super) fn alternate_address(&mut self, node: NodeId, configured: Option<&String>) -> Option<String> {
+        let configured =
+            configured.filter(|address| !address.is_empty() && *address != self.address(node))?;
+        let attempts = self.attempts.entry(node).or_default();
+        *attempts = (*attempts + 1) % (2 * HELLOS_PER_ADDRESS);
+        match *attempts {
+            0 => Some(self.address(node).to_owned()),
+            HELLOS_PER_ADDRESS => Some(configured.clone()),
+            _ => None,
+        }
+    }
+
+    pub(super) fn address_works(&mut self, node: NodeId) {
+        self.attempts.entry(node).and_modify(|attempts| *attempts -= *attempts % HELLOS_PER_ADDRESS);
     }
 
     /// Lets any configuration override the addresses that came from truncated entries.
@@ -88,6 +108,7 @@ impl Problems {
     }
 }
 
+const HELLOS_PER_ADDRESS: u8 = 10;
 const CONTACTS_MAX: usize = 1024;
 const EMITTED_MAX: usize = 16;
 const REPEAT_AFTER: Duration = Duration::from_secs(30);

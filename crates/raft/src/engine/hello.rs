@@ -6,7 +6,6 @@ use super::{Engine, EngineOutput, Role};
 use crate::entry::Index;
 use crate::envelope::{Control, Header, Hello, LogState};
 use crate::error::Misconfiguration;
-use crate::identity::Identity;
 
 impl Engine {
     pub(super) fn sends_hellos(&self) -> bool {
@@ -34,12 +33,19 @@ impl Engine {
     }
 
     pub(super) fn send_hello(&mut self, to: NodeId, is_reply: bool) {
-        let configuration = self.configuration();
+        if let Some(address) = self.contacts.alternate_address(to, self.config.addresses.get(&to)) {
+            self.outbox.push(EngineOutput::SetAddress { node: to, address });
+        }
+        let (node, configuration) = (self.config.node, self.configuration());
+        // A peer could not take back an address from an entry that is later overwritten.
+        let previous = self.configuration_at(configuration.version.saturating_sub(1).max(self.commit));
+        let records = configuration.members.get(&node).zip(previous.members.get(&node));
+        let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
         let hello = Hello {
             is_reply,
             format: 2,
             version: configuration.version,
-            address: self.contacts.address(self.config.node).to_owned(),
+            address: if is_moving { String::new() } else { self.contacts.address(node).to_owned() },
             receiver_is_member: configuration.members.contains_key(&to),
             bootstrap: self.config.initial_members(),
             awaits: self.hard.vote,
@@ -62,7 +68,9 @@ impl Engine {
         } else if is_newer {
             self.set_address(from, hello.version, &hello.address);
         }
-        if !hello.is_reply {
+        if hello.is_reply {
+            self.contacts.address_works(from);
+        } else {
             self.send_hello(from, true);
         }
         if !related {
@@ -70,8 +78,7 @@ impl Engine {
             // elsewhere, for instance in staging, must not stop the original.
             let replaced = self.identity.instance.is_some_and(|ours| hello.predecessors.contains(&ours));
             if replaced && hello.is_reply && is_member {
-                self.set_identity(Identity { fenced: true, ..self.identity });
-                return self.stop(Misconfiguration::Fenced);
+                return self.fence(Misconfiguration::Fenced);
             }
             return self.foreign_message(from, header, false);
         }

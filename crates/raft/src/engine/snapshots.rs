@@ -143,6 +143,7 @@ impl Engine {
             SnapshotProgress::Refused => {
                 // Asking again at once would not help: its limit has to be raised first.
                 transfer.since = now + patience.saturating_mul(REFUSED_PATIENCE);
+                (transfer.meta, transfer.offset) = (None, 0);
                 peer.answered();
                 self.event(Event::SnapshotRefused { node: from, last });
             }
@@ -208,6 +209,7 @@ impl Engine {
             self.outbox.restart(Some(snapshot), last);
             self.log.restart(last);
             self.configurations.clear();
+            self.contacts.truncate(last.index + 1);
         }
         self.configurations.insert(0, (last.index, configuration));
         self.publish_addresses();

@@ -24,10 +24,10 @@ pub enum Misconfiguration {
         /// The peer.
         peer: NodeId,
     },
-    /// A restore or forced recovery has replaced this storage's cluster.
+    /// Another cluster has taken the place of this storage's cluster, usually by a restore or forced recovery.
     #[error(
-        "a restore or forced recovery has replaced this node's cluster; move its directory away, start it \
-         empty and add it to the new cluster"
+        "another cluster has replaced this node's cluster; move the directory away, start empty and add the \
+         node to that cluster, or use forced recovery if this is the data to keep"
     )]
     Fenced,
     /// A cluster exists and this node was never added, or was removed.

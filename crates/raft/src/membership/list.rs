@@ -100,19 +100,15 @@ pub(crate) struct Replica {
 }
 
 impl Report {
-    pub(crate) fn reachable_store(&self, node: NodeId) -> Option<StoreId> {
-        self.replicas.get(&node).and_then(|replica| replica.lag.map(|_| replica.store))
-    }
-
     /// Whether the node is a voter and is not known to run on another store.
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+    fn is_voter(&self, node: NodeId) -> bool {
         let Some(bound) = self.configuration.voters.get(&node) else { return false };
         let store = self.replicas.get(&node).map(|replica| replica.store).or(*bound);
         store.map_or(self.configuration.is_format_1(), |store| self.configuration.is_full_voter(node, store))
     }
 
     pub(crate) fn is_healthy_voter(&self, node: NodeId) -> bool {
-        self.is_voter(node) && self.reachable_store(node).is_some()
+        self.is_voter(node) && self.replicas.get(&node).is_some_and(|replica| replica.lag.is_some())
     }
 
     pub(crate) fn members(&self, leader: Option<NodeId>) -> Members {

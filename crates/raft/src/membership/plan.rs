@@ -1,5 +1,7 @@
 //! Derives the next configuration from the committed one, so any leader can finish a change.
 
+use quorate_core::{NodeId, StoreId};
+
 use super::{Configuration, Goal, Report};
 
 impl Report {
@@ -11,7 +13,8 @@ impl Report {
         } else {
             let replaced = self.with_replaced_disks().filter(|_| promote_replaced_disks);
             let changes = current.members.values().filter_map(|member| self.with_change(member.pending?));
-            let works = |next: &Configuration| next.has_quorum(|node| self.reachable_store(node));
+            // A joint configuration cannot be cancelled, so its new majority must be keeping up.
+            let works = |next: &Configuration| next.has_quorum(|node| self.caught_up_store(node));
             let mut next = replaced.into_iter().chain(changes).find(works)?;
             // Replacing one store needs joint consensus too: the old disk may be mounted again.
             if next.voters != current.voters {
@@ -25,12 +28,14 @@ impl Report {
         Some(next)
     }
 
+    fn caught_up_store(&self, node: NodeId) -> Option<StoreId> {
+        self.replicas.get(&node).filter(|replica| replica.caught_up).map(|replica| replica.store)
+    }
+
     fn with_replaced_disks(&self) -> Option<Configuration> {
         let mut next = self.configuration.clone();
         for (node, bound) in &mut next.voters {
-            if let Some(replica) = self.replicas.get(node).filter(|replica| replica.caught_up) {
-                *bound = Some(replica.store);
-            }
+            *bound = self.caught_up_store(*node).or(*bound);
         }
         (next.voters != self.configuration.voters).then_some(next)
     }
@@ -42,9 +47,8 @@ impl Report {
             member.pending = None;
             if member.goal != Goal::Voter {
                 next.voters.remove(node);
-            } else if !self.is_voter(*node) {
-                let replica = self.replicas.get(node).filter(|replica| replica.caught_up)?;
-                next.voters.insert(*node, Some(replica.store));
+            } else {
+                next.voters.insert(*node, Some(self.caught_up_store(*node)?));
             }
         }
         Some(next)

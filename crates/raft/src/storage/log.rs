@@ -231,6 +231,10 @@ impl<D: Disk> Log<D> {
                 format!("no snapshot covers the discarded entries up to {before_first}"),
             ));
         }
+        // Before any write, because the disk may be full.
+        for (_, name) in names.iter().rev().skip(1) {
+            wal.remove_sealed(name).map_err(failed)?;
+        }
         if self.outline.term(covered.index) != Some(covered.term) {
             // The snapshot was installed over a log that it does not continue, and a crash came before the
             // log was dropped.
@@ -242,9 +246,6 @@ impl<D: Disk> Log<D> {
             self.drop_discarded(wal)?;
         }
         wal.commit().map_err(failed)?;
-        for (_, name) in names.iter().rev().skip(1) {
-            wal.remove_sealed(name).map_err(failed)?;
-        }
         Ok(self.outline.recovered(wal.store_id(), self.hard.clone(), self.snapshot.clone()))
     }
 

@@ -1,5 +1,6 @@
 use quorate_raft::{
     AdminError, Change, Config, Event, MemberRole, Memory, Misconfiguration, ProposeError, StopReason,
+    Storage, Write,
 };
 
 use super::fleet::{Fleet, command, listed, pass, soon, three};
@@ -78,6 +79,12 @@ async fn a_single_node_stops_when_another_cluster_claims_it() {
     fleet.start([1]).await;
     let reason = soon(fleet[1].stopped()).await;
     assert!(matches!(reason, StopReason::Misconfigured(Misconfiguration::ForeignCluster { .. })));
+    fleet.kill(1);
+    assert!(fleet.try_start(1).await.is_err(), "a supervisor cannot restart it");
+    (2..=3).for_each(|id| fleet.kill(id));
+    quorate_raft::force_recover(fleet.disks[&1].clone(), 1).unwrap();
+    fleet.start([1]).await;
+    fleet.all_hold(1).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,4 +208,21 @@ async fn format_1_is_kept_until_the_last_node_is_upgraded() {
     fleet.start([4]).await;
     assert_eq!(fleet[1].change_members(Change::new().add_voter(4, "")).await.unwrap().voters().count(), 4);
     fleet.all_hold(4).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_start_does_not_lock_the_owner_out_of_a_format_1_directory() {
+    let mut fleet = Fleet::formed(0, format_1).await;
+    (1..=3).for_each(|id| fleet.kill(id));
+    // As release 0.1.0 leaves a follower that has heard only node 1.
+    let mut disk = fleet.wipe(2);
+    let mut hard = disk.recover().unwrap().hard_state;
+    hard.stores = [(1.into(), 1.into())].into();
+    disk.write(&Write { hard_state: Some(hard), ..Write::default() }).unwrap();
+    for (id, starts) in [(1, false), (3, true), (2, true)] {
+        fleet.disks.insert(id, disk);
+        assert_eq!(fleet.try_start(id).await.is_ok(), starts);
+        pass(1).await;
+        disk = fleet.wipe(id);
+    }
 }

@@ -108,8 +108,13 @@ async fn a_changed_address_reaches_the_transport_and_outlasts_a_stale_config() {
     fleet.config = |id| Config::new(id).members([(1, "edited:1"), (2, "b:1"), (3, "c:1")]);
     fleet.start([3]).await;
     fleet.all_hold(1).await;
-    let addresses = fleet.links[&3].addresses.lock().unwrap();
+    let addresses = fleet.links[&3].addresses.lock().unwrap().clone();
     assert_eq!((&*addresses[&1], &*addresses[&2]), ("edited:1", "moved:1"));
+    (1..=2).for_each(|id| fleet.kill(id));
+    for expected in ["b:1", "moved:1"] {
+        tokio::time::sleep(Duration::from_millis(3_900)).await;
+        assert_eq!(fleet.links[&3].addresses.lock().unwrap()[&2], expected, "a silent peer is tried at both");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,4 +155,13 @@ async fn a_failed_transfer_lets_writes_resume() {
     assert_eq!(result, Err(AdminError::TimedOut));
     fleet.write(a).await;
     fleet.all_hold(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_waits_for_a_remaining_voter_that_has_just_died() {
+    let mut fleet = Fleet::formed(0, three).await;
+    let [leader, a, b] = fleet.roles();
+    fleet.kill(a);
+    assert_eq!(fleet[leader].change_members(Change::new().remove(b)).await, Err(AdminError::TimedOut));
+    fleet.write(b).await;
 }
