@@ -5,34 +5,44 @@
 
 #[cfg(feature = "clocks")]
 #[cfg_attr(docsrs, doc(cfg(feature = "clocks")))]
+#[doc(alias("logical clock", "vector clock", "HLC"))]
 pub use quorate_clocks as clocks;
+#[doc(alias("sans-IO"))]
 pub use quorate_core as core;
 #[cfg(feature = "failure-detector")]
 #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
+#[doc(alias("phi accrual", "failure detection"))]
 pub use quorate_failure_detector as failure_detector;
 #[cfg(feature = "net")]
 #[cfg_attr(docsrs, doc(cfg(feature = "net")))]
+#[doc(alias("RPC", "mTLS"))]
 pub use quorate_net as net;
 #[cfg(feature = "raft")]
 #[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
+#[doc(alias("consensus", "leader election"))]
 pub use quorate_raft as raft;
 #[cfg(feature = "replication")]
 #[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
+#[doc(alias("hinted handoff", "read repair", "anti-entropy"))]
 pub use quorate_replication as replication;
 #[cfg(feature = "resilience")]
 #[cfg_attr(docsrs, doc(cfg(feature = "resilience")))]
+#[doc(alias("circuit breaker", "rate limit", "load shedding"))]
 pub use quorate_resilience as resilience;
 #[cfg(feature = "ring")]
 #[cfg_attr(docsrs, doc(cfg(feature = "ring")))]
+#[doc(alias("consistent hashing", "virtual node"))]
 pub use quorate_ring as ring;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
+#[doc(alias("deterministic simulation", "linearizability"))]
 pub use quorate_sim as sim;
 #[cfg(feature = "transport")]
 #[cfg_attr(docsrs, doc(cfg(feature = "transport")))]
 pub use quorate_transport as transport;
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
+#[doc(alias("write-ahead", "write-ahead log"))]
 pub use quorate_wal as wal;
 
 #[cfg(all(doc, feature = "guide"))]
