@@ -20,6 +20,10 @@ fn raft_keeps_its_promises_under_faults() {
 fn raft_survives_its_operator() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     Seeds::from_env(0..300, replay).unwrap().check(|run| operate(run, invariants::register));
+    // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade.
+    for seed in [748, 34_351] {
+        Seeds::exactly(seed..seed + 1, replay).check(|run| operate(run, invariants::register));
+    }
 }
 
 /// Determinism is a promise like any other: the same seed, the same trace, twice here and on every machine.

@@ -24,7 +24,7 @@ impl Engine {
                 (_, 0) => LogState::Unsynced,
                 _ => LogState::Durable,
             },
-            receiver: heard.or_else(|| self.bound_store(to)),
+            receiver: heard.or_else(|| self.format_1_store(to)),
             acknowledged: EntryId::new(self.log.term(matched).unwrap_or(0), matched),
             transfer: false,
         }
@@ -37,6 +37,11 @@ impl Engine {
             return self.hard.stores.get(&node).copied();
         }
         configuration.voters.get(&node).copied().flatten()
+    }
+
+    fn format_1_store(&self, node: NodeId) -> Option<StoreId> {
+        let recorded = self.configuration().format_1_stores.get(&node).copied().flatten();
+        recorded.or_else(|| self.hard.stores.get(&node).copied())
     }
 
     /// Whether the sender's log has the same origin as this node's. An empty log fits any.
@@ -52,7 +57,7 @@ impl Engine {
             return self.configuration().members.contains_key(&from);
         }
         // During an upgrade from format 1 the nodes agree on no instance yet, but know each other's stores.
-        self.bound_store(from) == Some(store) || header.receiver == Some(self.store())
+        self.format_1_store(from) == Some(store) || header.receiver == Some(self.store())
     }
 
     pub(super) fn foreign_message(&mut self, peer: NodeId, header: &Header, from_leader: bool) {

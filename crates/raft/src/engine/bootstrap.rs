@@ -88,7 +88,13 @@ impl Engine {
         let mut hash = Fingerprint::default();
         stores.hash(&mut hash);
         let instance = self.identity.instance.unwrap_or(Instance::upgraded(hash.finish()));
-        self.append_first_configuration(self.configuration().clone(), instance, &stores);
+        let peers = leader.peers.iter().map(|(node, peer)| (*node, peer.store));
+        let format_1_stores = peers.chain([(self.config.node, Some(self.store()))]).collect();
+        self.append_first_configuration(
+            Configuration { format_1_stores, ..self.configuration().clone() },
+            instance,
+            &stores,
+        );
     }
 
     fn append_first_configuration(

@@ -17,6 +17,8 @@ pub(crate) struct Configuration {
     pub(crate) voters: Voters,
     /// The previous voters during joint consensus, otherwise empty.
     pub(crate) outgoing: Voters,
+    /// The members' stores at the upgrade from format 1, to recognize one that missed it.
+    pub(crate) format_1_stores: Voters,
     /// Tokens of the latest accepted changes, oldest first. A caller finds its own here.
     pub(crate) changes: Vec<u64>,
     /// The instances that a restore or forced recovery replaced.

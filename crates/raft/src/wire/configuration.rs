@@ -37,7 +37,8 @@ impl Configuration {
     /// An upper bound on the stored size of every step from here, joint configurations included.
     pub(crate) fn stored_bytes_max(&self) -> usize {
         let member = |member: &MemberRecord| 96 + member.address.len() + 2 * member.metadata.len();
-        64 + 8 * (self.changes.len() + self.predecessors.len())
+        64 + 25 * self.format_1_stores.len()
+            + 8 * (self.changes.len() + self.predecessors.len())
             + self.members.values().map(member).sum::<usize>()
     }
 
@@ -53,7 +54,7 @@ impl Configuration {
             out.put_u8(member.goal as u8);
             put_optional(out, member.pending);
         });
-        for voters in [&self.voters, &self.outgoing] {
+        for voters in [&self.voters, &self.outgoing, &self.format_1_stores] {
             put_list(out, voters, |out, (node, store)| {
                 out.put_u64_le(node.get());
                 put_store(out, *store);
@@ -77,6 +78,7 @@ impl Configuration {
             members: reader.list(|reader| Ok((reader.node()?, reader.member()?)))?,
             voters: voters(reader)?,
             outgoing: voters(reader)?,
+            format_1_stores: voters(reader)?,
             changes: reader.list(Reader::u64)?,
             predecessors: reader.instances()?,
         };
