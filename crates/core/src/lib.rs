@@ -40,6 +40,8 @@ pub use outcome::Outcome;
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 pub use placement::Placement;
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("sans-IO"))]
 pub use protocol::Core;
 pub use rng::Rng;
 pub use time::Time;

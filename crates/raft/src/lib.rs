@@ -66,9 +66,14 @@ pub use links::{
 };
 pub use membership::{Change, Member, MemberRole, Members};
 pub use message::{Message, Payload, SnapshotProgress};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub use node::{Draws, Node};
+pub use node::Draws;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+#[doc(alias("consensus"))]
+pub use node::Node;
 pub use quorate_core::{BootId, Core, NodeId, Outcome, StoreId, Time};
 pub use raft::Raft;
 #[cfg(feature = "driver")]

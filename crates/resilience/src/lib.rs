@@ -94,7 +94,10 @@ pub use adaptive::{
     MinRtt, MinRttConfig, Vegas, VegasConfig,
 };
 pub use admission::{Admission, AdmissionConfig, AdmissionRule};
-pub use breaker::{Breaker, BreakerConfig, BreakerEvent, BreakerPermit, BreakerState, Counts, Window};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("circuit breaker", "CircuitBreaker"))]
+pub use breaker::Breaker;
+pub use breaker::{BreakerConfig, BreakerEvent, BreakerPermit, BreakerState, Counts, Window};
 pub use budget::{
     Budget, BudgetConfig, Charge, CubicLimiter, CubicRate, Paid, RetryBudget, ThrottleBudget, TokenBudget,
     TokenConfig,
@@ -116,8 +119,10 @@ pub use health::{
     SharedHealth,
 };
 pub use hedge::{HedgeConfig, HedgePolicy};
+#[doc(alias("rate limit"))]
+pub use limit::RateLimiter;
 pub use limit::{
-    IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota, RateLimiter, Reservation, SlidingCounter, SlidingLog,
+    IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota, Reservation, SlidingCounter, SlidingLog,
 };
 #[cfg(feature = "metrics")]
 pub use metrics::MetricsObserver;
@@ -135,7 +140,9 @@ pub use recorder::{Event, EventKind, Observer, Recorder};
 pub use retry::{
     Attempts, Failure, Hint, NoRetry, Pauses, RetryConfig, RetryPolicy, SmoothBackoff, spread_pause,
 };
-pub use shed::{Popped, ShedLine, ShedQueue, ShedQueueConfig};
+#[doc(alias("load shedding"))]
+pub use shed::ShedLine;
+pub use shed::{Popped, ShedQueue, ShedQueueConfig};
 pub use throttle::{Admit, Released, SharedThrottle, Throttle};
 pub use timeout::{AdaptiveTimeout, TimeoutConfig};
 #[cfg(feature = "tower")]

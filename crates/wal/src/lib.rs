@@ -55,6 +55,8 @@ pub use config::Config;
 pub use directory::Directory;
 pub use disk::{Disk, File, Open};
 pub use error::Error;
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("write-ahead", "write-ahead log"))]
 pub use log::Log;
 pub use quorate_core::{Outcome, StoreId};
 pub use sealed::Sealed;
