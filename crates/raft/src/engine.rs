@@ -267,10 +267,10 @@ impl Engine {
             && (!configuration.is_format_1() || self.hard.standing == Standing::Voter)
     }
 
-    /// The other members or, while the log is empty, the nodes that the config names.
+    /// The other members or, before the cluster has started, the nodes that the config names.
     fn peers(&self) -> Vec<NodeId> {
         let mut peers: Vec<_> = self.configuration().members.keys().copied().collect();
-        if peers.is_empty() {
+        if peers.is_empty() || (self.is_newly_recovered() && matches!(self.role, Role::Follower)) {
             peers = self.config.initial_members();
             peers.extend(self.config.addresses.keys());
             peers.sort_unstable();

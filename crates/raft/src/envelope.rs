@@ -106,5 +106,6 @@ pub(crate) struct Hello {
     /// The sender voted for this node, which may have formed a cluster since.
     pub(crate) awaits: Option<NodeId>,
     pub(crate) joining: bool,
+    pub(crate) has_leader: bool,
     pub(crate) predecessors: Vec<Instance>,
 }

@@ -194,7 +194,7 @@ pub enum StorageError {
     /// The stored data is corrupt or inconsistent. Nothing was changed. Start the node with an empty
     /// directory, not with an old copy; see `docs/operations.md`.
     #[doc(alias = "corruption")]
-    #[error("Raft storage is damaged: {0}")]
+    #[error("Raft storage is damaged (while a majority works, start this node on an empty directory): {0}")]
     Damaged(String),
     /// This or an earlier operation failed. Unsynced writes may or may not survive. Fix the cause and restart
     /// the node.

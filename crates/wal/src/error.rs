@@ -5,7 +5,7 @@ use quorate_core::{Outcome, StoreId};
 use crate::StreamId;
 use crate::format::VERSION;
 
-const RESTORE: &str = "nothing was changed; restore the directory from a backup or rebuild it from a replica";
+const RESTORE: &str = "nothing was changed; rebuild from a replica or, if none is left, from a backup";
 
 /// An error from a log or its sealed files. [`outcome`](Error::outcome) says whether the call took effect.
 #[derive(Debug, thiserror::Error)]

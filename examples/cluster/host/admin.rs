@@ -108,6 +108,9 @@ pub(crate) async fn answer(node: &Node<Store>, words: &[Bytes]) -> Token {
             change = learner.into_iter().fold(change, |change, (id, at)| change.add_learner(id, at));
             change = address.into_iter().fold(change, |change, (id, at)| change.set_address(id, at));
             change = if_version.into_iter().fold(change, Change::if_version);
+            if change == Change::new() {
+                return failed("ERR", &"nothing to change; see `admin change --help`");
+            }
             node.change_members(change).await.map(|members| members.to_string())
         }
     };

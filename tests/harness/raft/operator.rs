@@ -85,7 +85,7 @@ pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Resu
         while next < until {
             cluster.world.run_until(next)?;
             operator.act(cluster)?;
-            next = next + operator.rng.duration(Duration::ZERO..pause);
+            next += operator.rng.duration(Duration::ZERO..pause);
         }
         Ok(())
     })?;

@@ -4,7 +4,7 @@ use quorate_core::{NodeId, StoreId};
 
 use super::{Engine, EngineOutput, Event, Role};
 use crate::entry::{EntryId, Index};
-use crate::envelope::{Header, LogState};
+use crate::envelope::{Header, Hello, LogState};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
 use crate::storage::Standing;
@@ -60,10 +60,39 @@ impl Engine {
         self.format_1_store(from) == Some(store) || header.receiver == Some(self.store())
     }
 
+    /// Whether a restore or forced recovery made this cluster, and it has never had a leader.
+    pub(super) fn is_newly_recovered(&self) -> bool {
+        let current = self.configuration();
+        !current.predecessors.is_empty()
+            && current.changes.is_empty()
+            && current.version == self.log.last()
+            && current.has_vote(self.config.node, self.store())
+    }
+
+    /// Decides which of two clusters stops. A recovery wins, unless it turns out to be a mistake in time.
+    pub(super) fn foreign_hello(&mut self, peer: NodeId, header: &Header, hello: &Hello) {
+        let current = self.configuration();
+        let is_predecessor = header.instance.is_none_or(|theirs| current.predecessors.contains(&theirs));
+        if self.is_newly_recovered() && (hello.has_leader || !is_predecessor) {
+            return self.fence(Misconfiguration::RecoveryConflict { peer });
+        }
+        // Only a voter's reply shows that the recovered node has taken its place. A copy that was restored
+        // elsewhere, or added as a new member, must not stop the original.
+        let replaced = self.identity.instance.is_some_and(|ours| hello.predecessors.contains(&ours));
+        let took_over = hello.is_reply && current.voters.contains_key(&peer);
+        if replaced && took_over && (hello.has_leader || self.leader.is_none()) {
+            return self.fence(Misconfiguration::Fenced);
+        }
+        self.foreign_message(peer, header, false);
+    }
+
     pub(super) fn foreign_message(&mut self, peer: NodeId, header: &Header, from_leader: bool) {
         // The winner of a bootstrap election may have crashed before its first entry was durable.
         if header.log != LogState::Durable {
             return;
+        }
+        if from_leader && self.is_newly_recovered() {
+            return self.fence(Misconfiguration::RecoveryConflict { peer });
         }
         self.report_problem(Misconfiguration::ForeignCluster { peer });
         // A single initial member whose disk was lost bootstraps again if it hears nothing in time. An
@@ -129,7 +158,7 @@ impl Engine {
     }
 
     /// Stops the node, and keeps a supervisor from restarting it on this state.
-    pub(super) fn fence(&mut self, reason: Misconfiguration) {
+    fn fence(&mut self, reason: Misconfiguration) {
         self.set_identity(Identity { fenced: true, ..self.identity });
         self.stopped = true;
         self.outbox.seal();

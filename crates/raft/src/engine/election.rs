@@ -150,6 +150,10 @@ impl Engine {
     fn run(&mut self) {
         self.reset_election_deadline();
         self.set_leader(None);
+        let is_listening = self.now.since(self.started) < self.config.bootstrap_wait;
+        if is_listening && self.is_newly_recovered() && !self.peers().is_empty() {
+            return;
+        }
         if self.may_bootstrap() {
             let Some(electorate) = self.bootstrap_electorate() else { return };
             self.electorate = electorate;

@@ -50,6 +50,7 @@ impl Engine {
             bootstrap: self.config.initial_members(),
             awaits: self.hard.vote,
             joining: self.identity.joining,
+            has_leader: self.leader.is_some(),
             predecessors: configuration.predecessors.clone(),
         };
         self.send_control(to, Control::Hello(hello));
@@ -74,13 +75,7 @@ impl Engine {
             self.send_hello(from, true);
         }
         if !related {
-            // Only a reply proves that the recovered node has taken the member's place. A copy restored
-            // elsewhere, for instance in staging, must not stop the original.
-            let replaced = self.identity.instance.is_some_and(|ours| hello.predecessors.contains(&ours));
-            if replaced && hello.is_reply && is_member {
-                return self.fence(Misconfiguration::Fenced);
-            }
-            return self.foreign_message(from, header, false);
+            return self.foreign_hello(from, header, &hello);
         }
         self.note_existing_cluster(header);
         let is_informed = header.log != LogState::Empty && hello.version >= self.configuration().version;
@@ -88,6 +83,22 @@ impl Engine {
             self.report_problem(Misconfiguration::NotMember { node: self.config.node });
         }
         self.contacts.heard(from, store, false).hello = Some((self.now, hello));
+        self.check_for_lost_majority();
+    }
+
+    fn check_for_lost_majority(&mut self) {
+        let current = self.configuration();
+        if self.leader.is_some() || current.is_format_1() {
+            return;
+        }
+        let is_wiped = |node: &NodeId| {
+            self.recent_hello(*node).is_some_and(|hello| hello.version == 0)
+                && self.contacts.get(*node).is_some_and(|contact| !current.has_vote(*node, contact.store))
+        };
+        let wiped: Vec<_> = current.voters.keys().copied().filter(is_wiped).collect();
+        if 2 * wiped.len() >= current.voters.len() {
+            self.report_problem(Misconfiguration::MajorityLost { wiped });
+        }
     }
 
     pub(super) fn recent_hello(&self, node: NodeId) -> Option<&Hello> {

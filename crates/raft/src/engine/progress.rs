@@ -25,6 +25,8 @@ pub(super) struct Progress {
     pub(super) round: u64,
     /// When the peer was last heard from.
     pub(super) heard: Option<Time>,
+    /// When its present store was first heard from.
+    pub(super) first_heard: Option<Time>,
     /// Entries are being read from storage for it.
     pub(super) loading: bool,
     /// The store it speaks from, and whether its word counts.
@@ -75,6 +77,7 @@ impl Progress {
             commit_told: 0,
             round: 0,
             heard: None,
+            first_heard: None,
             loading: false,
             store: None,
             counts: false,

@@ -120,7 +120,9 @@ impl Engine {
                 self.append_waiting();
             }
         } else if let Some(leader) = self.leader {
-            self.forward_waiting(leader);
+            if self.log.last() == 0 || self.configuration().members.contains_key(&self.config.node) {
+                self.forward_waiting(leader);
+            }
             if self.proposals.forwarded.is_empty() && std::mem::take(&mut self.proposals.draining) {
                 self.send_control(leader, Control::Drained);
             }

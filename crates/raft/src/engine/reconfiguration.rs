@@ -51,10 +51,18 @@ impl Engine {
                 self.begin_handover(successor);
             }
         } else if self.has_membership_work() {
-            if let Some(next) = self.report().next_configuration(self.config.promote_replaced_disks) {
+            if let Some(next) = self.report().next_configuration(self.may_promote_disks()) {
                 self.append_configuration(next);
             }
         }
+    }
+
+    /// The other voters must have answered since the new disk appeared. A promotion that they cannot commit
+    /// would also take the vote from the old disk, which may only be unmounted.
+    fn may_promote_disks(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let appeared = leader.peers.values().filter_map(|peer| peer.first_heard).max();
+        self.config.promote_replaced_disks && self.quorum_value(1, |peer| (peer.heard > appeared).into()) == 1
     }
 
     /// A test without allocations, since it runs at each flush.
@@ -108,10 +116,16 @@ impl Engine {
 
     /// The committed configuration and, on a leader, the state of each replica.
     pub(super) fn report(&self) -> Report {
+        let mut configuration = self.configuration_at(self.commit).clone();
+        // A restored node has no recorded address.
+        for (node, member) in configuration.members.iter_mut().filter(|(_, member)| member.address.is_empty())
+        {
+            self.contacts.address(*node).clone_into(&mut member.address);
+        }
         let own = Replica { store: self.store(), lag: None, caught_up: true };
         let mut replicas = BTreeMap::from([(self.config.node, own)]);
         let Role::Leader(leader) = &self.role else {
-            return Report { configuration: self.configuration_at(self.commit).clone(), replicas };
+            return Report { configuration, replicas };
         };
         replicas.insert(self.config.node, Replica { lag: Some(0), ..own });
         for (node, peer) in leader.peers.iter().filter(|(_, peer)| peer.counts) {
@@ -119,7 +133,7 @@ impl Engine {
             let caught_up = self.is_caught_up(peer);
             replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up })));
         }
-        Report { configuration: self.configuration_at(self.commit).clone(), replicas }
+        Report { configuration, replicas }
     }
 
     pub(super) fn check_fault_tolerance(&mut self) {

@@ -94,6 +94,7 @@ impl Engine {
         peer.store = Some(store);
         peer.counts = counts;
         peer.heard = Some(now);
+        peer.first_heard.get_or_insert(now);
         if let Some(known) = is_news.then(|| self.bound_store(from)).flatten().filter(|known| *known != store)
         {
             self.event(Event::StoreChanged { node: from, known, now: store });

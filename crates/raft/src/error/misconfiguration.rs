@@ -26,10 +26,30 @@ pub enum Misconfiguration {
     },
     /// Another cluster has taken the place of this storage's cluster, usually by a restore or forced recovery.
     #[error(
-        "another cluster has replaced this node's cluster; move the directory away, start empty and add the \
-         node to that cluster, or use forced recovery if this is the data to keep"
+        "another cluster has replaced this node's cluster; if that is a mistake, stop the other one and use \
+         forced recovery here; otherwise move this directory away, start empty and add the node"
     )]
     Fenced,
+    /// A newly restored or recovered node found a working cluster or a second recovery, and stopped.
+    #[error(
+        "this node was restored or recovered, but node {peer} runs a working or separately recovered cluster; \
+         start this node empty to join that one, or stop all nodes and repeat the recovery on one only"
+    )]
+    #[non_exhaustive]
+    RecoveryConflict {
+        /// The peer.
+        peer: NodeId,
+    },
+    /// So many voters have lost their storage that no leader can be elected.
+    #[error(
+        "no majority is left because these voters have empty storage: {}; mount their volumes, or use forced \
+         recovery", list(.wiped, ", ")
+    )]
+    #[non_exhaustive]
+    MajorityLost {
+        /// The voters that run on empty storage.
+        wiped: Vec<NodeId>,
+    },
     /// A cluster exists and this node was never added, or was removed.
     #[error(
         "node {node} is not a member of the existing cluster; add it with a membership change on a member \

@@ -76,7 +76,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(hello.receiver_is_member.into());
             put_list(out, &hello.bootstrap, |out, node| out.put_u64_le(node.get()));
             put_optional(out, hello.awaits.map(NodeId::get));
-            out.put_u8(hello.joining.into());
+            out.put_slice(&[hello.joining.into(), hello.has_leader.into()]);
             put_instances(out, &hello.predecessors);
         }
         Control::Query { boot, sequence } => {
@@ -121,6 +121,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             bootstrap: reader.list(Reader::node)?,
             awaits: reader.optional_u64("vote")?.map(NodeId::new),
             joining: reader.flag("joining flag")?,
+            has_leader: reader.flag("leader flag")?,
             predecessors: reader.instances()?,
         }),
         2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },

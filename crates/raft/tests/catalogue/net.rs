@@ -103,7 +103,7 @@ impl Net {
         let end = self.now + Duration::from_secs(4);
         while !done(self) && self.now < end {
             let Some((from, to, envelope)) = self.queue.pop_front() else {
-                self.now = self.now + Duration::from_millis(5);
+                self.now += Duration::from_millis(5);
                 (1..=5).for_each(|id| self.input(id, Input::Deadline.into()));
                 continue;
             };

@@ -115,6 +115,7 @@ async fn two_unmounted_volumes_lose_nothing() {
     fleet.start([3]).await;
     pass(10).await;
     assert!(fleet.has_no_leader());
+    assert!(matches!(problem(&fleet, 3).await, Misconfiguration::MajorityLost { .. }));
     (1..=2).for_each(|id| fleet.kill(id));
     fleet.disks.extend(volumes);
     fleet.start([1, 2]).await;
@@ -225,4 +226,18 @@ async fn a_wrong_start_does_not_lock_the_owner_out_of_a_format_1_directory() {
         pass(1).await;
         disk = fleet.wipe(id);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unmounted_volume_keeps_its_vote_when_another_voter_has_just_died() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    let [_, a, b] = fleet.roles();
+    fleet.kill(a);
+    let volume = fleet.wipe(b);
+    fleet.start([b]).await;
+    pass(4).await;
+    fleet.wipe(b);
+    fleet.disks.insert(b, volume);
+    fleet.start([b]).await;
+    fleet.all_hold(1).await;
 }

@@ -63,6 +63,7 @@ async fn a_restored_copy_cannot_disturb_the_original() {
     fleet.start([9]).await;
     fleet[9].change_members(Change::new().add_learner(1, "").add_learner(2, "")).await.unwrap();
     fleet.write(9).await;
+    fleet[1].change_members(Change::new().add_learner(9, "")).await.unwrap();
     pass(5).await;
     fleet.kill(9);
     fleet.all_hold(1).await;
@@ -76,6 +77,55 @@ async fn any_flipped_bit_or_truncation_of_a_backup_is_detected() {
         flipped[bit / 8] ^= 1 << (bit % 8);
         assert!(Backup::from_bytes(flipped).is_err() && Backup::from_bytes(bytes.slice(..bit / 8)).is_err());
     }
+}
+
+async fn restore_in_conflict(fleet: &mut Fleet, backup: &Backup, id: u64) {
+    fleet.disks.insert(id, Memory::new(99));
+    backup.restore(fleet.disks[&id].clone(), id).expect("the disk is empty");
+    let reason = match fleet.try_start(id).await {
+        Err(StartError::Misconfigured(problem)) => StopReason::Misconfigured(problem),
+        _ => soon(fleet[id].stopped()).await,
+    };
+    assert!(matches!(reason, StopReason::Misconfigured(Misconfiguration::RecoveryConflict { .. })));
+    fleet.wipe(id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_restored_beside_a_working_cluster_stops_itself() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    let [leader, a, b] = fleet.roles();
+    let backup = fleet[a].backup().await.unwrap();
+    fleet.write(a).await;
+    fleet.kill(a);
+    for id in [a, 4] {
+        restore_in_conflict(&mut fleet, &backup, id).await;
+        fleet.all_hold(2).await;
+    }
+    // A restore on each node leaves one cluster.
+    [leader, b].into_iter().for_each(|id| drop(fleet.wipe(id)));
+    backup.restore(fleet.disks.entry(1).or_insert(Memory::new(99)).clone(), 1).unwrap();
+    fleet.start([1]).await;
+    assert_eq!(fleet[1].members().await.unwrap().nodes[0].address, "a:1");
+    restore_in_conflict(&mut fleet, &backup, 2).await;
+    fleet.all_hold(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partitioned_old_majority_is_fenced_when_it_returns() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    fleet.kill(1);
+    fleet.network.isolate(1.into());
+    force_recover(fleet.disks[&1].clone(), 1).unwrap();
+    fleet.start([1]).await;
+    fleet.write(1).await;
+    fleet.network.mend_all();
+    for id in [2, 3] {
+        assert!(matches!(
+            soon(fleet[id].stopped()).await,
+            StopReason::Misconfigured(Misconfiguration::Fenced)
+        ));
+    }
+    fleet.write(1).await;
 }
 
 proptest! {
