@@ -1,4 +1,4 @@
-//! The program.
+//! The entry point of the `cluster` example.
 
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
@@ -20,8 +20,8 @@ use crate::tour::{self, Copies, Findings, Report, TourError};
 
 /// Runs the program with the process's arguments.
 ///
-/// The exit code is 0 if everything went as it should, 1 if it didn't (something acknowledged was lost, a
-/// node can't run), 2 for wrong arguments, 130 if a tour was interrupted or the end itself was.
+/// The exit code is 0 on success, 1 on failure (a lost write, or a node that cannot run), 2 for invalid
+/// arguments, and 130 if a tour or the shutdown was interrupted.
 pub fn main() -> ExitCode {
     let about = Cli::command().get_about().cloned().unwrap_or_default();
     let matches = host::Command::augment_subcommands(Cli::command()).about(about).get_matches();
@@ -76,9 +76,9 @@ fn run_cluster(options: Options) -> ExitCode {
 
 /// How a cluster came to its end.
 enum End {
-    /// Somebody asked it to stop, which is how a cluster ends.
+    /// A signal requested a normal shutdown.
     Asked,
-    /// Somebody asked it to stop before its work was done, or asked twice.
+    /// A signal interrupted unfinished work or the shutdown.
     Interrupted,
     Reported(Report),
     Soaked(Findings),
@@ -233,11 +233,11 @@ enum AppError {
     Cluster(#[from] ClusterError),
     #[error(transparent)]
     Tour(#[from] TourError),
-    #[error("{0} nodes can't lose one: a tour, cycles and a soak need three")]
+    #[error("--tour, --cycles and --soak need at least 3 nodes to survive a failure; the cluster has {0}")]
     TooFew(u64),
-    #[error("a soak needs --store quorum")]
+    #[error("--soak requires --store quorum")]
     NoQuorums,
-    #[error("no random bytes: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Random(String),
 }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 
-/// A replicated key-value store of several processes on this machine, which any Redis client can talk to.
+/// Runs a replicated key-value store for Redis clients as several local processes.
 #[derive(Debug, Parser)]
 #[command(name = "cluster", args_conflicts_with_subcommands = true)]
 pub struct Cli {
-    /// What the program is started with by itself.
+    /// The subcommand that the supervisor uses to start a node.
     #[command(subcommand)]
     pub internal: Option<Internal>,
-    /// What people start it with.
+    /// User-facing options.
     #[command(flatten)]
     pub options: Options,
 }
@@ -26,7 +26,7 @@ impl Cli {
     ///
     /// # Errors
     ///
-    /// What is wrong with it, or the help that was asked for.
+    /// Returns a usage error or the requested help text.
     pub fn read<T: Into<OsString> + Clone>(args: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
         let cli = Self::try_parse_from(args)?;
         let Options { cycles, restart_after, .. } = &cli.options;
@@ -39,52 +39,51 @@ impl Cli {
     }
 }
 
-/// The program as its own child.
+/// Subcommands for child processes.
 #[derive(Debug, Subcommand)]
 pub enum Internal {
-    /// One node. It takes orders on its standard input and ends with it.
+    /// Runs one node, which reads control commands from standard input and exits when it closes.
     #[command(hide = true)]
     Node(NodeOptions),
 }
 
-/// How the cluster is run.
+/// Options for a local cluster.
 #[derive(Clone, Debug, Args)]
 pub struct Options {
-    /// How many nodes, 1 to 9 [default: 3, or as many as the data directory has]
+    /// Number of nodes, 1 to 9 [default: 3, or the value saved in --dir]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=9))]
     pub nodes: Option<u64>,
-    /// What keeps the data: one log that all agree on, or quorums without a leader [default: raft, or what the
-    /// data directory has]
+    /// Replication protocol [default: raft, or the value saved in --dir]
     #[arg(long)]
     pub store: Option<StoreKind>,
-    /// With --store quorum, how many replicas must have answered; the data directory remembers it until another is given
-    /// [default: quorum, or what the data directory has]
+    /// Consistency level for --store quorum, saved until you pass another [default: quorum, or the value
+    /// saved in --dir]
     #[arg(long)]
     pub level: Option<LevelName>,
-    /// With --store quorum, how many nodes have a copy of each key [default: 3, or all if they are fewer]
+    /// Replication factor for --store quorum [default: 3, at most the node count]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub replicas: Option<u8>,
-    /// Where the data is kept [default: a temporary directory that is removed at the end]
+    /// Data directory [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// When a node that died is started again: a time as 2s or 500ms, or never [default: 2s]
+    /// Delay before a dead node restarts, such as 2s or 500ms, or never [default: 2s]
     #[arg(long, value_name = "TIME")]
     pub restart_after: Option<RestartAfter>,
-    /// Show what the cluster is for: load it, kill the leader, look whether anything was lost
+    /// Demonstrate failover: load data, kill the leader and check for lost writes
     #[arg(long, conflicts_with = "cycles")]
     pub tour: bool,
-    /// What the tour and the cycles load: the lines of this file [default: the packages of Cargo.lock]
+    /// Input file for --tour and --cycles, one value per line [default: the packages in Cargo.lock]
     #[arg(long)]
     pub load: Option<PathBuf>,
-    /// Kill or halt random nodes this many times under load, then look whether anything was lost
+    /// Kill or pause random nodes this many times under load, then check for lost writes
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub cycles: Option<u32>,
-    /// With --store quorum: kill and halt random nodes under load for this time, 30m at most, then check the history of
-    /// the clients and compare the replicas
+    /// With --store quorum: kill and pause random nodes under load for this long (at most 30m), then check
+    /// linearizability and replica convergence
     #[arg(long, value_name = "TIME", value_parser = soak_time)]
     #[arg(conflicts_with_all = ["tour", "cycles", "load", "restart_after"])]
     pub soak: Option<Duration>,
-    /// What chance does in the cycles and the soak [default: drawn]
+    /// Seed for --cycles and --soak [default: random]
     #[arg(long)]
     pub seed: Option<u64>,
     /// A tour of a few seconds, for tests
@@ -92,13 +91,13 @@ pub struct Options {
     pub short: bool,
 }
 
-/// How one node is run.
+/// Options for one node.
 #[derive(Clone, Debug, Args)]
 pub struct NodeOptions {
-    /// The node's number.
+    /// The node ID.
     #[arg(long)]
     pub id: u64,
-    /// The cluster's name, in hexadecimal.
+    /// The cluster ID, in hexadecimal.
     #[arg(long)]
     pub cluster: String,
     /// The node's own directory.
@@ -110,43 +109,43 @@ pub struct NodeOptions {
     /// How many nodes the cluster has; they are numbered from 1.
     #[arg(long)]
     pub nodes: u64,
-    /// The cluster is being founded.
+    /// Bootstraps a new cluster.
     #[arg(long)]
     pub found: bool,
-    /// What keeps the data.
+    /// The replication protocol.
     #[arg(long)]
     pub store: StoreKind,
-    /// How many replicas must have answered.
+    /// The consistency level.
     #[arg(long, default_value = "quorum")]
     pub level: LevelName,
-    /// How many nodes have a copy of each key.
+    /// The replication factor.
     #[arg(long, default_value_t = 3)]
     pub replicas: u8,
-    /// After how many milliseconds a request that can't be done is refused.
+    /// The request timeout, in milliseconds.
     #[arg(long, default_value_t = 5000)]
     pub refuse_after: u64,
-    /// The node can be cut off from others.
+    /// Enables partition injection.
     #[arg(long)]
     pub faulty: bool,
 }
 
-/// What keeps the data.
+/// The replication protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum StoreKind {
-    /// One log, and a leader that orders it: quorate-raft.
+    /// Raft consensus (quorate-raft).
     Raft,
-    /// Overlapping quorums, and no leader: quorate-replication.
+    /// Leaderless quorum replication (quorate-replication).
     Quorum,
 }
 
-/// How many replicas must have answered.
+/// The consistency level: how many replicas must respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LevelName {
-    /// Any one.
+    /// One replica.
     One,
-    /// More than half.
+    /// A majority of replicas.
     Quorum,
-    /// All.
+    /// All replicas.
     All,
 }
 
@@ -171,12 +170,12 @@ impl Display for LevelName {
     }
 }
 
-/// When a node that died is started again.
+/// The restart policy for dead nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartAfter {
     /// After this time.
     After(Duration),
-    /// Not by itself.
+    /// No automatic restart.
     Never,
 }
 
@@ -190,16 +189,16 @@ impl FromStr for RestartAfter {
 
 fn soak_time(text: &str) -> Result<Duration, String> {
     let time = time(text)?;
-    if time <= SOAK_MAX { Ok(time) } else { Err("30m is the longest: the history is kept in memory".into()) }
+    if time <= SOAK_MAX { Ok(time) } else { Err("the maximum is 30m, as the history is in memory".into()) }
 }
 
 fn time(text: &str) -> Result<Duration, String> {
     let units = [("ms", 1), ("s", 1000), ("m", 60_000)];
     let split = units.iter().find_map(|(unit, millis)| Some((text.strip_suffix(unit)?, millis)));
-    let (number, millis) = split.ok_or("give a time with its unit, as 500ms, 2s or 1m")?;
+    let (number, millis) = split.ok_or("expected a duration with a unit, such as 500ms, 2s or 1m")?;
     let number: u64 = number.trim().parse().map_err(|_| format!("{number:?} is not a whole number"))?;
     let millis = number.checked_mul(*millis).filter(|millis| *millis <= DAY_MILLIS);
-    Ok(Duration::from_millis(millis.ok_or("a day is the longest time")?))
+    Ok(Duration::from_millis(millis.ok_or("the maximum is one day (1440m)")?))
 }
 
 const SOAK_MAX: Duration = Duration::from_secs(30 * 60);

@@ -1,4 +1,4 @@
-//! What the program says.
+//! Console output and progress bars.
 
 use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _, stderr, stdout};
@@ -15,12 +15,12 @@ pub struct Console {
 }
 
 impl Console {
-    /// One that says nothing.
+    /// Creates a console that prints nothing.
     pub fn silent() -> Self {
         Self { silent: true, ..Self::default() }
     }
 
-    /// Says a line. Nobody may be reading any more, so a failure is no failure of the program.
+    /// Prints a line. Ignores write errors, because the reader may have closed the pipe.
     pub fn line(&self, line: impl Display) {
         if self.silent {
             return;
@@ -56,7 +56,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// How far it is, from 0 to 1, and what to say of it.
+    /// Sets the completed fraction (0 to 1) and the status message.
     pub fn set(&mut self, share: f64, message: impl Display) {
         let step = (share.clamp(0.0, 1.0) * STEPS as f64) as u64;
         if let Some(bar) = &*self.console.bar.lock().unwrap_or_else(PoisonError::into_inner) {

@@ -1,50 +1,50 @@
-//! What a node and its parent tell each other, a line each, over the node's standard streams.
+//! The line protocol between a node and the supervisor, over the node's standard streams.
 
 use std::net::SocketAddr;
 
-/// What a node tells its parent.
+/// A message from a node to the supervisor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// It serves.
+    /// The node is serving.
     Ready {
         /// Where other nodes reach it.
         peer: SocketAddr,
         /// Where Redis clients do.
         redis: SocketAddr,
     },
-    /// It knows another leader, or has taken on another role.
+    /// The node's role or known leader changed.
     Leader {
         /// The newest term it knows.
         term: u64,
         /// Who leads, if anyone.
         leader: Option<u64>,
     },
-    /// It has the cluster's founding on its disk.
+    /// The initial membership is on disk.
     Founded,
     /// It has caught up, and counts towards quorums.
     Full,
 }
 
-/// What a parent tells its node.
+/// A command from the supervisor to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Where another node is.
+    /// Announces a peer's address.
     Peer {
         /// Which.
         node: u64,
         /// Its address.
         address: SocketAddr,
     },
-    /// Hear and reach these nodes no more. Only nodes that were started for it can be cut off.
+    /// Drops traffic to and from these nodes. Requires `--faulty`.
     Cut(Vec<u64>),
-    /// Hear and reach every node again.
+    /// Heals the partition.
     Heal,
-    /// End in order.
+    /// Shuts down gracefully.
     Shutdown,
 }
 
 impl Report {
-    /// The line, without its end.
+    /// Encodes the report, without a newline.
     pub fn to_line(&self) -> String {
         match self {
             Self::Ready { peer, redis } => format!("ready {peer} {redis}"),
@@ -54,7 +54,7 @@ impl Report {
         }
     }
 
-    /// From a line; nothing if it is none of these.
+    /// Parses a report. Returns `None` for any other line.
     pub fn from_line(line: &str) -> Option<Self> {
         let mut words = line.split_ascii_whitespace();
         let report = match words.next()? {
@@ -73,7 +73,7 @@ impl Report {
 }
 
 impl Order {
-    /// The line, without its end.
+    /// Encodes the command, without a newline.
     pub fn to_line(&self) -> String {
         match self {
             Self::Peer { node, address } => format!("peer {node} {address}"),
@@ -83,7 +83,7 @@ impl Order {
         }
     }
 
-    /// From a line; nothing if it is none of these.
+    /// Parses a command. Returns `None` for any other line.
     pub fn from_line(line: &str) -> Option<Self> {
         let mut words = line.split_ascii_whitespace();
         let order = match words.next()? {

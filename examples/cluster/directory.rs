@@ -1,4 +1,4 @@
-//! Where a cluster's data is, and what is known of the cluster before any node runs.
+//! The data directory and its cluster metadata.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -29,7 +29,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens the directory of a cluster, or makes it if there is nothing; a temporary one without a path.
+    /// Opens or creates a data directory. Without a path, creates a temporary one.
     ///
     /// # Errors
     ///
@@ -128,7 +128,7 @@ impl Directory {
         Ok(there)
     }
 
-    /// The name that the nodes know each other by.
+    /// The cluster ID.
     pub const fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -138,18 +138,17 @@ impl Directory {
         self.nodes
     }
 
-    /// What keeps the data.
+    /// The replication protocol.
     pub const fn store(&self) -> StoreKind {
         self.store
     }
 
-    /// How many nodes have a copy of each key.
+    /// The replication factor.
     pub const fn replicas(&self) -> u8 {
         self.replicas
     }
 
-    /// How many replicas must have answered, in a store that chooses. Unlike the number of copies it can be another one at
-    /// each start: it is about requests, not about what is kept.
+    /// The quorum store's consistency level. It affects only requests, so it can change between starts.
     pub const fn level(&self) -> LevelName {
         self.level
     }
@@ -164,12 +163,12 @@ impl Directory {
         self.founded
     }
 
-    /// Remembers that every node has its first voters on disk.
+    /// Records that bootstrap is complete on every node.
     ///
     /// # Errors
     ///
-    /// If it can't be written. Nodes are then still started as founders, which does no harm to those that
-    /// have voters already.
+    /// Fails if the metadata cannot be written. Nodes then start in bootstrap mode again, which is harmless
+    /// for those that already have a membership.
     pub fn set_founded(&mut self) -> Result<(), DirectoryError> {
         self.founded = true;
         self.save()
@@ -202,24 +201,24 @@ fn chosen_level(store: StoreKind, wanted: Option<LevelName>) -> Result<Option<Le
     if store == StoreKind::Raft && wanted.is_some() { Err(DirectoryError::Level) } else { Ok(wanted) }
 }
 
-/// What a cluster is to be like; whatever is left open is as it is, or by default in a new one.
+/// Requested settings. An unset field uses the saved value, or the default in a new cluster.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wanted {
     /// How many nodes.
     pub nodes: Option<u64>,
-    /// What keeps the data.
+    /// The replication protocol.
     pub store: Option<StoreKind>,
-    /// How many copies there are of each key, for a store that chooses.
+    /// The quorum store's replication factor.
     pub replicas: Option<u8>,
-    /// How many replicas must have answered, for a store that chooses.
+    /// The quorum store's consistency level.
     pub level: Option<LevelName>,
 }
 
-/// Why a directory can't be a cluster's.
+/// An error opening or updating a data directory.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DirectoryError {
-    /// The file system refused.
+    /// A file system operation failed.
     #[error("{what}: {source}")]
     Io {
         /// What was tried to be read or written.
@@ -227,38 +226,38 @@ pub enum DirectoryError {
         /// What the operating system said.
         source: io::Error,
     },
-    /// The operating system gave no random bytes for the cluster's name.
-    #[error("no random bytes: {0}")]
+    /// Generating a random cluster ID failed.
+    #[error("cannot generate a random cluster ID: {0}")]
     Random(String),
-    /// There is something else in it.
-    #[error("{} is not empty and holds no cluster", .0.display())]
+    /// The directory contains unrelated files.
+    #[error("{} is not empty and holds no cluster; pass an empty or new directory as --dir", .0.display())]
     Foreign(PathBuf),
     /// The file that describes the cluster can't be read.
-    #[error("{} does not describe a cluster", .0.display())]
+    #[error("cannot parse the cluster metadata in {}; restore the file or use a new --dir", .0.display())]
     Damaged(PathBuf),
     /// It was made by another version of this program.
-    #[error("it has the layout {version}, and only {VERSION} is known")]
+    #[error("the data directory has layout version {version}, but this build supports only {VERSION}")]
     Version {
         /// The version it has.
         version: String,
     },
-    /// The cluster has another number of nodes than was asked for.
-    #[error("the cluster has {there} nodes, not {wanted}")]
+    /// The requested node count differs from the saved one.
+    #[error("the cluster has {there} nodes, not {wanted}; omit --nodes or use a new --dir")]
     Nodes {
         /// How many were asked for.
         wanted: u64,
         /// How many there are.
         there: u64,
     },
-    /// The cluster keeps its data in another way than was asked for.
-    #[error("the cluster is kept by {there}, not by {wanted}")]
+    /// The requested store differs from the saved one.
+    #[error("the cluster's store is {there}, not {wanted}; omit --store or use a new --dir")]
     Store {
         /// What was asked for.
         wanted: StoreKind,
         /// What keeps it.
         there: StoreKind,
     },
-    /// The cluster has another number of copies than was asked for.
+    /// The requested replication factor differs from the cluster's.
     #[error("the cluster keeps {there} copies of each key, not {wanted}")]
     Replicas {
         /// How many were asked for.
@@ -266,7 +265,7 @@ pub enum DirectoryError {
         /// How many there are.
         there: u8,
     },
-    /// Every member of a raft group has a copy.
+    /// `--replicas` was given for the Raft store.
     #[error("--replicas is for --store quorum: with raft, every node has a copy")]
     Copies,
     /// Raft has no levels.
@@ -303,7 +302,7 @@ mod tests {
         let again = Directory::open(Some(&path), Wanted::default()).unwrap();
         assert_eq!((again.cluster(), again.nodes(), again.is_founded()), (made.cluster(), 5, true));
         let error = Directory::open(Some(&path), wanted(3)).unwrap_err();
-        assert_eq!(error.to_string(), "the cluster has 5 nodes, not 3");
+        assert_eq!(error.to_string(), "the cluster has 5 nodes, not 3; omit --nodes or use a new --dir");
     }
 
     #[test]
@@ -318,7 +317,10 @@ mod tests {
         assert_eq!(error.to_string(), "the cluster keeps 2 copies of each key, not 3");
         let raft = Wanted { store: Some(StoreKind::Raft), ..Wanted::default() };
         let error = Directory::open(Some(path.path()), raft).unwrap_err();
-        assert_eq!(error.to_string(), "the cluster is kept by quorum, not by raft");
+        assert_eq!(
+            error.to_string(),
+            "the cluster's store is quorum, not raft; omit --store or use a new --dir"
+        );
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! The CAP theorem, shown: the same partition of real processes against raft and against quorums at level ONE.
+//! Demonstrates the CAP theorem by partitioning real processes, with Raft and with quorums at level ONE.
 //!
-//! Five nodes, of which two are cut off from the other three for some seconds, while a client on each side writes the same
-//! key, and one at each node reads it. With raft the two refuse, and nothing diverges: in the end all have what the three wrote.
-//! At level ONE both sides go on, read different values, and have both as siblings when the network is whole again. What is
-//! told was observed; if anything of it was not, the exit code is 1.
+//! Two of five nodes are partitioned for a few seconds. One client on each side writes the same key, and one
+//! client per node reads it. With Raft, the minority rejects requests and later adopts the majority's value.
+//! At level ONE, both sides stay available and diverge; after healing, both values are siblings. The exit
+//! code is 1 if any of this is not observed.
 
 mod picture;
 mod story;
@@ -36,7 +36,7 @@ struct Cli {
     picture: Option<PathBuf>,
 }
 
-/// Runs the program with the process's arguments: 0 if everything that it tells was observed, otherwise 1.
+/// Runs the program. The exit code is 0 if all expected behaviour was observed, otherwise 1.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     start_tracing(tracing::level_filters::LevelFilter::OFF);
@@ -60,11 +60,11 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Shows it with nodes that are started as `program node …`, and tells whether all was as the theorem has it.
+/// Runs the demonstration, starting nodes as `program node …`. Returns whether all expectations held.
 ///
 /// # Errors
 ///
-/// [`CapError`]: there was nothing to observe.
+/// Returns [`CapError`] if the demonstration could not finish.
 pub async fn show(program: &Path, picture: &Path, console: &Console) -> Result<bool, CapError> {
     console.line("five processes; two of them are cut off from the other three");
     let raft = run(StoreKind::Raft, None, program, console).await?;
@@ -145,21 +145,21 @@ fn default_file() -> PathBuf {
     target.join("cap.svg")
 }
 
-/// Why there is nothing to tell.
+/// An error that stopped the demonstration.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum CapError {
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// There is no place for the data.
+    /// The data directory could not be created.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The cluster doesn't run.
+    /// The cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// It takes too long.
-    #[error("it has taken longer than {} s", LONGEST.as_secs())]
+    /// The demonstration timed out.
+    #[error("the demonstration timed out after {} s", LONGEST.as_secs())]
     Slow(#[from] tokio::time::error::Elapsed),
 }
 

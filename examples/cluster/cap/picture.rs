@@ -1,4 +1,4 @@
-//! The picture: a ribbon for each node, in the colour of what was read there.
+//! Draws an SVG timeline of the values read at each node.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What was observed, in numbers, and whether it is what the theorem says.
+//! Summarizes the observations and checks them against the expected behaviour.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter, Write as _};
@@ -101,13 +101,13 @@ impl Story {
         let expected = match store {
             StoreKind::Raft => vec![
                 ("raft: the smaller side refuses to write", small.refused > 0 && small.done == 0),
-                ("raft: the larger side goes on", large.done > 0),
+                ("raft: the larger side stays available", large.done > 0),
                 ("raft: nothing diverges, by the checker", self.is_linearizable() == Some(true)),
                 ("raft: all read what the larger side wrote in the end", agreed == [RIGHT]),
             ],
             StoreKind::Quorum => vec![
                 (
-                    "quorums: the smaller side does every write",
+                    "quorums: the smaller side accepts every write",
                     small.done > 0 && small.refused + small.unknown == 0,
                 ),
                 ("quorums: so does the larger one", large.done > 0 && large.refused + large.unknown == 0),

@@ -1,4 +1,4 @@
-//! Clients that write down what they are told, and when.
+//! Clients that record timestamped replies.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -29,7 +29,7 @@ pub(super) struct Event {
 pub(super) enum What {
     /// A read, and the values; `None` without an answer.
     Read(Option<Vec<String>>),
-    /// A write, and what its client was told of it.
+    /// A write and its reported outcome.
     Write(Outcome),
 }
 

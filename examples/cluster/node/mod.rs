@@ -34,11 +34,11 @@ pub(crate) trait Member: Backend + Clone {
     fn shutdown(self) -> impl Future<Output = ()> + Send;
 }
 
-/// Runs a node until its parent or a signal tells it to end, or its parent is gone.
+/// Runs a node until it receives a shutdown command or signal, or the supervisor exits.
 ///
 /// # Errors
 ///
-/// [`NodeError`]: it could not start, or its storage or state failed. What it had acknowledged is on disk.
+/// Returns [`NodeError`] if startup, storage or the state machine fails. Acknowledged writes are on disk.
 pub async fn run(options: NodeOptions) -> Result<(), NodeError> {
     let links = Links::bind(&options).await?;
     let (directory, transport) = (options.dir.clone(), links.transport());
@@ -165,14 +165,14 @@ fn orders() -> io::Result<mpsc::Receiver<Order>> {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The cluster's name is no hexadecimal number.
-    #[error("{0:?} is no cluster's name")]
+    /// The cluster ID is not hexadecimal.
+    #[error("invalid cluster ID {0:?}: expected a hexadecimal number")]
     Cluster(String),
-    /// The endpoint is at no address of an internet protocol.
-    #[error("{0:?} is no address with a port")]
+    /// The endpoint's address is not an IP socket address.
+    #[error("invalid address {0:?}: expected an address with a port")]
     Address(String),
     /// The endpoint did not start.
     #[error("the endpoint did not start: {0}")]
@@ -195,7 +195,7 @@ pub enum NodeError {
     /// The failure detector did not start.
     #[error("the failure detector did not start: {0}")]
     Detector(#[from] quorate_failure_detector::Error),
-    /// The node has stopped by itself.
+    /// The node stopped unexpectedly.
     #[error("the node has stopped: {0}")]
     Stopped(String),
 }

@@ -1,4 +1,4 @@
-//! A replica without a leader: every node takes every command, and asks as many of the others as the level wants.
+//! A leaderless replica. Any node coordinates any command at the configured consistency level.
 
 mod operations;
 mod reach;

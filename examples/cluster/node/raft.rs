@@ -1,4 +1,4 @@
-//! A member of a raft group: one log, one order of all commands.
+//! A Raft replica, which applies commands in log order.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What a connection answers by itself: greetings, and what clients ask about the server.
+//! Handshake and introspection commands, which the connection handles locally.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;

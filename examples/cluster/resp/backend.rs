@@ -1,4 +1,4 @@
-//! What answers the requests.
+//! The interface between the Redis server and the store.
 
 use std::future::Future;
 
@@ -25,16 +25,16 @@ pub trait Backend: Send + Sync + 'static {
     }
 }
 
-/// A question to the store.
+/// A read-only query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Query {
     /// The value of a key.
     Value(Bytes),
     /// The values of several, in order.
     Values(Vec<Bytes>),
-    /// All values that a key has: several, if they were written concurrently and the store keeps such.
+    /// All concurrent values (siblings) of a key.
     Siblings(Bytes),
-    /// How many of these are there; one named twice counts twice.
+    /// The number of these keys that exist, counting duplicates.
     Present(Vec<Bytes>),
     /// How long a value is; zero if it is not there.
     Length(Bytes),
@@ -56,18 +56,18 @@ pub enum Query {
 pub enum Found {
     /// A value, if there is one.
     Value(Option<Bytes>),
-    /// Several.
+    /// Several values.
     Values(Vec<Option<Bytes>>),
-    /// Several, some of which have an error in their place.
+    /// A value or an error for each key.
     Each(Vec<Result<Option<Bytes>, Refused>>),
     /// A number.
     Integer(i64),
-    /// Keys, before the pattern was asked, which takes too long to do while the store stands still.
+    /// Unfiltered keys and the pattern. Matching happens later, so that it does not block the store.
     Page(Page, Option<Bytes>),
 }
 
 impl Query {
-    /// Looks it up.
+    /// Runs the query.
     pub fn find(self, store: &Store) -> Found {
         match self {
             Self::Value(key) => Found::Value(store.value(&key)),
@@ -83,40 +83,40 @@ impl Query {
     }
 }
 
-/// A request that was not answered.
+/// A failed request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Refused {
     /// Whether it took effect.
     pub outcome: Outcome,
-    /// What stands in its way.
+    /// The failure category.
     pub obstacle: Obstacle,
-    /// Why.
+    /// The error message.
     pub text: String,
 }
 
-/// What stands in the way of a request.
+/// The category of a request failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// There is no cluster to ask, or too little of it.
+    /// Too few nodes are reachable.
     Down,
-    /// The cluster is busy or in change.
+    /// The cluster is overloaded or in transition.
     Busy,
     /// The key has several values, and one was wanted.
     Conflict,
-    /// The store does no such thing, now or later.
+    /// The store does not support the request.
     Unsuited,
 }
 
-/// What a node knows of itself.
+/// Node status for INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// How many keys there are here, as far as it is known.
     pub keys: u64,
     /// What the store holds here, in bytes, as far as it is known.
     pub bytes: u64,
-    /// What the section of the store's own is called.
+    /// The name of the store-specific section.
     pub section: &'static str,
-    /// What it tells.
+    /// The fields of that section.
     pub fields: Vec<(&'static str, String)>,
 }

@@ -1,4 +1,4 @@
-//! Arguments into requests. The table has checked the number of arguments before.
+//! Parses arguments into requests. The command table has already checked their count.
 
 use bytes::Bytes;
 

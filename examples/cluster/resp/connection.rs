@@ -1,4 +1,4 @@
-//! One client.
+//! Serves one client connection.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What INFO and CONFIG GET tell.
+//! Replies to INFO and CONFIG GET.
 
 use std::fmt::Write as _;
 use std::time::Duration;

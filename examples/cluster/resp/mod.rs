@@ -1,4 +1,4 @@
-//! The Redis protocol, versions 2 and 3, as servers speak it.
+//! The server side of the Redis protocol (RESP2 and RESP3).
 
 mod admin;
 mod backend;

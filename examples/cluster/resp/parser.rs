@@ -1,19 +1,18 @@
-//! Requests out of bytes.
+//! Parses RESP requests.
 //!
-//! This is own code although crates for the protocol exist: redis-protocol, the best kept of them, decodes
-//! nested arrays by recursion without a bound, so that a megabyte of `*1\r\n` from any client overflows the
-//! stack and ends the process, and it starts again from the request's first byte whenever more arrive. The
-//! tests use it as the judge of this parser and of the replies.
+//! The `redis-protocol` crate decodes nested arrays with unbounded recursion, so a megabyte of `*1\r\n`
+//! overflows the stack. It also reparses a partial request whenever more bytes arrive. It therefore serves
+//! only as the tests' reference for this parser and the replies.
 
 use bytes::{Buf, Bytes, BytesMut};
 use thiserror::Error;
 
 use crate::store::integer;
 
-/// Takes requests, as arrays of bulk strings or as lines, out of a buffer that fills by and by.
+/// An incremental parser for arrays of bulk strings and inline commands.
 ///
-/// It remembers how far it got, so that a large request in many pieces costs no more than in one. Arguments
-/// are slices of the buffer. An error leaves the stream without a place to go on: close the connection.
+/// It keeps its position, so a fragmented request is not reparsed. Arguments are slices of the buffer. Close
+/// the connection after an error.
 #[derive(Debug, Default)]
 pub struct Parser {
     args: Vec<Bytes>,
@@ -28,11 +27,11 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// The next request, or nothing while it is not complete.
+    /// Returns the next request, or `None` if it is incomplete.
     ///
     /// # Errors
     ///
-    /// What breaks the protocol or its limits, with Redis's own texts where it has one.
+    /// Fails on a protocol violation or an exceeded limit, with Redis's error text where one exists.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             if self.missing > 0 {
@@ -62,7 +61,7 @@ impl Parser {
         }
     }
 
-    /// How many more bytes the argument at hand needs, so that room is made for it at once.
+    /// The number of bytes missing from the current argument, for reserving buffer space.
     pub fn wanted(&self, buffer: &BytesMut) -> usize {
         self.bulk.map_or(0, |len| (len + 2).saturating_sub(buffer.len()))
     }
@@ -199,14 +198,14 @@ fn unescape(byte: u8) -> u8 {
     }
 }
 
-/// What a client sent that is no request. The connection can't go on.
+/// A malformed request. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ProtocolError {
-    /// The number of arguments is no number, or above [`ARGS_MAX`].
+    /// The number of arguments is not a number, or above [`ARGS_MAX`].
     #[error("invalid multibulk length")]
     InvalidCount,
-    /// An argument's length is no number, or above [`BULK_BYTES_MAX`].
+    /// An argument's length is not a number, or above [`BULK_BYTES_MAX`].
     #[error("invalid bulk length")]
     InvalidBulk,
     /// An argument does not begin as a bulk string.

@@ -1,4 +1,4 @@
-//! Replies into bytes.
+//! Encodes RESP replies.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -17,8 +17,7 @@ pub enum Protocol {
 
 /// A piece of a reply. A nested reply is a run of pieces: the head of an array or map, then its items.
 ///
-/// Flat pieces let the connection write a long reply by and by: however many large values an MGET names,
-/// only handles of them wait in memory.
+/// Flat tokens let the connection stream a long reply. A large MGET queues only handles to its values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Token {
     /// A short text without line ends.
@@ -31,7 +30,7 @@ pub enum Token {
     Bulk(Bytes),
     /// Plain text for people.
     Text(String),
-    /// Nothing there.
+    /// A null reply.
     Null,
     /// The head of an array, with the number of items.
     Array(usize),

@@ -1,4 +1,4 @@
-//! All clients.
+//! Accepts client connections.
 
 use std::io;
 use std::sync::Arc;
@@ -27,8 +27,7 @@ impl<B: Backend> Server<B> {
         Self { listener, shared: Arc::new(Shared::new(backend)) }
     }
 
-    /// Serves until `closing` turns true (or its sender is gone); then lets each connection end what it is
-    /// at, for a second at most.
+    /// Serves until `closing` is true or its sender is dropped. Connections then have one second to finish.
     ///
     /// # Cancel safety
     ///
@@ -46,7 +45,7 @@ impl<B: Backend> Server<B> {
                 Ok(accepted) => accepted,
                 Err(error) => {
                     // Out of descriptors, or the client has left already: others may still be served.
-                    tracing::warn!(%error, "a client could not be accepted");
+                    tracing::warn!(%error, "cannot accept a client connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
                 }
@@ -124,7 +123,7 @@ impl<B: Backend> Shared<B> {
     }
 }
 
-/// How many clients are served at the same time; more are told so and closed.
+/// The maximum number of concurrent clients. Further clients get an error and are disconnected.
 pub const CLIENTS_MAX: usize = 4096;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Which commands there are.
+//! The command table.
 
 use std::borrow::Cow;
 
@@ -119,9 +119,9 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("incr", 2, COUNT, ONE, ("1.0.0", "Adds one to a number."), parse::incr),
     spec("mget", -2, READ, ALL, ("1.0.0", "Returns the values of several keys."), parse::mget),
     spec("mset", -3, WRITE, PAIRS, ("1.0.1", "Sets several keys at once."), parse::mset),
-    spec("ping", -1, CONNECTION, NONE, ("1.0.0", "Answers that the server lives."), parse::ping),
+    spec("ping", -1, CONNECTION, NONE, ("1.0.0", "Checks that the server responds."), parse::ping),
     spec("del", -2, REMOVE, ALL, ("1.0.0", "Removes keys."), parse::del),
-    spec("exists", -2, KEYS, ALL, ("1.0.0", "Counts which of the keys are there."), parse::exists),
+    spec("exists", -2, KEYS, ALL, ("1.0.0", "Counts the given keys that exist."), parse::exists),
     spec("incrby", 3, COUNT, ONE, ("1.0.0", "Adds to a number."), parse::incrby),
     spec("decr", 2, COUNT, ONE, ("1.0.0", "Subtracts one from a number."), parse::decr),
     spec("decrby", 3, COUNT, ONE, ("1.0.0", "Subtracts from a number."), parse::decrby),
@@ -140,14 +140,14 @@ pub(super) const COMMANDS: &[Spec] = &[
         -2,
         CONNECTION,
         NONE,
-        ("2.4.0", "Tells and sets what belongs to a connection."),
+        ("2.4.0", "Gets and sets the properties of a connection."),
         parse::client,
     ),
-    spec("command", -1, SERVER, NONE, ("2.8.13", "Tells of the commands."), parse::command),
-    spec("config", -2, SERVER, NONE, ("2.0.0", "Tells the settings."), parse::config),
-    spec("info", -1, SERVER, NONE, ("1.0.0", "Tells of the server."), parse::info),
+    spec("command", -1, SERVER, NONE, ("2.8.13", "Describes the commands."), parse::command),
+    spec("config", -2, SERVER, NONE, ("2.0.0", "Returns the settings."), parse::config),
+    spec("info", -1, SERVER, NONE, ("1.0.0", "Describes the server."), parse::info),
     spec("raft", -2, SERVER, NONE, ("1.0.0", "Administers the Raft cluster."), parse::raft),
     spec("select", 2, CONNECTION, NONE, ("1.0.0", "Chooses the database: there is only 0."), parse::select),
-    spec("reset", 1, CONNECTION, NONE, ("6.2.0", "Makes the connection as new."), parse::reset),
+    spec("reset", 1, CONNECTION, NONE, ("6.2.0", "Resets the connection."), parse::reset),
     spec("quit", -1, CONNECTION, NONE, ("1.0.0", "Closes the connection."), parse::quit),
 ];

@@ -18,9 +18,8 @@ pub use snapshot::SnapshotError;
 
 /// Keys and values, in the order of the keys' hashes.
 ///
-/// Hash order is as good as any for lookups (most comparisons end at the first word), and it gives
-/// [`scan`](Store::scan) a cursor that is a plain number, means the same on every node, survives restarts,
-/// and neither skips nor repeats a key that is there throughout, whatever else comes and goes.
+/// Most comparisons end at the hash. Hash order also gives [`scan`](Store::scan) a numeric cursor that is
+/// valid on every node and across restarts. A scan neither skips nor repeats a key that exists throughout.
 ///
 /// Keys and values are copied in when they are stored, because a slice of the log's entry would keep the
 /// whole entry in memory for as long as the key lives.
@@ -176,7 +175,7 @@ impl StateMachine for Store {
     }
 }
 
-/// What one operation brought.
+/// The result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// It was done.

@@ -5,7 +5,7 @@
 //!
 //! | kind | operation | fields |
 //! |---|---|---|
-//! | 1 | set | flags (bits 0 and 1: condition; bit 2: tell the previous value), key, value |
+//! | 1 | set | flags (bits 0 and 1: condition; bit 2: return the previous value), key, value |
 //! | 2 | set many | count, then key and value of each |
 //! | 3 | delete | count, then the keys |
 //! | 4 | add | key, delta |
@@ -15,8 +15,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_raft::{Command, CommandError};
 
-/// Operations that take effect together, in order: what a pipeline of writes becomes, so that it costs one
-/// place in the log and one round of agreement.
+/// Operations applied together, in order. Pipelined writes form one batch, so they cost one log entry and one
+/// consensus round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch(pub Vec<Op>);
 
@@ -67,12 +67,12 @@ pub enum Condition {
     Present,
 }
 
-/// Whether a set answers with what was there before.
+/// Whether a set returns the previous value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Previous {
-    /// It answers whether it was done.
+    /// Returns only whether the key was set.
     Keep,
-    /// It answers with the previous value.
+    /// Returns the previous value.
     Tell,
 }
 
@@ -140,7 +140,7 @@ impl Op {
                     0 => Condition::Always,
                     1 => Condition::Absent,
                     2 => Condition::Present,
-                    _ => return Err(CommandError(format!("set has the unknown flags {flags:#04x}"))),
+                    _ => return Err(CommandError(format!("unknown set flags {flags:#04x}"))),
                 };
                 let previous = if flags & TELL == 0 { Previous::Keep } else { Previous::Tell };
                 Self::Set { key: take_text(bytes)?, value: take_text(bytes)?, condition, previous }
@@ -157,7 +157,7 @@ impl Op {
             ADD => Self::Add { key: take_text(bytes)?, delta: take(bytes, 8)?.get_i64_le() },
             APPEND => Self::Append { key: take_text(bytes)?, value: take_text(bytes)? },
             CLEAR => Self::Clear,
-            kind => return Err(CommandError(format!("operation of the unknown kind {kind}"))),
+            kind => return Err(CommandError(format!("unknown operation kind {kind}"))),
         })
     }
 }
@@ -167,7 +167,7 @@ impl Command for Batch {
         let len = self.0.iter().map(Op::encoded_len).sum::<usize>();
         // No length or count in it can then be beyond its 32 bits either.
         if u32::try_from(len).is_err() {
-            return Err(CommandError(format!("a batch of {len} bytes is too large for its layout")));
+            return Err(CommandError(format!("a batch of {len} bytes is too large to encode")));
         }
         let mut out = BytesMut::with_capacity(BATCH_HEADER_BYTES + len);
         out.put_u8(VERSION);
@@ -178,7 +178,7 @@ impl Command for Batch {
     fn decode(mut bytes: Bytes) -> Result<Self, CommandError> {
         match take_u8(&mut bytes)? {
             VERSION => {}
-            version => return Err(CommandError(format!("batch of the unknown version {version}"))),
+            version => return Err(CommandError(format!("unknown batch version {version}"))),
         }
         let mut ops = Vec::new();
         while !bytes.is_empty() {
@@ -195,7 +195,7 @@ fn put_text(out: &mut BytesMut, text: &Bytes) {
 
 fn take(bytes: &mut Bytes, len: usize) -> Result<Bytes, CommandError> {
     if bytes.len() < len {
-        return Err(CommandError(format!("{len} bytes are announced and {} are there", bytes.len())));
+        return Err(CommandError(format!("truncated batch: expected {len} bytes, found {}", bytes.len())));
     }
     Ok(bytes.split_to(len))
 }
@@ -213,7 +213,10 @@ fn take_text(bytes: &mut Bytes) -> Result<Bytes, CommandError> {
 fn take_count(bytes: &mut Bytes, least_each: usize) -> Result<usize, CommandError> {
     let count = take(bytes, 4)?.get_u32_le() as usize;
     if count > bytes.len() / least_each {
-        return Err(CommandError(format!("{count} items can't be in {} bytes", bytes.len())));
+        return Err(CommandError(format!(
+            "truncated batch: {count} items do not fit in {} bytes",
+            bytes.len()
+        )));
     }
     Ok(count)
 }

@@ -1,4 +1,4 @@
-//! Walking over all keys, a page at a time.
+//! Cursor-based key iteration (SCAN).
 
 use bytes::Bytes;
 
@@ -7,9 +7,8 @@ use super::{Key, Store};
 impl Store {
     /// The keys from `cursor` on, about `count` of them, and the cursor of the next page.
     ///
-    /// A walk begins with cursor 0 and ends when that comes back. It gives every key that is there from its
-    /// beginning to its end exactly once; keys that come or go meanwhile may be given or not. Cursors mean
-    /// the same on every node.
+    /// A scan starts at cursor 0 and ends when 0 is returned. It returns each key that exists throughout
+    /// exactly once. Keys added or removed during the scan may be omitted. Cursors are valid on every node.
     pub fn scan(&self, cursor: u64, count: usize) -> Page {
         let from = Key { hash: cursor, bytes: Bytes::new() };
         let mut page = Page { cursor: 0, keys: Vec::new() };
@@ -29,7 +28,7 @@ impl Store {
     }
 }
 
-/// Some keys of a walk.
+/// One page of a scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     /// Where the next page begins; zero after the last.
@@ -38,7 +37,7 @@ pub struct Page {
     pub keys: Vec<Bytes>,
 }
 
-/// The most keys in a page, whatever was asked for.
+/// The maximum number of keys in a page.
 pub const SCAN_COUNT_MAX: usize = 4096;
-/// A page ends once its keys have this many bytes, so that matching them against a pattern is soon done.
+/// A page ends once its keys total this many bytes, which bounds the time spent on pattern matching.
 pub const SCAN_PAGE_BYTES: usize = 64 << 10;

@@ -1,9 +1,9 @@
-//! The whole state in bytes.
+//! The snapshot format.
 //!
 //! Eight bytes of magic with the version, the number of entries and their length in bytes (`u64` each), then
 //! the entries in the store's order: length of the key, length of the value (`u32` each), key, value. All
-//! little-endian. One state has one form, and no other form is accepted, so snapshots of two nodes can be
-//! compared by their bytes. Checksums are the storage's and the transport's business.
+//! little-endian. Only this canonical encoding is accepted, so snapshots can be compared byte for byte.
+//! Storage and transport provide the checksums.
 
 use std::collections::BTreeMap;
 
@@ -64,21 +64,21 @@ fn take_entry(rest: &mut &[u8]) -> Option<(Key, Bytes)> {
     Some((Key::new(Bytes::copy_from_slice(key)), Bytes::copy_from_slice(value)))
 }
 
-/// Why bytes are not a snapshot of a store. The store is left as it was.
+/// An error decoding a snapshot. The store is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// They are fewer than a header has.
-    #[error("{len} bytes are too few for a header")]
+    /// The input is shorter than the header.
+    #[error("snapshot header is truncated: found only {len} bytes")]
     Short {
         /// How many there are.
         len: usize,
     },
-    /// They don't begin as a snapshot of a known version does.
-    #[error("it is no snapshot of a store, or of an unknown version")]
+    /// The magic number or version is unknown.
+    #[error("unknown snapshot magic number or version")]
     Unknown,
-    /// The header's length is not that of what follows.
-    #[error("the header states {stated} bytes and {there} follow")]
+    /// The body length differs from the length in the header.
+    #[error("snapshot length mismatch: expected {stated} bytes, found {there}")]
     Length {
         /// What the header states.
         stated: u64,
@@ -86,19 +86,19 @@ pub enum SnapshotError {
         there: usize,
     },
     /// An entry reaches past the end.
-    #[error("entry {number} reaches past the end")]
+    #[error("snapshot entry {number} is truncated")]
     Entry {
         /// Which, counted from zero.
         number: u64,
     },
-    /// An entry is not behind the one before it.
-    #[error("entry {number} is out of order")]
+    /// An entry is out of order.
+    #[error("snapshot entry {number} is out of order")]
     Order {
         /// Which, counted from zero.
         number: u64,
     },
     /// Bytes are left over behind the last entry.
-    #[error("{len} bytes are left over")]
+    #[error("snapshot has {len} trailing bytes")]
     Trailing {
         /// How many.
         len: usize,

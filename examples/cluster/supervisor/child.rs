@@ -1,4 +1,4 @@
-//! One process of a node, as its parent sees it.
+//! The supervisor's handle to a node process.
 
 use std::io;
 use std::path::PathBuf;
@@ -88,10 +88,10 @@ pub(super) fn start(recipe: &Recipe, start: u32, events: mpsc::Sender<Event>) ->
     // Out of the terminal's group: Ctrl-C is for the parent, which then ends its nodes in order.
     command.process_group(0);
     let mut child = command.spawn()?;
-    let missing = || io::Error::other("the process has no pipe");
+    let missing = || io::Error::other("cannot open a pipe to the node process");
     let stdin = child.stdin.take().ok_or_else(missing)?;
     let stdout = BufReader::new(child.stdout.take().ok_or_else(missing)?).lines();
-    let pid = child.id().ok_or_else(|| io::Error::other("the process has no number"))?;
+    let pid = child.id().ok_or_else(|| io::Error::other("the node process has no PID"))?;
     let (sender, orders) = mpsc::channel(ORDERS_MAX);
     let kill = Arc::new(Notify::new());
     let (halt, halted) = watch::channel(false);

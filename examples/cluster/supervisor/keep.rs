@@ -1,4 +1,4 @@
-//! Keeping the nodes alive.
+//! The supervision loop, which monitors and restarts nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -119,7 +119,7 @@ impl Keep {
             let Some(slot) = self.nodes.get_mut(&node) else { continue };
             slot.due = None;
             if slot.process.is_some() {
-                self.plan.console.line(format_args!("node={node} does not come up, and is killed"));
+                self.plan.console.line(format_args!("node={node} timed out during startup; killing it"));
                 self.kill(&[node]);
             } else {
                 self.start(node);
@@ -182,7 +182,9 @@ impl Keep {
                 slot.founded = true;
                 if !self.directory.is_founded() && self.nodes.values().all(|slot| slot.founded) {
                     if let Err(error) = self.directory.set_founded() {
-                        self.plan.console.line(format_args!("the founding can't be remembered: {error}"));
+                        self.plan
+                            .console
+                            .line(format_args!("cannot record that bootstrap finished: {error}"));
                     }
                 }
             }
@@ -234,7 +236,8 @@ impl Keep {
         let failures = slot.failures;
         if failures >= FAILURES_MAX || (failures > 0 && slot.due.is_none()) {
             slot.due = None;
-            let why = format!("node {node} exited {failures} times before it served, at last with {how}");
+            let why =
+                format!("node {node} exited {failures} times before it served, most recently with {how}");
             self.view.send_modify(|view| view.failure = Some(why));
         }
         self.view.send_modify(|view| {

@@ -1,4 +1,4 @@
-//! The parent of the nodes: it starts them, tells them where the others are, and starts again what dies.
+//! The supervisor: starts nodes, distributes their addresses and restarts dead nodes.
 
 mod child;
 mod keep;
@@ -20,7 +20,7 @@ use crate::directory::Directory;
 
 use self::keep::Keep;
 
-/// A running cluster. Dropping it kills every node; [`shutdown`](Cluster::shutdown) ends them in order.
+/// A running cluster. Dropping it kills every node; [`shutdown`](Cluster::shutdown) stops them gracefully.
 #[derive(Debug)]
 pub struct Cluster {
     view: watch::Receiver<View>,
@@ -28,18 +28,18 @@ pub struct Cluster {
     task: JoinHandle<()>,
 }
 
-/// What is known of the cluster.
+/// The supervisor's view of the cluster.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     /// The nodes.
     pub nodes: BTreeMap<u64, NodeView>,
     /// The leader and its term, unless it has died since.
     pub leader: Option<(u64, u64)>,
-    /// Why the cluster can't go on, if it can't.
+    /// The fatal error, if any.
     pub failure: Option<String>,
 }
 
-/// What is known of a node.
+/// The supervisor's view of a node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
     /// Where its Redis server is, while it serves.
@@ -56,7 +56,7 @@ impl View {
         self.nodes.iter().filter_map(|(node, view)| Some((*node, view.redis?))).collect()
     }
 
-    /// Whether every node serves, and there is a leader or need be none.
+    /// Whether every node is serving and, for Raft, a leader is known.
     pub fn is_whole(&self) -> bool {
         let all_full = self.nodes.values().all(|node| node.full);
         (self.leader.is_some() || all_full) && self.nodes.values().all(|node| node.redis.is_some())
@@ -71,22 +71,22 @@ enum Order {
     Halt(u64, bool),
     Cut(Vec<u64>),
     Heal,
-    /// The second one is by force.
+    /// A second shutdown request kills the nodes.
     Shutdown,
 }
 
-/// How to keep a cluster.
+/// Supervisor settings.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The program to start nodes with.
     pub program: PathBuf,
-    /// When a node that died is started again.
+    /// The restart policy.
     pub restart_after: RestartAfter,
-    /// After how long a node refuses what it can't do.
+    /// The request timeout.
     pub refuse_after: Duration,
-    /// Whether nodes can be cut off from each other.
+    /// Whether partition injection is enabled.
     pub faulty: bool,
-    /// Where to say what happens.
+    /// The destination of status messages.
     pub console: Console,
 }
 
@@ -99,17 +99,17 @@ impl Cluster {
         Self { view, orders, task }
     }
 
-    /// What is known now.
+    /// Returns the current view.
     pub fn view(&self) -> View {
         self.view.borrow().clone()
     }
 
-    /// A view that tells its changes.
+    /// Subscribes to view changes.
     pub fn watch(&self) -> watch::Receiver<View> {
         self.view.clone()
     }
 
-    /// Waits until every node serves, and there is a leader or need be none.
+    /// Waits until every node is serving and, for Raft, a leader is known.
     ///
     /// # Errors
     ///
@@ -118,7 +118,7 @@ impl Cluster {
         self.wait("every node serves", View::is_whole).await
     }
 
-    /// Waits for something to be true of the cluster, for a minute at most.
+    /// Waits up to a minute for a condition on the view.
     ///
     /// # Errors
     ///
@@ -148,7 +148,7 @@ impl Cluster {
         sent.await.map_err(|_| ClusterError::Gone)
     }
 
-    /// Has a node stand still with SIGSTOP, without its knowing, or go on.
+    /// Pauses a node with SIGSTOP, or resumes it.
     ///
     /// # Errors
     ///
@@ -157,7 +157,7 @@ impl Cluster {
         self.orders.send(Order::Halt(node, stands_still)).await.map_err(|_| ClusterError::Gone)
     }
 
-    /// Starts a node that has died, without waiting for the time after which it would be.
+    /// Restarts a dead node without waiting for the restart delay.
     ///
     /// # Errors
     ///
@@ -175,7 +175,7 @@ impl Cluster {
         self.wait("the new disk votes", is_back).await
     }
 
-    /// Cuts these nodes off from all others, if the plan says that they can be. A node that is started later is not.
+    /// Partitions these nodes from the rest, if [`Plan::faulty`] is set. Nodes started later are unaffected.
     ///
     /// # Errors
     ///
@@ -184,7 +184,7 @@ impl Cluster {
         self.orders.send(Order::Cut(nodes)).await.map_err(|_| ClusterError::Gone)
     }
 
-    /// Ends what [`cut`](Self::cut) has done.
+    /// Heals the partition made by [`cut`](Self::cut).
     ///
     /// # Errors
     ///
@@ -193,7 +193,7 @@ impl Cluster {
         self.orders.send(Order::Heal).await.map_err(|_| ClusterError::Gone)
     }
 
-    /// Ends every node in order; kills what hasn't ended after some seconds, or when `hurry` completes.
+    /// Stops every node gracefully. Kills the remaining ones after a few seconds, or when `hurry` completes.
     pub async fn shutdown(mut self, hurry: impl Future<Output = ()>) -> Shutdown {
         // If the task is gone already, so are the nodes.
         let _ = self.orders.send(Order::Shutdown).await;
@@ -210,9 +210,9 @@ impl Cluster {
 /// How a cluster was shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shutdown {
-    /// The nodes were given the time they have for it.
+    /// The nodes had the full grace period.
     InOrder,
-    /// What was left of them was killed, because somebody was in a hurry.
+    /// The caller ended the grace period early, and the remaining nodes were killed.
     ByForce,
 }
 
@@ -222,25 +222,25 @@ impl Drop for Cluster {
     }
 }
 
-/// Why a cluster doesn't do what was waited for.
+/// An error controlling or waiting for the cluster.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ClusterError {
     /// A node can't be started.
     #[error("{0}")]
     Failed(String),
-    /// It takes too long.
-    #[error("it was waited for a minute until {0}, in vain")]
+    /// The wait timed out.
+    #[error("timed out after a minute waiting until {0}; set QUORATE_LOG=debug for details")]
     Slow(&'static str),
     /// The cluster has been shut down.
     #[error("the cluster has been shut down")]
     Gone,
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// After how long a node refuses what it can't do, unless told otherwise: most changes of leader are over by then.
+/// The default request timeout, long enough for most leader elections.
 pub const REFUSE_AFTER: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -324,7 +324,10 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_never_serves_is_given_up() {
         let text = failure("/bin/false", RestartAfter::After(Duration::from_millis(1))).await;
-        assert!(text.contains("exited 5 times before it served, at last with exit status: 1"), "{text}");
+        assert!(
+            text.contains("exited 5 times before it served, most recently with exit status: 1"),
+            "{text}"
+        );
         let text = failure("/bin/false", RestartAfter::Never).await;
         assert!(text.contains("exited 1 times before it served"), "{text}");
     }

@@ -1,4 +1,4 @@
-//! A connection of the Redis client library, without retries: what became of a request is told as it is.
+//! A Redis client connection without retries, so that each request's outcome is visible.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Killing and halting nodes again and again.
+//! Repeated crashes and pauses (`--cycles`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use super::{Item, Report, TourError, caught_up, verdict};
 use crate::console::Console;
 use crate::supervisor::Cluster;
 
-/// Kills random nodes under load with SIGKILL, or has them stand still with SIGSTOP, `count` times, on the same data; at the
-/// end reads every acknowledged key through every node.
+/// Kills (SIGKILL) or pauses (SIGSTOP) random nodes under load `count` times, on the same data. Then reads
+/// every acknowledged key through every node.
 ///
-/// Mostly one node dies, now and then all of them at the same moment. After each cycle the counters are read through a random node: none may be behind what was
-/// acknowledged before.
+/// Most cycles kill one node; some kill all at once. After each cycle, the counters read through a random
+/// node must include all acknowledged increments.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! What is loaded.
+//! Input data for the load generator.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -81,7 +81,7 @@ fn packages(bytes: &[u8], path: &Path) -> Result<Vec<Item>, InputError> {
     Ok(items.into_iter().map(|(key, value)| Item { key, value }).collect())
 }
 
-/// Why there is nothing to load.
+/// An error reading the input.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum InputError {
@@ -94,13 +94,13 @@ pub enum InputError {
         source: io::Error,
     },
     /// The file is too large to be kept in memory beside the store.
-    #[error("{} has more than {FILE_BYTES_MAX} bytes", .0.display())]
+    #[error("{} exceeds the limit of {FILE_BYTES_MAX} bytes; pass a smaller file as --load", .0.display())]
     Large(PathBuf),
     /// There is nothing in the file.
     #[error("{} is empty", .0.display())]
     Empty(PathBuf),
     /// A line is longer than a value may be.
-    #[error("{}: {key} has {len} bytes, and {ITEM_BYTES_MAX} are allowed", path.display())]
+    #[error("{}: {key} has {len} bytes; shorten it to at most {ITEM_BYTES_MAX}", path.display())]
     Long {
         /// Which file.
         path: PathBuf,
@@ -109,7 +109,7 @@ pub enum InputError {
         /// How long it is.
         len: usize,
     },
-    /// Cargo.lock is not what it should be.
+    /// Cargo.lock cannot be parsed.
     #[error("{} can't be read as a lock file: {why}", path.display())]
     LockFile {
         /// Which file.

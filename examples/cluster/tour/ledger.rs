@@ -1,4 +1,4 @@
-//! What a client was told, and so what must be true in the end.
+//! Records each client's write outcomes, which determine the valid final states.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ pub(super) struct Ledger {
     keys: BTreeMap<usize, Passes>,
     /// Its increments that were acknowledged.
     pub increments: u64,
-    /// Its increments of which it is not known whether they were done.
+    /// Increments with an unknown outcome.
     pub increments_unknown: u64,
     /// All its acknowledged writes.
     pub acknowledged: u64,
     /// Its writes that were certainly not done.
     pub failed: u64,
-    /// Its writes of which it is not known.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
 }
 

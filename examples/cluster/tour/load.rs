@@ -1,4 +1,4 @@
-//! Clients that write without end.
+//! The load generator: clients that write until stopped.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

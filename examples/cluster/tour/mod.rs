@@ -1,4 +1,4 @@
-//! The demonstration: a load, a killed leader, and a look at what became of what was acknowledged.
+//! The failover demonstration: kills the leader under load and verifies the acknowledged writes.
 
 pub(crate) mod client;
 mod cycles;
@@ -33,8 +33,8 @@ use self::verify::{CatchUpError, Verdict, catch_up, verify};
 ///
 /// # Errors
 ///
-/// [`TourError`]: the cluster didn't come up or didn't answer. What was lost or doubled is no error but in
-/// the report.
+/// Returns [`TourError`] if the cluster does not start or respond. Lost and duplicated writes appear in the
+/// report instead.
 pub async fn tour(
     cluster: &Cluster,
     items: Vec<Item>,
@@ -55,11 +55,12 @@ pub async fn tour(
         let share = by_time.min(covered as f64 / items.len() as f64);
         progress.set(share, format_args!("{} writes acknowledged", load.acknowledged()));
         if victim.is_none() && share >= KILL_AT {
-            let view =
-                cluster.wait("it can lose a node", |view| view.leader.is_some() || view.is_whole()).await?;
+            let view = cluster
+                .wait("the cluster can lose a node", |view| view.leader.is_some() || view.is_whole())
+                .await?;
             let (node, what) = match view.leader {
                 Some((leader, term)) => (leader, format!("which leads term {term}")),
-                None => (1, "one of equals".to_owned()),
+                None => (1, "a leaderless replica".to_owned()),
             };
             console.line(format_args!("killing node {node}, {what}, with SIGKILL"));
             load.mark_kill();
@@ -126,14 +127,14 @@ async fn verdict(
     }
 }
 
-/// Why a tour did not come to its end.
+/// An error that stopped a tour.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TourError {
-    /// There is nothing to load.
+    /// The input could not be read.
     #[error(transparent)]
     Input(#[from] InputError),
-    /// The cluster doesn't do what it should.
+    /// The cluster failed or timed out.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// A node has not caught up.
@@ -145,8 +146,8 @@ pub enum TourError {
     /// The file of a replica can't be read.
     #[error("the records of a node can't be read: {0}")]
     Records(#[from] std::io::Error),
-    /// For a while no write was acknowledged at all, or none of an item that has none yet.
-    #[error("no write, or none of what is still to be loaded, was acknowledged for {} s", STALL_MAX.as_secs())]
+    /// No write was acknowledged in time, or none for an item that is not yet loaded.
+    #[error("the load stalled: writes or new keys went unacknowledged for {} s", STALL_MAX.as_secs())]
     Stalled,
     /// A read during the cycles was behind an acknowledged write.
     #[error(

@@ -1,4 +1,4 @@
-//! The table at the end.
+//! The final results table.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,26 +6,26 @@ use std::time::Duration;
 use super::load::Loaded;
 use super::verify::Verdict;
 
-/// What a load under failures has come to.
+/// The results of a load run with injected failures.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Report {
     /// Writes that were acknowledged.
     pub acknowledged: u64,
     /// Keys of acknowledged writes that were read through every node.
     pub keys: u64,
-    /// How many keys there are to be at least.
+    /// The minimum expected number of keys.
     pub keys_min: u64,
     /// Acknowledged writes that are not there.
     pub lost: u64,
-    /// Increments that were done more often than they were asked for.
+    /// Increments applied more than once.
     pub doubled: u64,
-    /// Writes that were certainly not done, and answered so.
+    /// Writes reported as not applied.
     pub failed: u64,
-    /// Writes whose outcome the client was not told.
+    /// Writes with an unknown outcome.
     pub unknown: u64,
     /// The median of the latency of acknowledged writes.
     pub p50: Duration,
-    /// What 99 of 100 acknowledged writes stayed below.
+    /// The 99th percentile latency of acknowledged writes.
     pub p99: Duration,
     /// Acknowledged writes a second.
     pub rate: f64,
@@ -53,8 +53,7 @@ impl Report {
         }
     }
 
-    /// Whether something was acknowledged, and all that was to be; and nothing of it was lost, and nothing
-    /// done twice.
+    /// Whether at least one write and all expected keys were acknowledged, with none lost or duplicated.
     pub const fn is_clean(&self) -> bool {
         let is_complete = self.acknowledged > 0 && self.keys >= self.keys_min;
         is_complete && self.lost == 0 && self.doubled == 0

@@ -1,5 +1,5 @@
-//! A store without a leader under kills and halts for a long time: all that clients see is recorded and checked, and in the
-//! end the replicas' files are compared.
+//! The quorum store's soak test: kills and pauses nodes, checks the client history and compares replica
+//! files.
 
 mod clients;
 mod copies;
@@ -19,7 +19,7 @@ use super::TourError;
 use crate::console::Console;
 use crate::supervisor::{Cluster, ClusterError};
 
-/// What a soak has come to.
+/// The results of a soak test.
 #[derive(Clone, Debug)]
 pub struct Findings {
     kills: usize,
@@ -36,7 +36,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Whether the history passes and the replicas were alike in time.
+    /// Whether the history passed and the replicas converged in time.
     pub fn is_clean(&self) -> bool {
         self.objection.is_none() && self.has_converged()
     }
@@ -75,14 +75,14 @@ impl fmt::Display for Findings {
     }
 }
 
-/// Kills and halts random nodes under load for so long, heals the cluster, and waits until the replicas are alike. Only then
-/// is every key read once more, for reads repair; these reads end the history that is checked.
+/// Kills and pauses random nodes under load, heals the cluster and waits for convergence. A read of every key
+/// then completes the history. It comes last because reads trigger repair.
 ///
-/// The cluster must not start nodes again by itself.
+/// Automatic restarts must be disabled.
 ///
 /// # Errors
 ///
-/// [`TourError`]. What was lost or stays apart is no error but in the findings.
+/// Returns [`TourError`] if the test cannot finish. Lost writes and divergence appear in the findings.
 pub async fn soak(
     cluster: &Cluster,
     copies: &Copies,

@@ -1,4 +1,4 @@
-//! Whether what was acknowledged is there, on every node.
+//! Verifies that every node returns the acknowledged writes.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(super) struct Verdict {
     pub keys: u64,
     /// Acknowledged writes that some node doesn't have.
     pub lost: u64,
-    /// Increments that were done more often than they were asked for.
+    /// Increments applied more than once.
     pub doubled: u64,
 }
 
@@ -158,7 +158,7 @@ impl Reader {
 #[non_exhaustive]
 pub enum CatchUpError {
     /// It is still behind.
-    #[error("node {node} has applied {applied} of {goal} entries, and comes no further")]
+    #[error("node {node} stalled after applying {applied} of {goal} entries")]
     Behind {
         /// Which node.
         node: u64,
@@ -170,8 +170,8 @@ pub enum CatchUpError {
     /// It doesn't answer.
     #[error("a node does not answer: {0}")]
     Silent(#[from] RedisError),
-    /// It answers, but not as one of ours.
-    #[error("a node tells nothing of its log")]
+    /// The node did not report its Raft log position.
+    #[error("a node did not report its Raft log position")]
     NoRaft,
 }
 

@@ -1,4 +1,4 @@
-//! What each Redis command means in a store without a leader.
+//! Maps Redis commands to operations on the quorum store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -82,7 +82,7 @@ impl Keyspaces {
             }
             Op::Add { key, delta } => self.change(key, |old| add(old, delta)).await,
             Op::Append { key, value } => self.change(key, |old| append(old, &value)).await,
-            Op::Clear => Err(unsuited("FLUSHALL needs a node that knows every key, and here none does")),
+            Op::Clear => Err(unsuited("FLUSHALL requires --store raft: no quorum node knows every key")),
         }
     }
 
@@ -129,7 +129,7 @@ impl Keyspaces {
     /// Changes a strong key by a function of its value, which is asked again if somebody else was quicker.
     async fn change(&self, key: Bytes, step: impl Fn(Option<&Bytes>) -> Step) -> Result<Answer, Refused> {
         if Kept::of(&key) != Kept::Strong {
-            return Err(unsuited("what depends on the old value needs a key whose name begins with strong:"));
+            return Err(unsuited("read-modify-write commands require a key with the prefix strong:"));
         }
         let mut held = self.strong.get(key.clone()).await?;
         for _ in 0..TRIES_MAX {
@@ -143,7 +143,7 @@ impl Keyspaces {
             }
             held = changed.value;
         }
-        let text = format!("others have changed the key {TRIES_MAX} times meanwhile");
+        let text = format!("concurrent writes changed the key on all {TRIES_MAX} attempts; retry");
         Err(Refused { outcome: Outcome::NotDone, obstacle: Obstacle::Busy, text })
     }
 
@@ -168,7 +168,7 @@ impl Keyspaces {
                 Found::Integer(self.value(key).await?.map_or(0, |value| value.len()) as i64)
             }
             Query::Count | Query::Scan { .. } => {
-                return Err(unsuited("this needs a node that knows every key, and here none does"));
+                return Err(unsuited("this command requires --store raft: no quorum node knows every key"));
             }
         })
     }
@@ -277,7 +277,7 @@ fn whole<T>(parts: Vec<Result<T, Refused>>) -> Result<Vec<T>, Refused> {
         None => Ok(done),
         Some(last) if !is_open => Err(last),
         Some(last) => {
-            let text = format!("{} of {count} keys were done, and then: {last}", done.len());
+            let text = format!("only {} of {count} keys succeeded: {last}", done.len());
             Err(Refused { outcome: Outcome::Unknown, text, ..last })
         }
     }

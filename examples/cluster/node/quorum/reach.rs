@@ -1,4 +1,4 @@
-//! Who can be reached: by heartbeats, and by connections, which break at once when a process dies.
+//! Tracks peer reachability from heartbeats and from connections, which break as soon as a process dies.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

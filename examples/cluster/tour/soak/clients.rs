@@ -1,8 +1,8 @@
-//! Clients that record what they ask and are told.
+//! Clients that record their requests and replies.
 //!
-//! Quorums alone are not linearizable, but they differ from it only while a write is under way. So plain and `causal:` keys
-//! have one client each, which leaves a key for good when it doesn't learn what became of a write. Then every read must give
-//! the last acknowledged write, and one check serves for these and for the `strong:` keys, which all clients share.
+//! Quorum reads can violate linearizability only while a write is in flight. Each plain or `causal:` key
+//! therefore has one client, which abandons the key after a write with an unknown outcome. Every read must
+//! then return the last acknowledged write, so one check covers these keys and the shared `strong:` keys.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

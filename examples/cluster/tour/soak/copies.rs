@@ -1,4 +1,4 @@
-//! What each replica has in its own file. No node is asked, so looking repairs nothing.
+//! Reads replica files directly, to avoid triggering read repair.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use quorate_replication::{Key, Redb, Storage as _, wire};
 use crate::directory::Directory;
 use crate::node::{KEYSPACES, RECORDS_FILE};
 
-/// The files in which the nodes of a store without a leader keep their records.
+/// The record files of the quorum store.
 #[derive(Clone, Debug)]
 pub struct Copies {
     files: Vec<PathBuf>,
@@ -28,7 +28,7 @@ pub(super) struct Compared {
 }
 
 impl Copies {
-    /// Those of all nodes.
+    /// Locates the files of all nodes.
     pub fn of(directory: &Directory) -> Self {
         let files: Vec<_> =
             (1..=directory.nodes()).map(|node| directory.node(node).join(RECORDS_FILE)).collect();
@@ -79,7 +79,7 @@ fn at_one_moment(file: &Path) -> io::Result<Vec<u8>> {
         }
         before = now;
     }
-    Err(io::Error::other(format!("{} never stops changing", file.display())))
+    Err(io::Error::other(format!("cannot read {}: the file keeps changing", file.display())))
 }
 
 const READINGS_MAX: usize = 10_000;
