@@ -378,7 +378,7 @@ impl Shared {
                         follower.send_replace(status);
                     }
                     if let Some(events) = &state.events {
-                        // Nobody may be listening.
+                        // There may be no subscribers.
                         let _ = events.send(event);
                     }
                 }

@@ -47,7 +47,7 @@ pub struct Watcher {
     now: Time,
     /// Whether the clock has gone back, and hasn't caught up with `now`.
     is_behind: bool,
-    /// Until then nobody is suspected, for this process stalled just before.
+    /// No peer is suspected before this time, because the local process just stalled.
     unsure_until: Time,
     places: BTreeMap<NodeId, u32>,
     peers: Vec<Option<Peer>>,
@@ -168,7 +168,7 @@ impl Watcher {
         true
     }
 
-    /// Watches nobody any more, and gives all memory back.
+    /// Stops watching all peers and frees their memory.
     #[cfg(feature = "tokio")]
     pub(crate) fn forget_all(&mut self) {
         self.places.clear();

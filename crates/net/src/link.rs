@@ -75,7 +75,7 @@ enum Phase {
 pub(crate) enum Signal {
     /// Messages or cancellations are queued, and more may be about to be.
     Send,
-    /// The only call under way is queued, and nothing else.
+    /// The queue holds only the sole in-flight call.
     SendAlone,
     /// The peer was heard of in another boot than the one that the connection leads to.
     Restarted,
@@ -257,7 +257,7 @@ impl Link {
         batch.left = state.queues.len();
     }
 
-    /// Whether a call waits for an answer on the connection, or a stream is under way.
+    /// Whether a call awaits a response on the connection, or a stream is active.
     pub(crate) fn has_sent(&self) -> bool {
         let state = self.lock();
         state.calls.has_sent() || state.streams.has_told()

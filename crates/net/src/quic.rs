@@ -268,7 +268,7 @@ impl Acceptor for QuicAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         loop {
             let Some(incoming) = self.socket.endpoint.accept().await else {
-                // Nothing here closes the endpoint, so what drives the socket has failed, and for good.
+                // This code never closes the endpoint, so the socket driver has failed permanently.
                 if !self.told.swap(true, Ordering::Relaxed) {
                     tracing::error!(
                         address = %self.socket.local,

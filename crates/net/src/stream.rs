@@ -310,7 +310,7 @@ impl fmt::Debug for Stream {
     }
 }
 
-/// How many bytes are taken in at once when nobody wants them any more.
+/// The read size, in bytes, when discarding input.
 const IGNORED_AT_ONCE: usize = 16 << 10;
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ pub(crate) fn disconnected(class: Class, why: Reason) {
         .increment(1);
 }
 
-/// An attempt to dial came to nothing; `None` if nobody could be reached.
+/// Records a failed dial. `None` means that the peer was unreachable.
 pub(crate) fn handshake_failed(why: Option<Refusal>) {
     #[cfg(feature = "metrics")]
     {

@@ -265,7 +265,7 @@ fn listen(name: &SockAddr, path: &Path, config: UnixConfig) -> io::Result<(UnixL
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(name)?;
     let finished = (|| {
-        // Until it listens, nobody can connect, whatever the permissions are in between.
+        // No client can connect before `listen`, so the interim permissions are harmless.
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(config.mode))?;
         let inode = inode_of(path)?;
         socket.listen(i32::from(config.backlog))?;

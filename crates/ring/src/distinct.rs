@@ -6,7 +6,7 @@ use crate::KeyHash;
 use crate::hash::mix;
 
 /// Appends up to `count` distinct nodes: those of the hash itself and of hashes drawn from it, and once many
-/// draws brought nobody new, the rest in their own order. What comes first does not depend on `count`.
+/// draws yield no new node, the rest in their own order. The prefix does not depend on `count`.
 pub(crate) fn draw(
     hash: KeyHash,
     count: usize,

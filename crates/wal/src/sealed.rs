@@ -129,7 +129,7 @@ pub(crate) fn seal<D: Disk>(
         })
     })();
     if let Err(error) = written {
-        // Nobody refers to the temporary file: if even this fails, the next opening removes it.
+        // The temporary file is unreferenced. If removal fails too, the next open removes it.
         let _ = disk.remove(&temporary);
         if is_full(&error) {
             return Err(Error::Full { bytes: (HEADER + contents.len()) as u64, outcome: Outcome::NotDone });

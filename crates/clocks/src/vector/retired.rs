@@ -209,7 +209,7 @@ impl Retired {
     fn settled<'a>(copies: impl IntoIterator<Item = &'a VersionVector>) -> Self {
         let mut copies = copies.into_iter();
         let mut settled = copies.next().cloned().unwrap_or_default();
-        // What looks like `ANY` stays: nobody makes so many events.
+        // A count equal to `ANY` is not settled: no node produces that many events.
         settled.0.retain(|_, count| count & RETIRED != 0 && count != ANY);
         for copy in copies {
             settled.0.retain(|actor, count| copy.0.count(actor) == count);

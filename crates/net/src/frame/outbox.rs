@@ -182,7 +182,7 @@ impl Outbox {
         self.pace.as_mut()?.pong(Instant::now())
     }
 
-    /// Gives up a request whose answer nobody waits for, or the answer to it.
+    /// Abandons a cancelled request, or its response.
     pub(crate) fn abandon(&mut self, request: u32) -> Abandoned {
         for (lane, waiting) in self.lanes.iter_mut().zip(&mut self.waiting) {
             let Some(sending) = lane.of_request(request) else { continue };

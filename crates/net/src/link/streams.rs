@@ -76,12 +76,12 @@ impl Streams {
         !self.resets.is_empty() || self.open.values().any(Sending::has_work)
     }
 
-    /// Whether no stream is under way, and the peer knows of those that were given up.
+    /// Whether no stream is active and the peer has been notified of the abandoned ones.
     pub(super) fn is_empty(&self) -> bool {
         self.resets.is_empty() && self.open.values().all(Sending::is_over)
     }
 
-    /// Whether the peer knows of a stream that is under way.
+    /// Whether an active stream has been announced to the peer.
     pub(super) fn has_told(&self) -> bool {
         self.open.values().any(|stream| stream.told && !stream.is_over())
     }
@@ -274,7 +274,7 @@ fn pend<T>(stream: &mut Sending, cx: &Context<'_>) -> Poll<T> {
     Poll::Pending
 }
 
-/// A stream that its own link doesn't know; its owner releases it only at the end, so nobody sees this.
+/// The error for a stream unknown to its link. Unreachable, as the owner releases a stream only at its end.
 const fn gone() -> BulkError {
     BulkError::Lost(Reason::Closed)
 }

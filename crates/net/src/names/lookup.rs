@@ -22,7 +22,7 @@ pub(crate) async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
     blocking(&LOOKUPS, move || Ok(address.to_socket_addrs()?.take(ADDRESSES_MAX).collect())).await
 }
 
-/// Does blocking work with one of the permits, which it keeps until it is done, whoever still waits for it.
+/// Runs blocking work, holding a permit until it finishes even if the caller cancels.
 async fn blocking<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -36,7 +36,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
-/// How many questions to the operating system are under way at once.
+/// The maximum number of concurrent system resolver lookups.
 const LOOKUPS_MAX: usize = 32;
 /// How many addresses of an answer count.
 const ADDRESSES_MAX: usize = 64;

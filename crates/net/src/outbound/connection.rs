@@ -26,7 +26,7 @@ pub(super) struct Connection<'a> {
     link: &'a Link,
     class: Class,
     config: &'a EndpointConfig,
-    /// What takes over when nothing is under way here.
+    /// The replacement that takes over once this connection is idle.
     retiring: Option<Retiring>,
     has_spoken: bool,
     /// How many answers the last read that brought any held: about as many calls are likely to follow it.

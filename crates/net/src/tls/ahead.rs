@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub(super) struct ReadAhead<S> {
     inner: S,
     buffer: Vec<u8>,
-    /// The part of the buffer that holds what nobody has taken yet.
+    /// The unread part of the buffer.
     from: usize,
     to: usize,
 }

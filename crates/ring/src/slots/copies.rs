@@ -155,7 +155,7 @@ impl<'a> Dealer<'a> {
         std::iter::once(self.owners[slot]).chain(others)
     }
 
-    /// Whether the node can take the place from whoever has it.
+    /// Whether the node can replace the current holder of this place.
     fn fits(&self, place: usize, node: u32) -> bool {
         self.beside(place).all(|holder| holder != node) && self.spread.admits(self.beside(place), node)
     }

@@ -203,7 +203,7 @@ async fn handlers_of_several_nodes_are_independent(cluster: &mut dyn Cluster) ->
     Ok(())
 }
 
-/// Begins as many calls as a protocol may have under way, and returns them.
+/// Starts and returns as many calls as a protocol may have in flight.
 async fn loaded(
     cluster: &dyn Cluster,
     answering: &mut super::handlers::Answering,

@@ -26,7 +26,7 @@ pub(super) fn pair(cluster: &dyn Cluster) -> (Arc<dyn Transport>, Arc<dyn Transp
     (one, two, to)
 }
 
-/// How many calls a case may have under way: as many as it likes, or as the cluster's nodes answer.
+/// The number of calls a case may have in flight: `most`, capped by the cluster's limit.
 pub(super) fn load(cluster: &dyn Cluster, most: usize) -> u64 {
     cluster.calls_max().map_or(most, |max| most.min(max)) as u64
 }
@@ -155,7 +155,7 @@ pub(super) async fn rest<T>(told: &mut UnboundedReceiver<T>) -> Vec<T> {
     all
 }
 
-/// A call under way.
+/// An in-flight call.
 pub(super) type Calling<'a> = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send + 'a>>;
 
 /// Begins a call and waits until its handler has begun. The call goes on. One that was lost is made again.

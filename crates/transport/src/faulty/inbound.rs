@@ -37,7 +37,7 @@ impl Handler for Inbound {
 
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         if self.is_cut(from.node, Cut::is_inbound) {
-            // It never came, so nobody answers; the caller's deadline or the end of its connection ends it.
+            // A dropped request gets no reply. The call ends at its deadline or when the connection closes.
             return std::future::pending().await;
         }
         let answer = self.handler.on_call(from, call).await;

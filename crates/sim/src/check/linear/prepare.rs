@@ -35,8 +35,8 @@ pub(super) struct Prepared {
     pub(super) classes: Vec<Class>,
     /// How many words hold one bit for each slot.
     pub(super) words: usize,
-    /// How many of the first slots belong to operations that return. All others belong to one each for good, which
-    /// need never happen.
+    /// The number of leading slots used by operations that return. Each other slot belongs permanently to one
+    /// operation, which may never take effect.
     pub(super) returning: usize,
     /// Observers that return, in the order of their returns.
     pub(super) observers: Vec<u32>,
