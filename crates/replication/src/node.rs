@@ -148,7 +148,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
+    /// Fails if the configuration is invalid or contradicts the recovered state, or that state cannot be decoded.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -161,6 +161,7 @@ impl Node {
             field: "recovered",
             reason: "stored metadata is corrupt or from a newer version",
         })?;
+        states.check(&config, recovered.store)?;
         let is_new = states.standing.is_none();
         let standing = states.standing.unwrap_or(Standing {
             is_full: false,

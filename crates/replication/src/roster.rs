@@ -21,6 +21,10 @@ impl Roster {
         self.stores.get(&node).copied()
     }
 
+    pub(crate) fn has(&self, node: NodeId, store: StoreId) -> bool {
+        self.known(node).is_some_and(|(_, known)| known == store)
+    }
+
     /// Whether a node can be at this generation by now: a number that leaps is damaged, and could not be counted on from.
     pub(crate) fn may_know(&self, node: NodeId, generation: u32) -> bool {
         let known = self.known(node).map(|(known, _)| known.saturating_add(STORES_MISSED_MAX));

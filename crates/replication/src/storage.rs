@@ -1,4 +1,5 @@
 mod memory;
+pub(crate) mod owner;
 #[cfg(feature = "redb")]
 mod redb;
 mod simulated;

@@ -216,3 +216,5 @@ pub(crate) const LINKS: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const STATE_COUNTS: StateName = StateName(0x200);
 /// Of each other site, how many writes are reflected here.
 pub(crate) const STATE_KNOWLEDGE: StateName = StateName(0x201);
+/// The node that the storage belongs to.
+pub(crate) const STATE_OWNER: StateName = StateName(0x2ff);

@@ -10,6 +10,7 @@ use super::config::Config;
 use super::error::Error;
 use super::io::{
     Event, Input, LINKS, Output, Recovered, Reply, Request, RequestId, STATE_COUNTS, STATE_KNOWLEDGE,
+    STATE_OWNER,
 };
 use super::knowledge::Knowledge;
 use super::mend::{KEYS_MAX, Mending};
@@ -23,7 +24,7 @@ use crate::clock::StampClock;
 use crate::error::ConfigError;
 use crate::io::Urgency;
 use crate::key::Key;
-use crate::storage::{StateName, Write};
+use crate::storage::{StateName, Write, owner};
 use crate::wire::{Reader, WireError};
 use crate::work::{Finished, ReadId, Stage, Work};
 
@@ -107,9 +108,13 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
+    /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
+        let mut stage = Stage::new(boot);
+        if let Some(write) = owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)? {
+            stage.write(write);
+        }
         let damaged = |_| ConfigError {
             field: "recovered",
             reason: "stored metadata is corrupt or from a newer version",
@@ -134,7 +139,7 @@ impl Node {
             counts,
             written: counts,
             knowledge: knowledge.map_err(damaged)?.unwrap_or_default(),
-            stage: Stage::new(boot),
+            stage,
             out: VecDeque::new(),
             reading: BTreeMap::new(),
             reads: 0,

@@ -1,4 +1,8 @@
+use quorate_core::StoreId;
+
 use super::Standing;
+use crate::config::Config;
+use crate::error::ConfigError;
 use crate::fill::Progress;
 use crate::io::{
     Recovered, STATE_CLOCK, STATE_DOTS, STATE_FILLING, STATE_FLOOR, STATE_ORDINALS, STATE_ROSTER,
@@ -6,6 +10,7 @@ use crate::io::{
 };
 use crate::message::Roster;
 use crate::storage::StateName;
+use crate::storage::owner::WRONG_NODE;
 use crate::survey::Leftovers;
 use crate::view::View;
 use crate::wire::{Reader, WireError, read_roster, read_view};
@@ -24,6 +29,22 @@ pub(super) struct States {
 }
 
 impl States {
+    /// Rejects a configuration that contradicts the stored state.
+    pub(super) fn check(&self, config: &Config, store: StoreId) -> Result<(), ConfigError> {
+        let is_foreign = match (&self.roster, &self.view, self.standing) {
+            (Some(roster), ..) => {
+                roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
+            }
+            // A node that never had a peer has stored no roster.
+            (None, Some(view), Some(standing)) => standing.is_full && !view.is_member(config.node),
+            _ => false,
+        };
+        if is_foreign {
+            return Err(WRONG_NODE);
+        }
+        Ok(())
+    }
+
     pub(super) fn read(recovered: &Recovered) -> Result<Self, WireError> {
         let find = |name: StateName| {
             let found = recovered.states.iter().find(|(other, _)| *other == name);

@@ -280,3 +280,5 @@ pub(crate) const STATE_BASE: StateName = StateName(0x101);
 pub(crate) const STATE_STANDING: StateName = StateName(0x102);
 
 const SCAN_BYTES: usize = 1 << 20;
+/// The node that the storage belongs to.
+pub(crate) const STATE_OWNER: StateName = StateName(0x1ff);

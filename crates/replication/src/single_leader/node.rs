@@ -9,8 +9,8 @@ use super::entry::{Epoch, Mark};
 use super::error::Error;
 use super::follow::Pulling;
 use super::io::{
-    Event, Input, LOG, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_BASE, STATE_REIGN,
-    STATE_STANDING, log_key,
+    Event, Input, LOG, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_BASE, STATE_OWNER,
+    STATE_REIGN, STATE_STANDING, log_key,
 };
 use super::lead::Writes;
 use super::log::{Log, read_base};
@@ -24,7 +24,7 @@ use super::tentative::Tentative;
 use crate::error::ConfigError;
 use crate::io::Urgency;
 use crate::key::{Key, KeyspaceId};
-use crate::storage::Write;
+use crate::storage::{Write, owner};
 use crate::wire::Reader;
 use crate::work::{Finished, ReadId, Stage, Work};
 
@@ -123,9 +123,13 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or the recovered state cannot be decoded.
+    /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
+        let mut stage = Stage::new(boot);
+        if let Some(write) = owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)? {
+            stage.write(write);
+        }
         let damaged = |_| ConfigError {
             field: "recovered",
             reason: "stored metadata is corrupt or from a newer version",
@@ -175,7 +179,7 @@ impl Node {
             tentative: Tentative::inherit(log.last()),
             log,
             standing,
-            stage: Stage::new(boot),
+            stage,
             out: VecDeque::new(),
             reading: BTreeMap::new(),
             reads: 0,

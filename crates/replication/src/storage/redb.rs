@@ -13,8 +13,6 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 /// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
 /// is about 1.5 times the size of the records, and larger after many deletions.
 ///
-/// The file does not record its node or cluster. Starting another node on it can erase its records.
-///
 /// ```
 /// # let directory = tempfile::tempdir()?;
 /// # let data = directory.path();
