@@ -23,7 +23,7 @@ use crate::node::{Node, Standing};
 use crate::outbox::Promise;
 use crate::replica::Job;
 use crate::storage::Scanned;
-use crate::survey::{Leftovers, after};
+use crate::survey::after;
 
 /// A filling under way.
 #[derive(Clone, Debug)]
@@ -42,6 +42,8 @@ pub(crate) struct Filling {
     note: Time,
     /// There is nothing to pull: the others only have to confirm that they know the node by no other store.
     is_founding: bool,
+    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
+    is_probe: bool,
     is_done: bool,
 }
 
@@ -90,7 +92,7 @@ impl Filling {
     fn is_enough(&self) -> bool {
         let mut lacking = self.sources.values().filter(|source| !source.is_done);
         lacking.clone().count() <= self.spare
-            && (self.is_founding || lacking.all(|source| source.silences >= SILENCES_MAX))
+            && (self.is_founding || self.is_probe || lacking.all(|source| source.silences >= SILENCES_MAX))
     }
 
     /// Which sources are not done.
@@ -140,6 +142,7 @@ impl Node {
             wake,
             note,
             is_founding,
+            is_probe: self.survey.is_blocked(),
             is_done: false,
         });
         if !is_founding {
@@ -178,8 +181,8 @@ impl Node {
 
     /// Pulls on, if it is time.
     pub(crate) fn wake_filling(&mut self) {
-        let is_clean = self.standing.leftovers == Leftovers::Nothing;
-        let Some(filling) = self.filling.as_mut().filter(|_| is_clean) else { return };
+        let may_pull = self.may_pull();
+        let Some(filling) = self.filling.as_mut().filter(|_| may_pull) else { return };
         if filling.is_done || filling.storing > 0 || self.now < filling.wake {
             return;
         }
@@ -189,7 +192,7 @@ impl Node {
             source.silences += 1;
         }
         if filling.is_enough() {
-            return self.complete_filling();
+            return if filling.is_probe { self.unblock_survey() } else { self.complete_filling() };
         }
         if filling.is_founding {
             filling.wake = self.now + self.config.resend_after;
@@ -297,6 +300,10 @@ impl Node {
             || source.from != first
             || next.as_ref().is_some_and(|next| *next <= first)
         {
+            return;
+        }
+        if filling.is_probe {
+            (source.is_done, filling.pulling, filling.wake) = (true, None, self.now);
             return;
         }
         source.silences = 0;

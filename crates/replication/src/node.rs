@@ -473,10 +473,9 @@ impl Core for Node {
 
     fn deadline(&self) -> Option<Time> {
         let filling = self.filling.as_ref().and_then(Filling::wake);
-        let is_clean = self.standing.leftovers == Leftovers::Nothing;
         let wakes = [
             self.coordinator.wake(),
-            filling.filter(|_| is_clean),
+            filling.filter(|_| self.may_pull()),
             self.completing_next(),
             self.damage.wake(),
             self.handing.wake(),

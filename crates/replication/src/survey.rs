@@ -30,6 +30,17 @@ pub(crate) struct Survey {
     wake: Time,
     /// Whether dots were lost in it.
     has_lost_dots: bool,
+    erasure: Erasure,
+}
+
+/// Whether a replaced store that has returned may erase its records, which can be the only copies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Erasure {
+    #[default]
+    Unchecked,
+    /// The scan is paused until enough replicas have shown that they can refill this one.
+    Blocked,
+    Allowed,
 }
 
 /// How a record has come to be noted.
@@ -55,7 +66,11 @@ pub(crate) enum Leftovers {
 
 impl Survey {
     pub(crate) fn wake(&self) -> Option<Time> {
-        (self.from.is_some() && self.scan.is_none()).then_some(self.wake)
+        (self.from.is_some() && self.scan.is_none() && !self.is_blocked()).then_some(self.wake)
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.erasure == Erasure::Blocked
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -94,6 +109,12 @@ impl Node {
         let Some(from) = self.survey.from.take() else { return };
         self.survey.scan = None;
         let mut touched = std::mem::take(&mut self.survey.touched);
+        let erases_replica =
+            self.standing.leftovers == Leftovers::Everything && self.view.is_member(self.config.node);
+        if erases_replica && !scanned.records.is_empty() && self.survey.erasure != Erasure::Allowed {
+            (self.survey.from, self.survey.erasure) = (Some(from), Erasure::Blocked);
+            return self.start_filling();
+        }
         let next = match scanned.records.last() {
             Some((last, _)) if !scanned.ended => Some(Key::new(from.keyspace, after(last))),
             _ => self.keyspace_after(from.keyspace).map(|keyspace| Key::new(keyspace, Bytes::new())),
@@ -132,6 +153,23 @@ impl Node {
             // A filling waits for this.
             self.wake_filling();
         }
+    }
+
+    /// Resumes a blocked scan. The records are kept if state transfer could not bring them back.
+    pub(crate) fn unblock_survey(&mut self) {
+        if self.forsaken.is_empty() && self.view.replicas > 1 && self.view.members.len() > 1 {
+            self.survey.erasure = Erasure::Allowed;
+        } else {
+            self.standing.leftovers = Leftovers::Unowned;
+            self.write_standing();
+            self.start_survey();
+        }
+        self.start_filling();
+    }
+
+    /// State transfer waits for the removal of leftovers, unless that waits for its sources to answer.
+    pub(crate) fn may_pull(&self) -> bool {
+        self.standing.leftovers == Leftovers::Nothing || self.survey.is_blocked()
     }
 
     /// A record has changed.

@@ -81,6 +81,10 @@ impl Node {
         if !roster.stores.iter().all(|(node, (generation, _))| self.roster.may_know(*node, *generation)) {
             return self.refuse(from, "store generation out of range");
         }
+        if self.is_foreign(roster) {
+            return self
+                .refuse(from, "the sender appears to be from another cluster; check the peer addresses");
+        }
         if !self.is_kin(from, roster) {
             return;
         }
@@ -97,6 +101,14 @@ impl Node {
         }
     }
 
+    /// Store IDs are random, so only rosters of one cluster share any. A new store has no cluster yet, and an empty
+    /// roster is a request for this node's.
+    fn is_foreign(&self, roster: &Roster) -> bool {
+        let has_cluster = self.standing.filled > 0 || self.standing.leftovers == Leftovers::Everything;
+        let is_related = roster.stores.iter().any(|(node, (_, store))| self.roster.has(*node, *store));
+        has_cluster && !roster.stores.is_empty() && !is_related
+    }
+
     /// Looks at the store that another node knows this one by.
     fn compare_own(&mut self, from: NodeId, theirs: Option<(u32, StoreId)>, mine: (u32, StoreId)) {
         let this = self.config.node;
@@ -111,6 +123,7 @@ impl Node {
         self.standing.generation = generation.saturating_add(1);
         self.standing.is_full = false;
         self.standing.is_founding = false;
+        self.standing.filled = 0;
         // What it has may have been deleted since, and so may the deletions.
         self.standing.leftovers = Leftovers::Everything;
         self.roster.note(this, self.standing.generation, self.store);
