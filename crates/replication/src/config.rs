@@ -12,8 +12,8 @@ use crate::view::{Strategy, View, ZonedRendezvous};
 
 /// Configuration of one node of a leaderless store.
 ///
-/// Use the same `view`, `strategy` and `keyspaces` on all nodes. Nodes do not compare their configurations, and a
-/// mismatch can lose data.
+/// Use the same `view`, `strategy` and `keyspaces` on all nodes. A mismatch blocks state transfer and is reported as
+/// [`Event::Refused`](crate::Event::Refused). Editing `strategy` on a node that holds records can lose data.
 ///
 /// ```
 /// use quorate_replication::{Config, Keyspace, KeyspaceId, Member, NodeId, Repair, View};

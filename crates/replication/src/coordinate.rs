@@ -194,6 +194,7 @@ impl Node {
                 self.accepted_late(from, store, epoch, call.operation, call.attempt);
             }
             self.coordinator.spread.answered(from, epoch, (call.operation, call.attempt), &answer);
+            self.keyspace_answered(from, call, &answer);
             self.offer_answered(call.operation, &answer);
             return self.answered_late(from, call.operation, &answer);
         };

@@ -174,9 +174,8 @@ impl Driver {
             self.core.handle(self.now, Input::Message { from, message });
         }
         for (view, reply) in batch.views.drain(..) {
-            let epoch = view.epoch;
-            self.core.handle(self.now, Input::View(view));
-            let _ = reply.send(self.core.has_taken(epoch));
+            self.core.handle(self.now, Input::View(view.clone()));
+            let _ = reply.send(self.core.has_taken(&view));
         }
         for request in batch.requests.drain(..) {
             self.operate(request);

@@ -6,6 +6,7 @@
 //!
 //! It also pulls from all other members that answer, because a write at level ONE may be on just one.
 
+mod keyspaces;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ pub(crate) use self::progress::Progress;
 use crate::error::Refusal;
 use crate::io::{Event, Output, STATE_FILLING, ScanId, Urgency};
 use crate::key::{Key, KeyspaceId};
-use crate::message::{Body, Epoch};
+use crate::message::{Body, Epoch, Message};
 use crate::node::{Node, Standing};
 use crate::outbox::Promise;
 use crate::replica::Job;
@@ -63,6 +64,7 @@ struct Source {
 pub(crate) struct Scans {
     last: u64,
     pending: BTreeMap<ScanId, Scan>,
+    checks: BTreeMap<NodeId, keyspaces::Check>,
 }
 
 #[derive(Clone, Debug)]
@@ -235,10 +237,17 @@ impl Node {
             }
             return;
         }
+        let Some((_, store)) = self.view.member(to).and(self.roster.known(to)) else {
+            return self.refuse(to, "state transfer to a non-member; add nodes with a joint view");
+        };
+        if !self.config.keyspaces.contains_key(&keyspace) {
+            return self.refuse(to, keyspaces::MISMATCH);
+        }
+        let body = Body::Pull { fill, keyspace, from: from.clone(), bytes_max };
         // What is not complete here would pass for complete there.
         let is_complete = self.standing.is_full && self.view.is_member(self.config.node);
         if !is_complete
-            || !self.config.keyspaces.contains_key(&keyspace)
+            || !self.check_keyspaces(to, fill, Message { store, epoch, body })
             || self.scans.pending.len() >= SCANS_MAX
         {
             return;
@@ -301,6 +310,13 @@ impl Node {
             || next.as_ref().is_some_and(|next| *next <= first)
         {
             return;
+        }
+        let is_owned = |(key, _): &(Bytes, Bytes)| {
+            self.view.owns(&*self.config.strategy, &Key::new(keyspace, key.clone()), self.config.node).0
+        };
+        if !records.iter().all(is_owned) {
+            return self
+                .refuse(from, "state transfer is blocked: the sender has a different `Config::strategy`");
         }
         if filling.is_probe {
             (source.is_done, filling.pulling, filling.wake) = (true, None, self.now);

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
 
 use self::completing::Completing;
-use self::epoch::Known;
+use self::epoch::{Known, RIVAL_VIEW};
 use self::states::{STANDING_FILLING, STANDING_FOUNDING, STANDING_FULL, States};
 use crate::clock::StampClock;
 use crate::compare::Comparing;
@@ -83,6 +83,8 @@ pub struct Node {
     filled_by: BTreeMap<NodeId, u64>,
     /// At most two: the very next view, and the latest that was told of.
     completing: Vec<Completing>,
+    /// Members' stores that have shown a different view of the current epoch.
+    rivals: BTreeMap<NodeId, StoreId>,
     /// Counts fillings.
     pub(crate) fillings: u64,
     pub(crate) scans: Scans,
@@ -196,6 +198,7 @@ impl Node {
             forsaken: BTreeSet::new(),
             filled_by: BTreeMap::new(),
             completing: Vec::new(),
+            rivals: BTreeMap::new(),
             // So that no answer to a pull of an earlier run is taken for one of this.
             fillings: boot.get(),
             scans: Scans::default(),
@@ -366,15 +369,23 @@ impl Node {
         stamp.is_some_and(|stamp| self.clock.is_void(stamp.hybrid))
     }
 
-    fn message(&mut self, from: NodeId, message: Message) {
+    pub(crate) fn message(&mut self, from: NodeId, message: Message) {
         let Message { store, epoch, body } = message;
         if from != self.config.node && !self.recognise(from, store, &body) {
             return;
         }
+        let is_same_epoch = epoch.view == self.view.epoch;
+        if is_same_epoch && matches!(body, Body::Register { .. }) {
+            // Lets a new node compare its initial view.
+            self.send(from, Body::View(self.view.clone()), Urgency::Normal);
+        }
+        if is_same_epoch && self.rivals.get(&from) == Some(&store) {
+            return self.refuse(from, RIVAL_VIEW);
+        }
         match body {
             Body::Request { call, key, manner, ask } => self.requested(from, epoch, call, key, manner, ask),
             Body::Reply { call, answer } => self.answered(from, store, epoch, call, answer),
-            Body::View(view) => self.view_received(from, view),
+            Body::View(view) => self.view_received(from, store, view),
             Body::Roster(roster) => self.roster_received(from, &roster),
             Body::Register { generation } => self.registered(from, generation, store),
             Body::Pull { fill, keyspace, from: first, bytes_max } => {

@@ -151,8 +151,8 @@ impl Store {
     /// Submits one step of a membership change (see [`View`]). This node passes it on to the others.
     ///
     /// A view that completes a change takes effect once all its members have caught up. Wait for that with
-    /// [`viewed`](Self::viewed), and submit the view again if this node restarts first. A view whose epoch is not newer
-    /// is ignored and returns `Ok`, even if its members differ.
+    /// [`viewed`](Self::viewed), and submit the view again if this node restarts first. The current view and views of
+    /// older epochs are ignored and return `Ok`.
     ///
     /// ```
     #[doc = include_str!("store/doctest_setup.txt")]
@@ -172,7 +172,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the view is invalid or cannot follow the current one. Nothing is changed.
+    /// [`Error::Invalid`] if the view is invalid, cannot follow the current one, or differs from it in the same epoch.
+    /// Nothing is changed.
     #[doc(alias("membership change", "add node", "remove node", "reconfigure"))]
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });

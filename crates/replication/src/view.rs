@@ -58,7 +58,7 @@ impl Member {
 /// The cluster membership at one epoch.
 ///
 /// Views come from an external authority such as an operator or a Raft group. It must never issue two different views
-/// with the same epoch; nodes do not detect that.
+/// with the same epoch; nodes do not always detect that.
 ///
 /// A membership change takes two steps, so that the quorums of consecutive views overlap:
 ///

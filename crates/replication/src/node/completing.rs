@@ -84,10 +84,12 @@ impl Node {
         self.wake_completing();
     }
 
-    /// Whether the node has the view of this epoch or a later one, or will take it over once all have been filled.
+    /// Whether the node has this view or a later one, or will take it over once all have been filled.
     #[cfg(feature = "driver")]
-    pub(crate) fn has_taken(&self, epoch: u64) -> bool {
-        epoch <= self.view.epoch || self.completing.iter().any(|completing| completing.view.epoch == epoch)
+    pub(crate) fn has_taken(&self, view: &View) -> bool {
+        view.epoch < self.view.epoch
+            || *view == self.view
+            || self.completing.iter().any(|completing| completing.view == *view)
     }
 
     pub(super) fn completing_next(&self) -> Option<Time> {

@@ -145,13 +145,19 @@ impl Node {
         }
     }
 
-    pub(super) fn view_received(&mut self, from: NodeId, view: View) {
+    pub(super) fn view_received(&mut self, from: NodeId, store: StoreId, view: View) {
         if view.validate().is_err() {
             return self.refuse(from, "invalid view");
         }
         if view.epoch < self.view.epoch {
             let view = self.view.clone();
             return self.send(from, Body::View(view), Urgency::Normal);
+        }
+        if view.epoch == self.view.epoch && view != self.view {
+            if self.roster.has(from, store) {
+                self.rivals.insert(from, store);
+            }
+            return self.refuse(from, RIVAL_VIEW);
         }
         if view.epoch - self.view.epoch > VIEWS_MISSED_MAX {
             return self.refuse(from, "the view's epoch is too far ahead");
@@ -170,6 +176,7 @@ impl Node {
         let this = self.config.node;
         let old = std::mem::replace(&mut self.view, view);
         self.epoch.view = self.view.epoch;
+        self.rivals.clear();
         self.completing.retain(|completing| completing.is_after(&self.view));
         self.config.strategy.prepare(&self.view.members, self.view.next.as_deref());
         self.suspected.retain(|node| self.view.member(*node).is_some());
@@ -206,6 +213,8 @@ impl Node {
         self.restart_operations();
     }
 }
+
+pub(super) const RIVAL_VIEW: &str = "the sender has a different view of the same epoch; check `Config::view`";
 
 /// How many views a node may have missed. One that was away for more is started anew, with a view of today.
 const VIEWS_MISSED_MAX: u64 = 1 << 20;

@@ -42,6 +42,10 @@ impl States {
         if is_foreign {
             return Err(WRONG_NODE);
         }
+        if self.view.as_ref().is_some_and(|view| view.epoch == config.view.epoch && *view != config.view) {
+            let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
+            return Err(ConfigError { field: "view", reason });
+        }
         Ok(())
     }
 
