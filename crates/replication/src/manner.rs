@@ -16,11 +16,12 @@ pub enum Manner {
     /// Last-writer-wins by hybrid logical clock. Records are small, and one of two concurrent writes is lost.
     ///
     /// A coordinator with a slow clock can give a write an earlier timestamp than an already acknowledged one. If
-    /// replicas report that they held a later value before the write was sent, it is repeated with a new timestamp.
+    /// replicas report that they held a later value before the write was sent, or all hold one of the same millisecond,
+    /// it is repeated with a new timestamp.
+    ///
     /// With clock skew up to [`Config::drift_max`](crate::Config::drift_max), these anomalies remain:
     ///
-    /// - The write is still lost if the earlier one reached the replicas less than one response time before. This also
-    ///   affects a delete in the same millisecond through another coordinator.
+    /// - The write is still lost if the earlier one reached the replicas less than one response time before.
     /// - In a session, it is also lost if a replica missed the earlier write or does not answer within
     ///   [`Config::resend_after`](crate::Config::resend_after). It does not lose to a value that its own session has
     ///   seen.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use quorate_clocks::HybridStamp;
 use quorate_core::{NodeId, Time};
 
-use super::pending::Pending;
+use super::pending::{Pending, Phase};
 use crate::node::Node;
+use crate::operation::{Context, Seen};
 
 /// Which owners have told that they had a later value.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +16,8 @@ pub(super) struct Overtaken {
     pub(super) sent: Option<Time>,
     /// Those that had it before that.
     pub(super) owners: Vec<NodeId>,
+    /// Those whose value has a timestamp of the same millisecond, and may have come before or after.
+    pub(super) tied: Vec<NodeId>,
     /// It has its second stamp. What is later than that has come since.
     is_final: bool,
     /// The level is met, but the other owners' answers matter, too, if they come soon.
@@ -42,8 +45,15 @@ impl Node {
         held: Duration,
     ) {
         let Some(sent) = pending.overtaken.sent.filter(|_| !pending.overtaken.is_final) else { return };
+        // Within a millisecond, timestamps are ordered by their counters, which says nothing about real time.
+        let is_tie = matches!(
+            &pending.phase,
+            Phase::Write { context: Context { seen: Seen::Stamp(own), .. }, .. } if own.hybrid.time() == stamp.time()
+        );
         if held > self.now.since(sent) && self.clock.observe(self.now, stamp).is_ok() {
             pending.overtaken.owners.push(from);
+        } else if is_tie && !pending.maybe_written && self.clock.observe(self.now, stamp).is_ok() {
+            pending.overtaken.tied.push(from);
         }
     }
 
@@ -51,7 +61,7 @@ impl Node {
         let earlier = &pending.overtaken.owners;
         let has_it = |node: NodeId| pending.round.tally.has(node) && !earlier.contains(&node);
         if earlier.is_empty() || pending.sloppy.is_none() && pending.round.tally.short(has_it).is_none() {
-            return Verdict::Stands;
+            return self.break_tie(pending);
         }
         if pending.session.is_none() {
             return Verdict::Again;
@@ -63,6 +73,26 @@ impl Node {
             Verdict::Stands
         } else if owners.iter().all(|member| earlier.contains(&member.node)) {
             Verdict::Again
+        } else {
+            Verdict::Awaits
+        }
+    }
+
+    /// Repeats a tied write only if no replica stored it. Otherwise the other writer may have read it.
+    fn break_tie(&self, pending: &Pending) -> Verdict {
+        let Overtaken { owners: earlier, tied, .. } = &pending.overtaken;
+        if tied.is_empty() || pending.sloppy.is_some() {
+            return Verdict::Stands;
+        }
+        let mut others = pending.owners.all();
+        others.retain(|member| !tied.contains(&member.node) && !earlier.contains(&member.node));
+        if others.is_empty() {
+            Verdict::Again
+        } else if others
+            .iter()
+            .any(|member| pending.round.tally.has(member.node) || self.is_suspected(member.node))
+        {
+            Verdict::Stands
         } else {
             Verdict::Awaits
         }

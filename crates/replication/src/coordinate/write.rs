@@ -197,6 +197,7 @@ impl Node {
         let asks: Vec<_> = lack.map(|node| (node, Ask::Write { record: record.clone() })).collect();
         pending.phase = Phase::Write { record, context };
         pending.overtaken.owners.clear();
+        pending.overtaken.tied.clear();
         pending.overtaken.is_awaited = false;
         let level = pending.level;
         self.begin(&mut pending, asks, level, First::Everyone);
