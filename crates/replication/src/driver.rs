@@ -1,6 +1,7 @@
 //! The Tokio driver. It connects the state machine to the transport, storage and callers, and makes no protocol
 //! decision.
 
+pub(crate) mod alarms;
 mod disk;
 pub(crate) mod host;
 pub(crate) mod inbox;
@@ -21,6 +22,7 @@ use quorate_transport::{Body, Lane, Message as Carried, ProtocolId, Registration
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, Sleep, timeout};
 
+use self::alarms::{Alarm, Alarms};
 pub(crate) use self::disk::Devices;
 use self::disk::{Disk, Job};
 use self::inbox::Batch;
@@ -66,6 +68,7 @@ struct Driver {
     times: watch::Sender<AnswerTimes>,
     /// How many messages were too long for the transport.
     too_long: u64,
+    alarms: Alarms<Event>,
 }
 
 /// What the handles of a node see of its task.
@@ -105,6 +108,7 @@ pub(crate) fn spawn(core: Node, devices: Devices, inbox: Arc<Inbox>, around: Sur
         told,
         times,
         too_long: 0,
+        alarms: Alarms::new(),
     };
     tokio::spawn(driver.run(end));
     Seen { status: status_seen, view: view_seen, times: times_seen, ended: ended_seen }
@@ -293,7 +297,9 @@ impl Driver {
                 }
             }
             Output::Event(event) => {
-                tracing::debug!(node = %self.around.transport.local().node, ?event);
+                let node = self.around.transport.local().node;
+                tracing::debug!(%node, ?event);
+                self.alarms.hear(node, &event, alarm(&event));
                 (self.around.observer)(&event);
             }
             output => {
@@ -308,6 +314,20 @@ impl Driver {
             }
         }
     }
+}
+
+fn alarm(event: &Event) -> Option<Alarm> {
+    Some(match event {
+        Event::Damaged { key } => Alarm::Error(format!(
+            "a record in {} is corrupt or has a wrong timestamp; check the disk and the clock",
+            key.keyspace
+        )),
+        Event::Unmerged { key } => Alarm::Error(format!("the merge function of {} panicked", key.keyspace)),
+        Event::Refused { from, reason } => {
+            Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
+        }
+        _ => return None,
+    })
 }
 
 /// Says how a node ended, however it does.

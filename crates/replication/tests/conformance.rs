@@ -92,6 +92,7 @@ mod on_disk {
         current: Vec<u8>,
         /// After so many writes and syncs, every further one fails.
         left: Option<u64>,
+        is_full: bool,
     }
 
     impl Disk {
@@ -100,8 +101,10 @@ mod on_disk {
         }
 
         fn count(&self) -> io::Result<()> {
-            match &mut self.lock().left {
-                Some(0) => Err(io::Error::other("the disk has failed")),
+            let mut contents = self.lock();
+            let kind = if contents.is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
+            match &mut contents.left {
+                Some(0) => Err(io::Error::new(kind, "the disk has failed")),
                 Some(left) => {
                     *left -= 1;
                     Ok(())
@@ -168,6 +171,17 @@ mod on_disk {
         fn arm(&mut self, seed: u64) {
             self.lock().left = Some(seed % 300);
         }
+    }
+
+    #[test]
+    fn a_sync_on_a_full_disk_has_an_unknown_outcome() {
+        use quorate_replication::{Outcome, StateName, Storage, Write};
+        let mut disk = Disk::default();
+        let mut storage = disk.open().unwrap();
+        storage.write(&[Write::State { name: StateName(1), value: "value".into() }]).unwrap();
+        disk.lock().is_full = true;
+        disk.lock().left = Some(0);
+        assert_eq!(storage.sync().unwrap_err().outcome(), Outcome::Unknown);
     }
 
     #[test]

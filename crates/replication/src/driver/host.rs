@@ -1,6 +1,5 @@
 //! The Tokio driver for state machines that emit [`Work`](crate::Work). It makes no protocol decision.
 
-mod alarms;
 mod disk;
 mod inbox;
 
@@ -23,9 +22,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, Sleep, timeout};
 
-use self::alarms::Alarms;
 use self::disk::Disk;
 use self::inbox::{Batch, Inbox, Request};
+use super::alarms::{Alarm, Alarms};
 use super::stop::{StopReason, panic_text};
 use crate::error::ConfigError;
 use crate::io::Urgency;
@@ -55,7 +54,7 @@ pub(crate) trait Hosted: Core<Input: Send, Output: Send> + Send + 'static {
     fn wall(wall: Time) -> Option<Self::Input>;
     fn effect(output: Self::Output) -> Effect<Self::Reply, Self::Event>;
     /// What to tell of an event that an operator must hear of. Without keys and values: it goes to the log.
-    fn alarm(event: &Self::Event) -> Option<String>;
+    fn alarm(event: &Self::Event) -> Option<Alarm>;
     fn status(&self) -> Self::Status;
 }
 
@@ -191,7 +190,7 @@ struct Task<C: Hosted> {
     disk: Disk<C>,
     around: Around<C>,
     _registration: Registration,
-    alarms: Alarms<C>,
+    alarms: Alarms<C::Event>,
     waiting: BTreeMap<u64, oneshot::Sender<C::Reply>>,
     requests: u64,
     /// When the wall clock is looked at next, and the status told.
@@ -322,7 +321,7 @@ impl<C: Hosted> Task<C> {
                     Effect::Event(event) => {
                         let node = self.around.transport.local().node;
                         tracing::debug!(%node, ?event);
-                        self.alarms.hear(node, &event);
+                        self.alarms.hear(node, &event, C::alarm(&event));
                         (self.around.observer)(&event);
                         told = true;
                     }

@@ -14,6 +14,7 @@ use super::message::Message;
 use super::node::{Node, Status};
 use super::wire;
 use crate::driver::StopReason;
+use crate::driver::alarms::Alarm;
 use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover};
 use crate::store::StartError;
 use crate::wire::WireError;
@@ -261,8 +262,8 @@ impl Hosted for Node {
         }
     }
 
-    fn alarm(event: &Event) -> Option<String> {
-        Some(match event {
+    fn alarm(event: &Event) -> Option<Alarm> {
+        let text = match event {
             Event::Conflict { lost, .. } => {
                 format!("last-writer-wins discarded {} concurrent versions of a key", lost.len())
             }
@@ -284,7 +285,8 @@ impl Hosted for Node {
             }
             Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
             _ => return None,
-        })
+        };
+        Some(if matches!(event, Event::Damaged { .. }) { Alarm::Error(text) } else { Alarm::Warning(text) })
     }
 
     fn status(&self) -> Status {

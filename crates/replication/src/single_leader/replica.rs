@@ -16,6 +16,7 @@ use super::node::Node;
 use super::status::Status;
 use super::wire;
 use crate::driver::StopReason;
+use crate::driver::alarms::Alarm;
 use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover};
 use crate::store::StartError;
 use crate::wire::WireError;
@@ -297,8 +298,8 @@ impl Hosted for Node {
         }
     }
 
-    fn alarm(event: &Event) -> Option<String> {
-        Some(match event {
+    fn alarm(event: &Event) -> Option<Alarm> {
+        let text = match event {
             Event::Lost { mark, .. } => {
                 format!("rolled back the write at log index {}, which was lost in a failover", mark.index)
             }
@@ -307,7 +308,8 @@ impl Hosted for Node {
             ),
             Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
             _ => return None,
-        })
+        };
+        Some(if matches!(event, Event::Damaged { .. }) { Alarm::Error(text) } else { Alarm::Warning(text) })
     }
 
     fn status(&self) -> Status {

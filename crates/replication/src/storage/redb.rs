@@ -1,5 +1,6 @@
 use std::io;
 use std::ops::Bound;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -37,9 +38,9 @@ impl Redb {
     ///
     /// # Panics
     ///
-    /// redb can panic on some corrupt files, such as one with a zeroed page.
+    /// redb panics on some corrupt files. That is reported as [`StorageError::Damaged`], unless panics abort.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::new(Database::create(path).map_err(|error| failed("opening", error.into()))?)
+        Self::new(guarded("opening", || Ok(Database::create(path)?))?)
     }
 
     /// Uses an open database, which must hold no other data.
@@ -55,7 +56,7 @@ impl Redb {
             };
             Ok(StoreId::new(u128::from(high) << 64 | u128::from(low)))
         };
-        let store = identify(&database, draw).map_err(|error| failed("opening", error))?;
+        let (store, database) = guarded("opening", move || Ok((identify(&database, draw)?, database)))?;
         let store = store.ok_or_else(|| StorageError::Damaged {
             what: "the store ID".to_owned(),
             reason: "expected 16 bytes".to_owned(),
@@ -135,18 +136,18 @@ impl Redb {
 
 impl Storage for Redb {
     fn recover(&self) -> Result<Recovered, StorageError> {
-        let states = self.states().map_err(|error| failed("reading", error))?;
+        let states = guarded("reading", || self.states())?;
         Ok(Recovered { store: self.store, states })
     }
 
     fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
         self.check("reading")?;
-        self.record(key).map_err(|error| failed("reading", error))
+        guarded("reading", || self.record(key))
     }
 
     fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
         self.check("reading")?;
-        self.part(keyspace, from, bytes_max).map_err(|error| failed("reading", error))
+        guarded("reading", || self.part(keyspace, from, bytes_max))
     }
 
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
@@ -164,7 +165,12 @@ impl Storage for Redb {
         let result = commit();
         self.has_failed = result.is_err();
         self.is_dirty = false;
-        result.map_err(|error| failed("syncing", error))
+        // Even on a full disk, the earlier batches may have become durable.
+        result.map_err(|error| StorageError::Failed {
+            doing: "syncing",
+            reason: error.to_string(),
+            outcome: Outcome::Unknown,
+        })
     }
 }
 
@@ -191,6 +197,13 @@ fn identify(
     };
     transaction.commit()?;
     Ok(known)
+}
+
+/// Runs a call that changes no record. redb trusts the pages that it reads, and panics on some corrupt ones.
+fn guarded<T>(doing: &'static str, call: impl FnOnce() -> Result<T, Error>) -> Result<T, StorageError> {
+    catch_unwind(AssertUnwindSafe(call))
+        .unwrap_or_else(|_| Err(Error::Corrupted("redb panicked while reading it".to_owned())))
+        .map_err(|error| failed(doing, error))
 }
 
 fn failed(doing: &'static str, error: Error) -> StorageError {
