@@ -45,10 +45,10 @@ pub struct Config {
     pub hints: HintLimits,
     /// How many replicas a read contacts initially. Default: [`AskFirst::Everyone`].
     pub ask: AskFirst,
-    /// Retransmission interval, without backoff. Default: 100 ms; minimum: 1 ms.
+    /// Initial retransmission interval. Default: 100 ms; minimum: 1 ms.
     ///
-    /// Use about ten times the usual response time, including the transfer of your largest value. A shorter interval
-    /// sends duplicates and can saturate a slow link.
+    /// Use about ten times the usual response time. A write waits this long again for each 64 KiB. From an operation's
+    /// second resend on, the wait doubles, up to eight times its initial length.
     pub resend_after: Duration,
     /// Upper bound on an operation's timeout. Default: 30 s; minimum: 1 ms.
     pub operation_max: Duration,
@@ -197,6 +197,11 @@ impl Config {
             None => Ok(()),
         }
     }
+}
+
+/// How long to wait for the reply to a request with a payload of `bytes`.
+pub(crate) fn reply_timeout(resend_after: Duration, bytes: usize) -> Duration {
+    resend_after.saturating_mul(1 + (bytes >> 16) as u32)
 }
 
 /// How many times as long as one owner admits a causal record may become, when owners admit writes at the same time: during a

@@ -133,7 +133,7 @@ impl Node {
             .again(level, self.epoch, pending.attempt)
             .unwrap_or_else(|| Tally::new(&pending.owners, level, self.zone(), self.epoch, pending.attempt));
         let mut round = round::Round::new(tally, asks);
-        round.resend_at = self.now + self.config.resend_after;
+        round.resend_at = self.now + round.resend_delay(self.config.resend_after);
         let count = match first {
             First::Everyone => usize::MAX,
             First::One => 1,
@@ -308,7 +308,8 @@ impl Node {
         if self.now < pending.round.resend_at {
             return;
         }
-        pending.round.resend_at = self.now + self.config.resend_after;
+        pending.round.back_off();
+        pending.round.resend_at = self.now + pending.round.resend_delay(self.config.resend_after);
         if let Phase::Mint = pending.phase {
             return self.ask_for_dot_again(pending);
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
-use crate::config::HandOff;
+use crate::config::{HandOff, reply_timeout};
 use crate::coordinate::is_final;
 use crate::error::Refusal;
 use crate::hints::Delivery;
@@ -124,7 +124,7 @@ impl Node {
             today.all().into_iter().map(|member| member.node).collect()
         };
         let number = self.coordinator.number();
-        let until = self.now + self.config.resend_after;
+        let until = self.now + reply_timeout(self.config.resend_after, record.len());
         self.handing.replays.insert(number, Replay { id, owners: owners.clone(), until });
         self.handing.timers.insert((until, number));
         let call = CallId { boot: self.boot, operation: number, attempt: 0 };

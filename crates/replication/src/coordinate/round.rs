@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::{Fingerprint, NodeId, Time};
 
-use crate::config::Hedge;
+use crate::config::{Hedge, reply_timeout};
 use crate::error::Refusal;
 use crate::message::Ask;
 use crate::tally::Tally;
@@ -15,6 +15,8 @@ pub(super) struct Round {
     /// In the order in which they are asked.
     pub(super) entries: Vec<Entry>,
     pub(super) resend_at: Time,
+    /// Consecutive resends to silent replicas.
+    resends: u32,
     /// Whether anything was sent again.
     pub(super) has_resent: bool,
     /// When an answer is late, if one more is to be asked then.
@@ -43,7 +45,35 @@ impl Round {
     pub(super) fn new(tally: Tally, asks: Vec<(NodeId, Ask)>) -> Self {
         let entry = |(node, ask)| Entry { node, ask, state: State::Unsent, asked: Time::ZERO };
         let entries = asks.into_iter().map(entry).collect();
-        Self { tally, entries, resend_at: Time::MAX, has_resent: false, hedge: None, hedge_at: None }
+        Self {
+            tally,
+            entries,
+            resend_at: Time::MAX,
+            resends: 0,
+            has_resent: false,
+            hedge: None,
+            hedge_at: None,
+        }
+    }
+
+    /// The wait before the next resend: longer for large values, and doubled from the second resend on.
+    pub(super) fn resend_delay(&self, resend_after: Duration) -> Duration {
+        let bytes = match self.entries.first().map(|entry| &entry.ask) {
+            Some(
+                Ask::Write { record: bytes }
+                | Ask::Accept { proposal: bytes, .. }
+                | Ask::Mint { value: Some(bytes), .. },
+            ) => bytes.len(),
+            _ => 0,
+        };
+        reply_timeout(resend_after, bytes)
+            .saturating_mul(1 << self.resends.saturating_sub(1).min(DOUBLINGS_MAX))
+    }
+
+    /// Counts a resend. Replicas that refuse have answered, so their links are not congested.
+    pub(super) fn back_off(&mut self) {
+        let is_silent = self.entries.iter().any(|entry| entry.state == State::Sent);
+        self.resends = if is_silent { self.resends.saturating_add(1) } else { 0 };
     }
 
     /// One more to ask.
@@ -94,3 +124,6 @@ impl Round {
         hasher.finish()
     }
 }
+
+/// Bounds the delay after a partition heals.
+const DOUBLINGS_MAX: u32 = 3;
