@@ -306,7 +306,7 @@ impl Hedge {
 pub struct HintLimits {
     /// Maximum bytes of hints. Further writes reach the replica by anti-entropy. Default: 64 MiB.
     pub bytes_max: u64,
-    /// Age at which a hint is dropped, without an event or log message. Default: 3 hours.
+    /// Age at which a hint is dropped. A `Store` logs the count as a warning whenever it doubles. Default: 3 hours.
     ///
     /// It must be less than [`Config::tombstones_after`] minus [`Config::operation_max`] minus the [`Config::hand_off`]
     /// delay, or a hint could restore a deleted value.

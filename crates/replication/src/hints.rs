@@ -41,6 +41,9 @@ pub struct Shelf {
     next: u64,
     /// The log has failed: nothing is kept any more.
     has_failed: bool,
+    /// The last sync found the disk full. More appends would use up the space that removals need.
+    is_full: bool,
+    expired: u64,
 }
 
 /// The hints for one owner, oldest first.
@@ -125,12 +128,28 @@ impl Shelf {
             row.push(at, bytes.len() as u64);
         }
         let next = rows.values().map(Row::end).max().unwrap_or(0);
-        Ok(Self { log, limits, rows, flying: BTreeMap::new(), last: 0, next, has_failed: false })
+        Ok(Self {
+            log,
+            limits,
+            rows,
+            flying: BTreeMap::new(),
+            last: 0,
+            next,
+            has_failed: false,
+            is_full: false,
+            expired: 0,
+        })
     }
 
     /// The number of undelivered hints.
     pub fn len(&self) -> usize {
         self.rows.values().map(|row| row.left).sum()
+    }
+
+    /// The number of hints that expired undelivered since startup.
+    #[cfg(feature = "driver")]
+    pub(crate) fn expired(&self) -> u64 {
+        self.expired
     }
 
     /// Whether the queue is empty.
@@ -159,6 +178,12 @@ impl Shelf {
         let bytes = Hint { at: wall, key: key.clone(), record: record.clone() }.encode();
         let room = self.limits.bytes_max.checked_sub(bytes.len() as u64);
         let Some(room) = room.filter(|_| !self.has_failed) else { return Ok(false) };
+        if self.is_full {
+            match self.sync() {
+                Err(StorageError::Full) => return Ok(false),
+                synced => synced?,
+            }
+        }
         if let Some(row) = self.rows.get_mut(&owner) {
             let made = row.make_room(room, &mut *self.log, owner);
             if !made.inspect_err(|_| self.has_failed = true)? {
@@ -191,7 +216,9 @@ impl Shelf {
     /// the queue accepts no more hints.
     pub fn sync(&mut self) -> Result<(), StorageError> {
         // A full disk may have room again.
-        self.log.sync().inspect_err(|error| self.has_failed |= !matches!(error, StorageError::Full))
+        let synced = self.log.sync();
+        self.is_full = matches!(synced, Err(StorageError::Full));
+        synced.inspect_err(|_| self.has_failed |= !self.is_full)
     }
 
     /// Drops expired hints and returns those to replay now. Call it about every 100 ms. Hints that are not due add no
@@ -212,7 +239,9 @@ impl Shelf {
         for (owner, row) in &mut self.rows {
             // Too old: what they say may have been deleted since, and the deletion removed.
             while row.hints.front().is_some_and(|hint| hint.at + self.limits.life <= wall) {
+                let left = row.left;
                 row.done(row.first);
+                self.expired += (left - row.left) as u64;
                 row.drop_done();
             }
             let window = if row.is_reached { WINDOW } else { 1 };

@@ -282,9 +282,15 @@ impl Node {
         let record = record.clone();
         let asked =
             |pending: &Pending, node: NodeId| pending.round.entries.iter().any(|entry| entry.node == node);
+        // A fallback node that has refused, or was silent until this resend, is replaced.
+        let now = self.now;
         let stood_in_for = |pending: &Pending, owner: NodeId| {
             let is_for = |ask: &Ask| matches!(ask, Ask::Hint { owner: other, .. } if *other == owner);
-            pending.round.entries.iter().any(|entry| is_for(&entry.ask))
+            pending
+                .round
+                .entries
+                .iter()
+                .any(|entry| is_for(&entry.ask) && (entry.state == State::Answered || entry.asked == now))
         };
         let mut nodes = self.view.nodes();
         nodes.sort_by_key(|node| *node != self.config.node);

@@ -182,8 +182,15 @@ fn run(
                 Job::Output(job) => job,
                 Job::Hints { now, wall } => {
                     (*shelf_now, *shelf_wall) = (now, wall);
+                    let before = shelf.expired();
                     for Due { id, owner, key, record } in note(shelf.due(now, wall)).unwrap_or_default() {
                         done(Input::Replay { id, owner, key, record });
+                    }
+                    let expired = shelf.expired();
+                    if expired.checked_ilog2() > before.checked_ilog2() {
+                        tracing::warn!(
+                            "{expired} hints have expired; sloppy writes that reached no replica are lost"
+                        );
                     }
                     continue;
                 }

@@ -87,7 +87,7 @@ impl<D: Disk> fmt::Debug for HintsOnDisk<D> {
 
 fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError {
     match error {
-        Error::Full { .. } => StorageError::Full,
+        Error::Full { .. } | Error::StageFull { .. } => StorageError::Full,
         _ => StorageError::Failed { doing, reason: error.to_string(), outcome },
     }
 }
