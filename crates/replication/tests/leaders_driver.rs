@@ -312,7 +312,21 @@ async fn a_node_alone_needs_no_other_rule_and_one_without_a_log_says_so() {
 
 /// Writes down what is worth a warning.
 #[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    /// Captures this thread's log until the guard is dropped.
+    pub(crate) fn capture() -> (Self, impl Sized) {
+        let warnings = Self::default();
+        // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
+        let second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+        (warnings.clone(), (tracing::subscriber::set_default(warnings), second))
+    }
+
+    pub(crate) fn contains(&self, text: &str) -> bool {
+        self.0.lock().expect("no panic").iter().any(|line| line.contains(text))
+    }
+}
 
 impl Visit for Warnings {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
@@ -344,10 +358,7 @@ impl tracing::Subscriber for Warnings {
 /// The configured rule would have kept it.
 #[tokio::test(start_paused = true)]
 async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {
-    let warnings = Warnings::default();
-    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _guard = tracing::subscriber::set_default(warnings.clone());
+    let (warnings, _guard) = Warnings::capture();
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[0].put("a", "1").await.unwrap();

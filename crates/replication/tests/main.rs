@@ -7,6 +7,8 @@ mod conformance;
 mod converge;
 #[cfg(feature = "driver")]
 mod driver;
+#[cfg(feature = "driver")]
+mod faults;
 mod history;
 mod laws;
 #[cfg(feature = "driver")]

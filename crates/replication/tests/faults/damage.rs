@@ -1,0 +1,41 @@
+//! Corrupt storage.
+
+use quorate_replication::{Key, Write};
+
+use super::*;
+use crate::leaders_driver::Warnings;
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_record_is_logged() {
+    let (log, _guard) = Warnings::capture();
+    let (network, mut disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    disks[0].write(&[Write::Record { key: Key::new(NAMES, "0"), record: Some("garbage".into()) }]).unwrap();
+    assert_keys(&stores[0]).await;
+    assert!(log.contains("corrupt"));
+}
+
+#[cfg(feature = "redb")]
+#[test]
+fn opening_a_file_with_a_zeroed_page_does_not_panic() {
+    use quorate_replication::{Redb, StorageError};
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("records.redb");
+    let write = Write::Record { key: Key::new(NAMES, "key"), record: Some("value".into()) };
+    let mut storage = Redb::open(&path).unwrap();
+    storage.write(&[write]).and_then(|()| storage.sync()).unwrap();
+    drop(storage);
+    let (intact, mut detected) = (std::fs::read(&path).unwrap(), 0);
+    for (at, page) in intact.chunks(4096).enumerate().filter(|(_, page)| page.iter().any(|byte| *byte != 0)) {
+        let mut bytes = intact.clone();
+        bytes[at * 4096..][..page.len()].fill(0);
+        let path = directory.path().join(at.to_string());
+        std::fs::write(&path, bytes).unwrap();
+        match Redb::open(&path).and_then(|storage| storage.get(&Key::new(NAMES, "key"))) {
+            Ok(record) => assert_eq!(record, Some("value".into()), "page {at}"),
+            Err(error) => detected += usize::from(matches!(error, StorageError::Damaged { .. })),
+        }
+    }
+    assert!(detected > 0);
+}
