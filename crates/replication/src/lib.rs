@@ -26,8 +26,8 @@
 //!
 //! # Before deploying
 //!
-//! Nodes trust all peers that the transport accepts. They do not detect swapped data files or mismatched
-//! configurations, and restoring a backup is unsafe: each can destroy data. See `docs/operations.md` in this crate.
+//! Nodes trust all peers that the transport accepts. Restoring a backup or editing the placement strategy
+//! can destroy data. See `docs/operations.md` in this crate.
 //! The same directory has `consistency.md`, `design.md` and `testing.md`.
 //!
 //! # Features
