@@ -20,8 +20,9 @@ fn raft_keeps_its_promises_under_faults() {
 fn raft_survives_its_operator() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     Seeds::from_env(0..300, replay).unwrap().check(|run| operate(run, invariants::register));
-    // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade.
-    for seed in [748, 34_351] {
+    // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade;
+    // the address of a refused change shows in the member list.
+    for seed in [748, 34_351, 22_591] {
         Seeds::exactly(seed..seed + 1, replay).check(|run| operate(run, invariants::register));
     }
 }

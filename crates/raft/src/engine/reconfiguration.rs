@@ -120,7 +120,7 @@ impl Engine {
         // A restored node has no recorded address.
         for (node, member) in configuration.members.iter_mut().filter(|(_, member)| member.address.is_empty())
         {
-            self.contacts.address(*node).clone_into(&mut member.address);
+            member.address = self.config.addresses.get(node).cloned().unwrap_or_default();
         }
         let own = Replica { store: self.store(), lag: None, caught_up: true };
         let mut replicas = BTreeMap::from([(self.config.node, own)]);
