@@ -249,11 +249,11 @@ fn a_damaged_snapshot_is_named_and_changes_nothing() {
     longer.push(0);
     longer[16] += 1;
     for (bytes, text) in [
-        (whole[..10].to_vec(), "10 bytes are too few for a header"),
-        (vec![0; 40], "it is no snapshot of a store, or of an unknown version"),
-        (whole[..whole.len() - 1].to_vec(), "the header states 28 bytes and 27 follow"),
-        (swapped, "entry 1 is out of order"),
-        (longer, "1 bytes are left over"),
+        (whole[..10].to_vec(), "snapshot header is truncated: found only 10 bytes"),
+        (vec![0; 40], "unknown snapshot magic number or version"),
+        (whole[..whole.len() - 1].to_vec(), "snapshot length mismatch: expected 28 bytes, found 27"),
+        (swapped, "snapshot entry 1 is out of order"),
+        (longer, "snapshot has 1 trailing bytes"),
     ] {
         let error = store.restore(bytes.into()).unwrap_err();
         assert_eq!(error.0, text);
