@@ -39,6 +39,8 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "driver")]
+mod backup;
 mod clock;
 mod compare;
 mod config;
@@ -110,6 +112,7 @@ pub use work::{Finished, ReadId, Work};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use {
+    backup::{BackupError, restore},
     driver::StopReason,
     store::{
         Builder, Causal, Changed, Consensus, KeyspaceError, LastWriter, QUORUM_PROTOCOL, Register, Session,

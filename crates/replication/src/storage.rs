@@ -1,7 +1,11 @@
+pub(crate) mod checksum;
 mod memory;
 pub(crate) mod owner;
 #[cfg(feature = "redb")]
 mod redb;
+pub(crate) mod restored;
+#[cfg(feature = "driver")]
+pub(crate) mod shared;
 mod simulated;
 mod tenant;
 

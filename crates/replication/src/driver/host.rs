@@ -28,6 +28,7 @@ use super::alarms::{Alarm, Alarms};
 use super::stop::{StopReason, panic_text};
 use crate::error::ConfigError;
 use crate::io::Urgency;
+use crate::storage::shared::{SharedStorage, WeakStorage};
 use crate::storage::{Storage, StorageError};
 use crate::wire::WireError;
 use crate::work::{Finished, Work};
@@ -83,6 +84,7 @@ pub(crate) struct Host<C: Hosted> {
     inbox: Arc<Inbox<C>>,
     status: watch::Receiver<C::Status>,
     ended: watch::Receiver<Option<StopReason>>,
+    pub(crate) storage: WeakStorage,
 }
 
 /// Why a request has no reply.
@@ -107,11 +109,13 @@ impl<C: Hosted> Host<C> {
         let (status, status_seen) = watch::channel(core.status());
         let (ended, ended_seen) = watch::channel(None);
         let end = End { inbox: Arc::clone(&inbox), ended };
+        let shared = SharedStorage::new(storage);
+        let storage = shared.downgrade();
         let task = Task {
             core,
             start: Instant::now(),
             now: Time::ZERO,
-            disk: Disk::new(storage, Arc::clone(&inbox)),
+            disk: Disk::new(Box::new(shared), Arc::clone(&inbox)),
             inbox: Arc::clone(&inbox),
             around,
             _registration: registration,
@@ -122,7 +126,7 @@ impl<C: Hosted> Host<C> {
             status,
         };
         tokio::spawn(task.run(end));
-        Ok(Self { inbox, status: status_seen, ended: ended_seen })
+        Ok(Self { inbox, status: status_seen, ended: ended_seen, storage })
     }
 
     /// Has a request answered. Once the future has been polled, the request is carried out even if it is dropped,
