@@ -41,7 +41,9 @@ pub enum BackupError {
     #[error("no backup was made: another backup of this node is in progress")]
     Busy,
     /// More than 256 MiB of concurrent writes were waiting to be copied.
-    #[error("no backup was made: the node writes faster than the backup; use a faster disk or a quieter time")]
+    #[error(
+        "no backup was made: the node writes faster than the backup; use a faster disk or a quieter time"
+    )]
     Overrun,
     /// The node stopped.
     #[error("no backup was made: the node is not running")]
@@ -138,7 +140,8 @@ impl Backup {
             while let Some(from) = next {
                 let (mut batch, page) = self.read(|storage| storage.scan(keyspace, &from, PAGE_BYTES))?;
                 next = page.records.last().filter(|_| !page.ended).map(|(key, _)| after(key));
-                let write = |(key, record)| Write::Record { key: Key::new(keyspace, key), record: Some(record) };
+                let write =
+                    |(key, record)| Write::Record { key: Key::new(keyspace, key), record: Some(record) };
                 batch.extend(page.records.into_iter().map(write));
                 writer.batch(&batch).map_err(&failed)?;
             }

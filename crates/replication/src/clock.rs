@@ -155,6 +155,16 @@ impl StampClock {
         self.wall(now).map(|wall| (wall.time().as_nanos() / 1_000_000_000).min(u32::MAX.into()) as u32)
     }
 
+    /// The wall clock, if it is known.
+    pub(crate) fn time(&self, now: Time) -> Option<Time> {
+        self.wall(now).map(HybridStamp::time)
+    }
+
+    /// Requests a reservation up to the present, to cover stamps that an old copy of the storage does not know.
+    pub(crate) fn catch_up(&mut self) {
+        self.is_wanted = true;
+    }
+
     fn wall(&self, now: Time) -> Option<HybridStamp> {
         let (at, wall) = self.told?;
         Some(HybridStamp::at(wall + now.since(at)))

@@ -12,8 +12,8 @@ use crate::view::{Strategy, View, ZonedRendezvous};
 
 /// Configuration of one node of a leaderless store.
 ///
-/// Use the same `view`, `strategy` and `keyspaces` on all nodes. A mismatch blocks state transfer and is reported as
-/// [`Event::Refused`](crate::Event::Refused). Editing `strategy` on a node that holds records can lose data.
+/// Use the same `view`, `strategy` and `keyspaces` on all nodes. Nodes compare them and report a difference as
+/// [`Event::Mismatch`](crate::Event::Mismatch). A node does not start if they contradict its stored records.
 ///
 /// ```
 /// use quorate_replication::{Config, Keyspace, KeyspaceId, Member, NodeId, Repair, View};
@@ -48,7 +48,10 @@ pub struct Config {
     /// Initial retransmission interval. Default: 100 ms; minimum: 1 ms.
     ///
     /// Use about ten times the usual response time. A write waits this long again for each 64 KiB. From an operation's
-    /// second resend on, the wait doubles, up to eight times its initial length.
+    /// second resend on, the wait doubles, up to eight times its initial length. A large message is not repeated while
+    /// it is in flight.
+    ///
+    /// A starting node waits five times this long for its peers' handshakes, within 50 to 500 ms.
     pub resend_after: Duration,
     /// Upper bound on an operation's timeout. Default: 30 s; minimum: 1 ms.
     pub operation_max: Duration,
@@ -135,6 +138,11 @@ impl Config {
         let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner == Manner::Causal);
         let times = if has_causal { unions(self.view.replicas) } else { 1 };
         self.record_bytes_max.saturating_mul(times).saturating_add(Key::BYTES_MAX + 1024)
+    }
+
+    /// How long a starting node waits for silent peers.
+    pub(crate) fn handshake_wait(&self) -> Duration {
+        self.resend_after.saturating_mul(5).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {

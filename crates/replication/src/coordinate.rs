@@ -22,6 +22,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, StoreId, Time};
 
 use self::consensus::{Proposer, Purge};
+pub(crate) use self::errand::PURGE_ATTEMPT;
 use self::pending::Origin;
 pub(crate) use self::pending::{Pending, Phase};
 use self::promises::Promises;
@@ -194,6 +195,7 @@ impl Node {
                 self.accepted_late(from, store, epoch, call.operation, call.attempt);
             }
             self.coordinator.spread.answered(from, epoch, (call.operation, call.attempt), &answer);
+            self.handover_answered(from, call.operation, &answer);
             self.keyspace_answered(from, call, &answer);
             self.offer_answered(call.operation, &answer);
             return self.answered_late(from, call.operation, &answer);
@@ -202,8 +204,13 @@ impl Node {
         let (Some(at), true) = (asked, call.attempt == pending.attempt) else {
             return self.coordinator.put(pending);
         };
-        if let Answer::Refused(refusal) = answer {
-            return self.refused(pending, at, refusal);
+        match answer {
+            Answer::Refused(refusal) => return self.refused(pending, at, refusal),
+            // A value from a broken clock does not stand in for the write.
+            Answer::Later { stamp, .. } if self.is_implausible(stamp.time()) => {
+                return self.refused(pending, at, Refusal::Drift);
+            }
+            _ => {}
         }
         // A dot was made, in whatever epoch: it is not made again.
         let is_mint = matches!(pending.phase, Phase::Mint);
@@ -315,7 +322,9 @@ impl Node {
         }
         pending.maybe_written |= matches!(pending.phase, Phase::Write { .. });
         for at in 0..pending.round.entries.len() {
-            if pending.round.entries[at].state != State::Answered {
+            let entry = &pending.round.entries[at];
+            // A fallback node or a hedge may have been asked just now.
+            if entry.state != State::Answered && !(entry.state == State::Sent && entry.asked == self.now) {
                 self.ask(pending, at);
             }
         }
@@ -375,10 +384,13 @@ impl Node {
     }
 
     /// Has the operation's session remember that it has seen or written a version.
-    fn remember(&self, pending: &mut Pending, seen: &Seen, settled: Settled) {
+    ///
+    /// A tombstone counts as seen when it was `deleted`, because its purge is timed from then.
+    fn remember(&self, pending: &mut Pending, seen: &Seen, settled: Settled, deleted: Option<u32>) {
         if let Some(token) = &mut pending.session {
             // What was seen at a time that is not known never grows old.
-            let when = self.clock.seconds(self.now).unwrap_or(u32::MAX);
+            let now = self.clock.seconds(self.now).unwrap_or(u32::MAX);
+            let when = deleted.filter(|deleted| *deleted > 0).map_or(now, |deleted| deleted.min(now));
             token.dependencies.add(&pending.key, seen, settled, when);
         }
     }

@@ -22,6 +22,10 @@ impl Damage {
         self.0.values().min().copied()
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// It can be read again.
     pub(crate) fn mended(&mut self, key: &Key) {
         self.0.remove(key);

@@ -2,6 +2,7 @@
 //! decision.
 
 pub(crate) mod alarms;
+mod commands;
 mod disk;
 pub(crate) mod host;
 pub(crate) mod inbox;
@@ -17,12 +18,13 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate_clocks::TimeSource;
-use quorate_core::{Core as _, Liveness, NodeId, Time};
+use quorate_core::{Core as _, NodeId, Time};
 use quorate_transport::{Body, Lane, Message as Carried, ProtocolId, Registration, SendError, Transport};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, Sleep, timeout};
 
 use self::alarms::{Alarm, Alarms};
+use self::commands::Commands;
 pub(crate) use self::disk::Devices;
 use self::disk::{Disk, Job};
 use self::inbox::Batch;
@@ -32,8 +34,9 @@ use self::stop::panic_text;
 use crate::io::{Event, Input, Output, Urgency};
 use crate::node::{Node, Status};
 use crate::operation::{Failure, OperationId, Success};
+use crate::store::Detector;
 use crate::view::View;
-use crate::{AnswerTimes, Epoch, wire};
+use crate::{AnswerTimes, Epoch, Progress, wire};
 
 /// What a driver works with, beside the core and its storage.
 pub(crate) struct Surroundings {
@@ -41,7 +44,7 @@ pub(crate) struct Surroundings {
     pub(crate) protocol: ProtocolId,
     pub(crate) _registration: Registration,
     pub(crate) wall: Box<dyn TimeSource + Send>,
-    pub(crate) liveness: Option<Box<dyn Liveness + Send>>,
+    pub(crate) liveness: Option<Detector>,
     pub(crate) observer: Box<dyn FnMut(&Event) + Send>,
 }
 
@@ -56,6 +59,8 @@ struct Driver {
     around: Surroundings,
     waiting: BTreeMap<OperationId, oneshot::Sender<Result<Success, Failure>>>,
     operations: u64,
+    commands: Commands,
+    progress: watch::Sender<Progress>,
     /// When the wall clock and the liveness of the others are looked at next.
     look: Time,
     /// When the shelf of hints was told the time last.
@@ -77,6 +82,7 @@ pub(crate) struct Seen {
     pub(crate) view: watch::Receiver<View>,
     /// As of the last tenth of a second.
     pub(crate) times: watch::Receiver<AnswerTimes>,
+    pub(crate) progress: watch::Receiver<Progress>,
     /// Why it has stopped, once it has let go of everything.
     pub(crate) ended: watch::Receiver<Option<StopReason>>,
 }
@@ -89,12 +95,16 @@ pub(crate) fn spawn(core: Node, devices: Devices, inbox: Arc<Inbox>, around: Sur
     let (view, view_seen) = watch::channel(core.view().clone());
     let (ended, ended_seen) = watch::channel(None);
     let (times, times_seen) = watch::channel(AnswerTimes::default());
+    let disk = Disk::new(devices, Arc::clone(&inbox));
+    let (progress, progress_seen) = watch::channel(progress(&core, &disk));
     let end = End { inbox: Arc::clone(&inbox), ended };
     let driver = Driver {
         core,
         start: Instant::now(),
         now: Time::ZERO,
-        disk: Disk::new(devices, Arc::clone(&inbox)),
+        disk,
+        commands: Commands::default(),
+        progress,
         done: Vec::new(),
         inbox,
         around,
@@ -111,7 +121,24 @@ pub(crate) fn spawn(core: Node, devices: Devices, inbox: Arc<Inbox>, around: Sur
         alarms: Alarms::new(),
     };
     tokio::spawn(driver.run(end));
-    Seen { status: status_seen, view: view_seen, times: times_seen, ended: ended_seen }
+    Seen {
+        status: status_seen,
+        view: view_seen,
+        times: times_seen,
+        progress: progress_seen,
+        ended: ended_seen,
+    }
+}
+
+fn progress(core: &Node, disk: &Disk) -> Progress {
+    let hints = disk.hints();
+    Progress {
+        hints_queued: hints.queued,
+        hints_delivered: hints.delivered,
+        hints_expired: hints.expired,
+        hints_rejected: hints.rejected,
+        ..core.progress()
+    }
 }
 
 impl Driver {
@@ -123,9 +150,9 @@ impl Driver {
             reason => tracing::error!(%node, %reason, "node stopping"),
         }
         end.inbox.close();
-        let Self { disk, around, waiting, status, .. } = self;
+        let Self { disk, around, waiting, commands, status, .. } = self;
         // Who waits for an operation hears of the end by the loss of its sender.
-        drop((around, waiting, status));
+        drop((around, waiting, commands, status));
         if timeout(STOP_WAIT_MAX, disk.release()).await.is_err() {
             tracing::error!(
                 %node,
@@ -156,7 +183,7 @@ impl Driver {
     /// Until something has come in, or there is something to do.
     async fn sleep(&mut self, mut alarm: Pin<&mut Sleep>) {
         let deadline = self.core.deadline().map_or(self.look, |deadline| deadline.min(self.look));
-        let deadline = self.start + deadline.since(Time::ZERO).min(FAR);
+        let deadline = self.start + deadline.since(Time::ZERO);
         // An alarm that is early does no harm, and setting one costs more.
         if alarm.is_elapsed() || deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
@@ -177,9 +204,8 @@ impl Driver {
         for (from, message) in batch.messages.drain(..) {
             self.core.handle(self.now, Input::Message { from, message });
         }
-        for (view, reply) in batch.views.drain(..) {
-            self.core.handle(self.now, Input::View(view.clone()));
-            let _ = reply.send(self.core.has_taken(&view));
+        for command in batch.commands.drain(..) {
+            self.commands.start(&mut self.core, self.now, command);
         }
         for request in batch.requests.drain(..) {
             self.operate(request);
@@ -187,6 +213,9 @@ impl Driver {
         // Last: an answer that waited in the inbox while the process was stalled still counts.
         if self.core.deadline().is_some_and(|deadline| deadline <= self.now) {
             self.core.handle(self.now, Input::Deadline);
+        }
+        if matches!(batch.stop, Some(StopReason::Shutdown)) {
+            self.core.flush_marks();
         }
         self.outputs()?;
         let status = self.core.status();
@@ -199,6 +228,10 @@ impl Driver {
             self.told = telling;
             self.status.send_replace(status);
         }
+        if looked {
+            self.progress.send_replace(progress(&self.core, &self.disk));
+        }
+        self.commands.finish(&mut self.core, self.now);
         batch.stop.take().map_or(ControlFlow::Continue(()), ControlFlow::Break)
     }
 
@@ -217,11 +250,17 @@ impl Driver {
             }
             is_news
         });
-        if self.disk.has_hints() {
+        if self.disk.hints().queued > 0 {
             self.tell_shelf(wall);
         }
         let Some(liveness) = &self.around.liveness else { return true };
-        for node in self.core.view().nodes() {
+        let nodes = self.core.view().nodes();
+        self.suspected
+            .retain(|node, _| nodes.binary_search(node).inspect_err(|_| liveness.forget(*node)).is_ok());
+        for node in nodes {
+            if !self.suspected.contains_key(&node) {
+                liveness.watch(node);
+            }
             let suspected = liveness.is_suspected(node);
             if self.suspected.insert(node, suspected).unwrap_or(false) != suspected {
                 self.core.handle(self.now, Input::Suspicion { node, suspected });
@@ -323,6 +362,18 @@ fn alarm(event: &Event) -> Option<Alarm> {
             key.keyspace
         )),
         Event::Unmerged { key } => Alarm::Error(format!("the merge function of {} panicked", key.keyspace)),
+        Event::Mismatch { peer, field: "cluster", .. } => Alarm::Error(format!(
+            "rejected node {peer}: its storage belongs to another cluster; check the peer addresses and the volumes"
+        )),
+        Event::Mismatch { peer, field, is_rejected: true } => Alarm::Error(format!(
+            "rejected node {peer}: its `Config::{field}` differs; use the same on all nodes"
+        )),
+        Event::Mismatch { peer, field, .. } => Alarm::Warning(format!(
+            "node {peer} has a different `Config::{field}`; use the same on all nodes"
+        )),
+        Event::RolledBack { peer } => Alarm::Error(format!(
+            "this node's storage is an old copy: node {peer} has seen a later state; catching up from the other replicas"
+        )),
         Event::Refused { from, reason } => {
             Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
         }
@@ -349,5 +400,3 @@ impl Drop for End {
 const LOOK_EACH: Duration = Duration::from_millis(100);
 /// How long a node that stops waits for a call of the storage to come to an end.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Instants overflow; no deadline is set further ahead.
-const FAR: Duration = Duration::from_secs(365 * 24 * 3600);

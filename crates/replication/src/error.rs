@@ -1,4 +1,4 @@
-use quorate_core::Outcome;
+use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
 use crate::manner::Manner;
@@ -67,6 +67,23 @@ pub enum Error {
         "no replica that answered has caught up with this session; the operation had no effect, so retry later"
     )]
     Behind,
+    /// The session has seen an old version that no replica holds. It was either lost, or deleted and purged. The
+    /// session no longer requires it, so a retry can return an older value. Nothing was changed.
+    #[error(
+        "the session has seen a version of this key that no replica holds any more; the operation had no effect, and \
+         a retry may see an older value"
+    )]
+    SessionExpired,
+    /// A required peer is configured differently or belongs to another cluster.
+    #[error(
+        "request rejected: this node and node {peer} disagree on `{field}`; check their configurations and storage"
+    )]
+    Mismatch {
+        /// The peer.
+        peer: NodeId,
+        /// As in [`Event::Mismatch`](crate::Event::Mismatch).
+        field: &'static str,
+    },
     /// The deadline passed before the operation started. Nothing was sent.
     #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
     TooLate,
@@ -83,6 +100,8 @@ impl Error {
             | Self::Invalid { .. }
             | Self::Overloaded { .. }
             | Self::Behind
+            | Self::SessionExpired
+            | Self::Mismatch { .. }
             | Self::TooLate => Outcome::NotDone,
         }
     }

@@ -22,8 +22,10 @@ use crate::key::{Key, KeyspaceId};
 use crate::message::{Body, Epoch, Message};
 use crate::node::{Node, Standing};
 use crate::outbox::Promise;
+use crate::record::{Record, Stored};
 use crate::replica::Job;
 use crate::storage::Scanned;
+use crate::storage::checksum::Location;
 use crate::survey::after;
 
 /// A filling under way.
@@ -45,6 +47,8 @@ pub(crate) struct Filling {
     is_founding: bool,
     /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
     is_probe: bool,
+    /// Records from the far future that only one source has sent, and that were not stored.
+    doubted: BTreeMap<Key, NodeId>,
     is_done: bool,
 }
 
@@ -145,6 +149,7 @@ impl Node {
             note,
             is_founding,
             is_probe: self.survey.is_blocked(),
+            doubted: BTreeMap::new(),
             is_done: false,
         });
         if !is_founding {
@@ -264,6 +269,9 @@ impl Node {
         if self.survey.is_reading(id) {
             return self.surveyed(scanned);
         }
+        if self.lists.is_serving(id) {
+            return self.list_scanned(id, scanned);
+        }
         let Some(Scan { to, epoch, fill, keyspace, from, sequence }) = self.scans.pending.remove(&id) else {
             return;
         };
@@ -278,8 +286,21 @@ impl Node {
             let key = Key { keyspace, bytes: bytes.clone() };
             self.view.owners(&*self.config.strategy, &key).has(to)
         };
-        let records = scanned.records.into_iter().filter(|(key, record)| owned(key) && !self.is_void(record));
-        let records = records.collect();
+        let records = scanned.records.into_iter().filter(|(key, _)| owned(key)).filter_map(|(key, bytes)| {
+            let record = Stored::decode(Location::record(keyspace, &key), bytes).record;
+            (!self.is_void(&record)).then_some((key, record))
+        });
+        let (records, corrupt): (Vec<_>, Vec<_>) =
+            records.partition(|(_, record)| Record::check(record).is_ok());
+        for (key, _) in corrupt {
+            let key = Key::new(keyspace, key);
+            self.damaged(&key);
+            // A joining node may skip the other copy's holder, so it waits for the repair. A wiped node cannot wait,
+            // because the repair needs its answer; it skips no holder.
+            if !self.view.owns(&*self.config.strategy, &key, to).1 {
+                return;
+            }
+        }
         // The scan sees what was written, which need not be durable yet. What goes out must be: a dot that is lost here in a
         // crash is made again. So must the registration of the other's store.
         let body = Body::Pulled { fill, keyspace, from, records, next };
@@ -300,10 +321,11 @@ impl Node {
         let is_current = epoch == self.epoch;
         let count = self.config.keyspaces.len();
         let Some(filling) = &mut self.filling else { return };
-        if !is_current || filling.number != fill || filling.pulling != Some(from) {
+        // A page is accepted even if it is overdue, because a slow link would deliver no page in time.
+        if !is_current || filling.number != fill || filling.is_done {
             return;
         }
-        let Some(source) = filling.sources.get_mut(&from) else { return };
+        let Some(source) = filling.sources.get_mut(&from).filter(|source| !source.is_done) else { return };
         let asked = self.config.keyspaces.keys().nth(source.keyspace);
         if asked != Some(&keyspace)
             || source.from != first
@@ -333,24 +355,43 @@ impl Node {
             }
         }
         filling.pulling = None;
-        filling.storing = records.len();
+        filling.storing += records.len();
         let bytes: usize = records.iter().map(|(key, record)| key.len() + record.len()).sum();
         let pause = bytes as u64 * 1_000_000_000 / self.config.fill_bytes_per_second;
         filling.wake = self.now + Duration::from_nanos(pause);
         for (bytes, record) in records {
             let key = Key { keyspace, bytes };
-            self.work(key, Job::Pulled { fill, record });
+            self.counts.transferred += 1;
+            if self.doubts(from, &key, &record) {
+                self.refuse(
+                    from,
+                    "state transfer skipped a record from the far future; check the sender's clock",
+                );
+                self.fill_stored(fill);
+            } else {
+                self.work(key, Job::Pulled { fill, record });
+            }
         }
+    }
+
+    /// Whether to skip a record whose timestamp would hide later writes. A second source vouches for it.
+    fn doubts(&mut self, from: NodeId, key: &Key, record: &[u8]) -> bool {
+        let is_future = Record::stamp(record).is_some_and(|stamp| self.is_implausible(stamp.hybrid.time()));
+        let Some(filling) = self.filling.as_mut().filter(|_| is_future && self.view.replicas > 1) else {
+            return false;
+        };
+        let key = Key::new(key.keyspace, Bytes::copy_from_slice(&key.bytes));
+        filling.doubted.len() < DOUBTED_MAX && *filling.doubted.entry(key).or_insert(from) == from
     }
 
     /// A record that was pulled is durable. It may have been for an earlier filling.
     pub(crate) fn fill_stored(&mut self, fill: u64) {
         if let Some(filling) = self.filling.as_mut().filter(|filling| filling.number == fill) {
             filling.storing = filling.storing.saturating_sub(1);
-            if filling.storing == 0 && self.now >= filling.note {
+            if filling.storing == 0 && self.now >= filling.note && filling.doubted.is_empty() {
                 filling.note = self.now + NOTE_EACH;
                 let progress = Progress::of(filling, self.epoch, &self.config);
-                self.write_state(STATE_FILLING, progress.encode());
+                self.write_state(STATE_FILLING, &progress.encode());
             }
         }
     }
@@ -385,6 +426,8 @@ impl Node {
     }
 }
 
+/// Beyond this many doubted records, further ones are stored.
+const DOUBTED_MAX: usize = 1 << 16;
 /// How often it is written down how far a filling is.
 const NOTE_EACH: Duration = Duration::from_secs(1);
 /// How many resend pauses a pull may take before another source is tried.

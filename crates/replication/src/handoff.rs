@@ -47,6 +47,8 @@ struct Replay {
     /// Who has not answered of those that it was sent to.
     owners: Vec<NodeId>,
     until: Time,
+    /// Until then, the wait is extended while the link is busy.
+    deadline: Time,
 }
 
 impl Handing {
@@ -125,7 +127,8 @@ impl Node {
         };
         let number = self.coordinator.number();
         let until = self.now + reply_timeout(self.config.resend_after, record.len());
-        self.handing.replays.insert(number, Replay { id, owners: owners.clone(), until });
+        let deadline = self.now + self.config.operation_max;
+        self.handing.replays.insert(number, Replay { id, owners: owners.clone(), until, deadline });
         self.handing.timers.insert((until, number));
         let call = CallId { boot: self.boot, operation: number, attempt: 0 };
         for owner in owners {
@@ -191,7 +194,15 @@ impl Node {
             }
             self.handing.timers.remove(&(time, number));
             if let Some(replay) = self.handing.replays.remove(&number) {
-                self.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
+                if self.now < replay.deadline
+                    && replay.owners.iter().any(|owner| self.probe(*owner, Urgency::Bulk))
+                {
+                    let until = self.now + self.config.resend_after.saturating_mul(5);
+                    self.handing.timers.insert((until, number));
+                    self.handing.replays.insert(number, Replay { until, ..replay });
+                } else {
+                    self.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
+                }
             }
             if let Some(lingering) = self.handing.lingering.remove(&number) {
                 let Lingering { key, record, lacking, .. } = *lingering;

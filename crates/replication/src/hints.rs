@@ -2,6 +2,8 @@
 
 mod log;
 mod memory;
+#[cfg(feature = "driver")]
+pub(crate) mod stored;
 #[cfg(feature = "wal")]
 mod wal;
 
@@ -44,6 +46,7 @@ pub struct Shelf {
     /// The last sync found the disk full. More appends would use up the space that removals need.
     is_full: bool,
     expired: u64,
+    delivered: u64,
 }
 
 /// The hints for one owner, oldest first.
@@ -138,6 +141,7 @@ impl Shelf {
             has_failed: false,
             is_full: false,
             expired: 0,
+            delivered: 0,
         })
     }
 
@@ -147,9 +151,13 @@ impl Shelf {
     }
 
     /// The number of hints that expired undelivered since startup.
-    #[cfg(feature = "driver")]
-    pub(crate) fn expired(&self) -> u64 {
+    pub fn expired(&self) -> u64 {
         self.expired
+    }
+
+    /// The number of hints that were delivered since startup.
+    pub fn delivered(&self) -> u64 {
+        self.delivered
     }
 
     /// Whether the queue is empty.
@@ -283,7 +291,10 @@ impl Shelf {
         }
         let Some(hint) = row.hint(index).filter(|hint| hint.state == State::Flying) else { return };
         match delivery {
-            Delivery::Done => row.done(index),
+            Delivery::Done => {
+                row.done(index);
+                self.delivered += 1;
+            }
             Delivery::Refused => {
                 hint.state = State::Refused;
                 row.again.insert((now + REFUSED_PAUSE, index));

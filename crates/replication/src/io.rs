@@ -197,6 +197,8 @@ pub(crate) const STATE_FLOOR: StateName = StateName(6);
 pub(crate) const STATE_DOTS: StateName = StateName(7);
 /// How far a filling is.
 pub(crate) const STATE_FILLING: StateName = StateName(8);
+/// This store's recent process incarnations, and the peers' marks.
+pub(crate) const STATE_MARKS: StateName = StateName(9);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -253,6 +255,21 @@ pub enum Event {
     Unmerged {
         /// The key.
         key: Key,
+    },
+    /// A peer's handshake shows a setting that differs from this node's.
+    Mismatch {
+        /// The peer.
+        peer: NodeId,
+        /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another cluster.
+        field: &'static str,
+        /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"view"` and `"strategy"`.
+        is_rejected: bool,
+    },
+    /// This node's storage is an old copy: a peer has seen a later state of it. The node catches up by state transfer
+    /// before it serves reads or votes again.
+    RolledBack {
+        /// The peer.
+        peer: NodeId,
     },
     /// An invalid message or view was dropped.
     Refused {

@@ -55,13 +55,17 @@ mod handoff;
 mod hints;
 mod io;
 mod key;
+mod layout;
 mod level;
+mod list;
 mod manner;
 mod message;
 pub mod multi_leader;
 mod node;
 mod operation;
 mod outbox;
+mod peers;
+mod progress;
 pub mod reconcile;
 mod record;
 mod replica;
@@ -95,6 +99,7 @@ pub use manner::{Keyspace, Manner, MergeFn};
 pub use message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
 pub use node::{Node, Status};
 pub use operation::{Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success};
+pub use progress::Progress;
 pub use quorate_core::{
     BootId, ClusterId, Core, Fingerprint, Liveness, NodeId, Outcome, Placement, Rng, StoreId, Time,
 };
@@ -106,6 +111,9 @@ pub use storage::Redb;
 pub use storage::{
     MemoryStorage, Scanned, SimulatedStorage, StateName, Storage, StorageError, Tenant, Write,
 };
+#[cfg(feature = "typed")]
+#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+pub use store::Typed;
 pub use version::{Ordinal, Stamp};
 pub use view::{Member, Owners, Placed, Strategy, View, Zone, ZonedRendezvous};
 pub use work::{Finished, ReadId, Work};
@@ -115,8 +123,8 @@ pub use {
     backup::{BackupError, restore},
     driver::StopReason,
     store::{
-        Builder, Causal, Changed, Consensus, KeyspaceError, LastWriter, QUORUM_PROTOCOL, Register, Session,
-        Siblings, StartError, Store, StoreError,
+        Builder, Causal, Changed, Consensus, KeyspaceError, LastWriter, Page, QUORUM_PROTOCOL, Register,
+        Session, Siblings, StartError, Store, StoreError,
     },
 };
 

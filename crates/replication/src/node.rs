@@ -7,12 +7,11 @@ mod states;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
 
 use self::completing::Completing;
-use self::epoch::{Known, RIVAL_VIEW};
-use self::states::{STANDING_FILLING, STANDING_FOUNDING, STANDING_FULL, States};
+use self::epoch::Known;
+use self::states::States;
 use crate::clock::StampClock;
 use crate::compare::Comparing;
 use crate::config::{Config, Start};
@@ -21,23 +20,23 @@ use crate::damage::Damage;
 use crate::error::ConfigError;
 use crate::fill::{Filling, Progress, Scans};
 use crate::handoff::Handing;
-use crate::io::{
-    Event, Input, Output, Recovered, STATE_CLOCK, STATE_ORDINALS, STATE_ROSTER, STATE_STANDING, STATE_VIEW,
-    Urgency,
-};
+use crate::io::{Event, Input, Output, Recovered, STATE_CLOCK, STATE_ORDINALS, Urgency};
+use crate::layout::Layout;
+use crate::list::Lists;
 use crate::message::{Body, Epoch, Message, Roster};
 use crate::outbox::{Outbox, Promise};
+use crate::peers::{Marks, Peers, Transfer};
+
 use crate::record::Record;
 use crate::replica::Replica;
 use crate::send::Sending;
 use crate::staleness::AnswerTimes;
-use crate::storage::{StateName, Write};
+use crate::storage::restored;
 use crate::survey::{Leftovers, Survey};
 use crate::tail::Tail;
 use crate::tombstones::Tombstones;
 use crate::version::Ordinals;
 use crate::view::{View, Zone};
-use crate::wire::{put_roster, put_view};
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///
@@ -64,7 +63,7 @@ pub struct Node {
     /// No ballot up to this counter is taken for a register that has no record: it may have been removed since. Nor does
     /// any tag up to it follow that of a removed register.
     pub(crate) floor: u64,
-    /// How often this store has lost dots that may live on elsewhere.
+    /// Changes whenever this store may have lost dots that live on elsewhere.
     pub(crate) incarnation: u32,
     /// The greatest counter of its dots whose records were removed.
     pub(crate) dots: u64,
@@ -83,8 +82,13 @@ pub struct Node {
     filled_by: BTreeMap<NodeId, u64>,
     /// At most two: the very next view, and the latest that was told of.
     completing: Vec<Completing>,
-    /// Members' stores that have shown a different view of the current epoch.
-    rivals: BTreeMap<NodeId, StoreId>,
+    /// The write that makes the view and a pending one durable.
+    view_written: u64,
+    pub(crate) layout: Layout,
+    pub(crate) peers: Peers,
+    pub(crate) marks: Marks,
+    pub(crate) lists: Lists,
+    pub(crate) counts: crate::Progress,
     /// Counts fillings.
     pub(crate) fillings: u64,
     pub(crate) scans: Scans,
@@ -159,22 +163,33 @@ impl Node {
         now: Time,
     ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let states = States::read(&recovered).map_err(|_| ConfigError {
+        let source = restored::source(&recovered.states).map_err(|_| ConfigError {
+            field: "recovered",
+            reason: "a restore did not finish; restore the backup again into empty storage",
+        })?;
+        let mut states = States::read(&recovered).map_err(|_| ConfigError {
             field: "recovered",
             reason: "stored metadata is corrupt or from a newer version",
         })?;
-        states.check(&config, recovered.store)?;
-        let is_new = states.standing.is_none();
+        states.check(&config, source.unwrap_or(recovered.store))?;
+        if source.is_some() {
+            (states.marks, states.filling) = (None, None);
+            if config.start == Start::Found {
+                // The backups seed a new cluster.
+                (states.standing, states.roster) = (None, None);
+            }
+        }
+        let has_run_before = states.standing.is_some();
         let standing = states.standing.unwrap_or(Standing {
             is_full: false,
             is_founding: config.start == Start::Found,
             filled: 0,
             generation: u32::from(config.start == Start::Join),
-            leftovers: Leftovers::Nothing,
+            leftovers: if source.is_some() { Leftovers::Unowned } else { Leftovers::Nothing },
         });
         let mut roster = states.roster.unwrap_or_default();
         roster.note(config.node, standing.generation, recovered.store);
-        let (first, stored) = (config.view.clone(), states.view);
+        let first = config.view.clone();
         let mut node = Self {
             boot,
             store: recovered.store,
@@ -198,7 +213,12 @@ impl Node {
             forsaken: BTreeSet::new(),
             filled_by: BTreeMap::new(),
             completing: Vec::new(),
-            rivals: BTreeMap::new(),
+            view_written: 0,
+            layout: Layout::default(),
+            peers: Peers::new(now, config.handshake_wait()),
+            marks: states.marks.unwrap_or_default().start(boot, states.dots.2, has_run_before),
+            lists: Lists::default(),
+            counts: crate::Progress::default(),
             // So that no answer to a pull of an earlier run is taken for one of this.
             fillings: boot.get(),
             scans: Scans::default(),
@@ -215,14 +235,20 @@ impl Node {
             woken: Time::ZERO,
             config,
         };
-        if is_new {
-            node.write_standing();
+        let this = node.config.node;
+        if let Some(stored) = states.views {
+            node.adopt(stored.current, Known::Stored, this);
+            node.layout.check(&stored.layout)?;
+            stored.pending.into_iter().for_each(|view| node.follow(view, this));
         }
-        if let Some(stored) = stored {
-            let this = node.config.node;
-            node.adopt(stored, Known::Stored, this);
+        node.follow(first, this);
+        node.write_all_states(states.ordinals, states.clock);
+        if source.is_some() {
+            node.outbox.write(restored::handled());
+            if has_run_before {
+                node.rejoin(0);
+            }
         }
-        node.follow(first, node.config.node);
         node.start_survey();
         node.reserve();
         Ok(node)
@@ -264,13 +290,23 @@ impl Node {
     pub(crate) fn send(&mut self, to: NodeId, body: Body, urgency: Urgency) {
         let message = Message { store: self.store, epoch: self.epoch, body };
         if to == self.config.node {
-            self.local.push_back(message);
-        } else {
-            self.outbox.push(Output::Send { to, message, urgency });
+            return self.local.push_back(message);
+        }
+        let transfer = Transfer::of(&message.body, urgency);
+        if self.before_send(to, transfer) {
+            self.emit(to, message, urgency);
+        }
+        if transfer.is_some() {
+            self.probe(to, urgency);
         }
     }
 
+    pub(crate) fn emit(&mut self, to: NodeId, message: Message, urgency: Urgency) {
+        self.outbox.push(Output::Send { to, message, urgency });
+    }
+
     pub(crate) fn event(&mut self, event: Event) {
+        self.counts.count(&event);
         self.outbox.push(Output::Event(event));
     }
 
@@ -303,6 +339,7 @@ impl Node {
                 self.clock.reserved(reserved);
                 self.resume_waiting();
             }
+            Promise::Mark(mark) => self.mark_is_durable(mark),
             Promise::Roster(to) => self.roster_is_durable(to),
             Promise::Filled { epoch } => self.filled(epoch),
             Promise::Send { to, epoch, body } => {
@@ -314,43 +351,14 @@ impl Node {
         }
     }
 
-    pub(crate) fn write_state(&mut self, name: StateName, value: Bytes) -> u64 {
-        self.outbox.write(Write::State { name, value })
-    }
-
-    pub(crate) fn write_standing(&mut self) -> u64 {
-        let mut value = BytesMut::new();
-        value.put_u8(match self.standing {
-            Standing { is_full: true, .. } => STANDING_FULL,
-            Standing { is_founding: true, .. } => STANDING_FOUNDING,
-            _ => STANDING_FILLING,
-        });
-        value.put_u64_le(self.standing.filled);
-        value.put_u32_le(self.standing.generation);
-        value.put_u8(self.standing.leftovers as u8);
-        self.write_state(STATE_STANDING, value.freeze())
-    }
-
-    pub(crate) fn write_view(&mut self) -> u64 {
-        let mut value = BytesMut::new();
-        put_view(&self.view, &mut value);
-        self.write_state(STATE_VIEW, value.freeze())
-    }
-
-    pub(crate) fn write_roster(&mut self) -> u64 {
-        let mut value = BytesMut::new();
-        put_roster(&self.roster, &mut value);
-        self.write_state(STATE_ROSTER, value.freeze())
-    }
-
     /// Reserves ordinals and stamps before they are used up.
     fn reserve(&mut self) {
         if let Some(reserved) = self.ordinals.reserve_next() {
-            let sequence = self.write_state(STATE_ORDINALS, Bytes::copy_from_slice(&reserved.to_le_bytes()));
+            let sequence = self.write_state(STATE_ORDINALS, &reserved.to_le_bytes());
             self.promise(sequence, Promise::Ordinals(reserved));
         }
         if let Some(reserved) = self.clock.reserve_next(self.now) {
-            let sequence = self.write_state(STATE_CLOCK, Bytes::copy_from_slice(&reserved.to_le_bytes()));
+            let sequence = self.write_state(STATE_CLOCK, &reserved.to_le_bytes());
             self.promise(sequence, Promise::Clock(reserved));
         }
     }
@@ -374,18 +382,10 @@ impl Node {
         if from != self.config.node && !self.recognise(from, store, &body) {
             return;
         }
-        let is_same_epoch = epoch.view == self.view.epoch;
-        if is_same_epoch && matches!(body, Body::Register { .. }) {
-            // Lets a new node compare its initial view.
-            self.send(from, Body::View(self.view.clone()), Urgency::Normal);
-        }
-        if is_same_epoch && self.rivals.get(&from) == Some(&store) {
-            return self.refuse(from, RIVAL_VIEW);
-        }
         match body {
             Body::Request { call, key, manner, ask } => self.requested(from, epoch, call, key, manner, ask),
             Body::Reply { call, answer } => self.answered(from, store, epoch, call, answer),
-            Body::View(view) => self.view_received(from, store, view),
+            Body::View(view) => self.view_received(from, view),
             Body::Roster(roster) => self.roster_received(from, &roster),
             Body::Register { generation } => self.registered(from, generation, store),
             Body::Pull { fill, keyspace, from: first, bytes_max } => {
@@ -404,7 +404,8 @@ impl Node {
     /// What this node says to itself, and what was promised until now, until there is no more.
     fn settle(&mut self) {
         loop {
-            if let Some(message) = self.local.pop_front() {
+            let local = if self.peers.is_starting() { None } else { self.local.pop_front() };
+            if let Some(message) = local {
                 self.message(self.config.node, message);
             } else if let Some(promise) = self.outbox.kept() {
                 self.keep(promise);
@@ -429,7 +430,7 @@ impl Core for Node {
                 if from == self.config.node {
                     self.refuse(from, "a message from this node to itself");
                 } else {
-                    self.message(from, message);
+                    self.receive(from, message);
                 }
             }
             Input::Deadline => {}
@@ -461,6 +462,7 @@ impl Core for Node {
         self.settle();
         if is_due {
             self.woken = self.now;
+            self.wake_peers();
             self.wake_operations();
             self.wake_filling();
             self.wake_completing();
@@ -470,6 +472,8 @@ impl Core for Node {
             self.wake_damage();
             self.wake_comparing();
             self.wake_sending();
+            self.wake_marks();
+            self.wake_lists();
             self.settle();
         }
         self.reserve();
@@ -494,6 +498,9 @@ impl Core for Node {
             self.tombstones.wake(),
             self.compare_next(),
             self.sending.wake(),
+            self.peers.wake(),
+            self.marks.wake(),
+            self.lists.wake(),
         ];
         wakes.into_iter().flatten().min()
     }

@@ -6,6 +6,7 @@ use quorate_core::{BootId, NodeId};
 
 use crate::io::{Output, WriteId};
 use crate::message::{Answer, Body, CallId, Epoch};
+use crate::peers::Mark;
 use crate::storage::Write;
 
 /// Gathers what one wake-up wants written into a single batch, and holds back all that promises something until the write
@@ -34,6 +35,8 @@ pub(crate) enum Promise {
     Ordinals(u64),
     /// The clock is reserved up to this stamp.
     Clock(u64),
+    /// This mark may be announced.
+    Mark(Mark),
     /// The roster goes out to a node that has registered itself.
     Roster(NodeId),
     /// The filling is complete, in this epoch.

@@ -20,7 +20,7 @@ use crate::manner::Manner;
 use crate::message::{Answer, Ask, Body, CallId, Epoch};
 use crate::node::Node;
 use crate::outbox::Promise;
-use crate::record::Takeover;
+use crate::record::{Stored, Takeover};
 use crate::storage::Write;
 
 /// The keys that are being worked on.
@@ -241,7 +241,7 @@ impl Node {
             Some(held) => return drop(self.replica.slots.insert(key, held)),
             None => return,
         };
-        let mut held = Held::load(bytes);
+        let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
         held.is_damaged |= held.bytes.as_ref().is_some_and(|bytes| self.is_void(bytes));
         if held.is_damaged {
             self.damaged(&key);
@@ -274,13 +274,16 @@ impl Node {
         let answer = match self.apply(key, held, &job) {
             Ok((answer, Some(change))) => {
                 let before = held.traits();
-                *held = Held::changed(change);
+                *held = Held::changed(change, self.write_time());
                 if held.manner == Some(Manner::LastWriter) {
                     self.replica.arrivals.note(key, self.now);
                 }
                 self.changed(key, before, held.traits());
-                let write = Write::Record { key: key.clone(), record: held.bytes.clone() };
+                let stored = |record| Stored { record, written: held.written }.encode(key.into());
+                let write = Write::Record { key: key.clone(), record: held.bytes.clone().map(stored) };
                 held.sequence = self.outbox.write(write);
+                self.count_batch(held.sequence);
+                self.use_keyspace(key.keyspace);
                 self.replica.unpersisted.push_back((held.sequence, key.clone()));
                 answer
             }

@@ -41,13 +41,10 @@ use crate::wire::{Reader, WireError};
 ///
 /// # Limits
 ///
-/// - A session stops waiting for a version seen more than [`Config::tombstones_after`](crate::Config::tombstones_after)
-///   ago if a quorum lacks it, because it may have been deleted and purged.
-/// - The session can therefore read an older value, without an error, if that version never reached a quorum: its
-///   replica is down, lost its disk, or was silent during a membership change. Even a quorum read can see such a
-///   version, unless all reads and writes use quorums with [`Repair::Blocking`](crate::Repair::Blocking).
-/// - If a causal key is deleted, purged and then written through another node, session reads of it can fail with
-///   `Behind` for one more grace period.
+/// - A version can vanish: its key is deleted and the tombstone purged, or the only replica that held it loses its
+///   disk. Reads fail with `Behind` until the version is older than [`HintLimits::life`](crate::HintLimits::life). After
+///   that, they succeed if it must have been purged, and otherwise fail once with
+///   [`Error::SessionExpired`](crate::Error::SessionExpired).
 /// - Register and consensus values carry no dependencies. A client that learns from one of a write to another key needs
 ///   intersecting levels to be sure of reading it.
 ///
@@ -68,10 +65,9 @@ use crate::wire::{Reader, WireError};
 /// token tracks the key again. Sessions that read this session's writes inherit its keys and filter.
 ///
 /// The filter is cleared after one grace period without an eviction. By then all replicas hold the writes, unless their
-/// only holder was down for longer or lost its disk.
+/// only holder was down for longer or lost its disk. The filter holds no versions, so it cannot report that.
 ///
-/// Writes keep their own level. Sessions read a causal value from a quorum if it follows a version older than the grace
-/// period that the answering replicas lack.
+/// Writes keep their own level. A causal write first reads its key if the session saw it longer ago than a hint lives.
 #[doc(alias = "session token")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Token {
@@ -218,6 +214,18 @@ impl Dependencies {
         self.entries.iter().any(|entry| entry.key == hash && entry.when < when)
     }
 
+    /// Whether a quorum is known to have held the version that was seen of a key.
+    pub(crate) fn is_settled(&self, key: &Key) -> bool {
+        let hash = hash(key);
+        self.entries.iter().any(|entry| entry.key == hash && entry.settled)
+    }
+
+    /// Notes that the version that was seen of a key still existed at this time.
+    pub(crate) fn renew(&mut self, key: &Key, when: u32) {
+        let hash = hash(key);
+        self.entries.iter_mut().filter(|entry| entry.key == hash).for_each(|entry| entry.when = when);
+    }
+
     /// No version of this key need be seen any more.
     pub(crate) fn forget(&mut self, key: &Key) {
         let hash = hash(key);
@@ -255,17 +263,16 @@ impl Dependencies {
         match self.entries.binary_search_by_key(&entry.key, |known| known.key) {
             Ok(at) => {
                 let known = &mut self.entries[at];
-                known.settled = match (
-                    entry.version.is_within(&known.version),
-                    known.version.is_within(&entry.version),
-                ) {
+                let covers =
+                    (entry.version.is_within(&known.version), known.version.is_within(&entry.version));
+                (known.settled, known.when) = match covers {
                     // The same version: whoever knows that it is settled is right.
-                    (true, true) => known.settled || entry.settled,
-                    (true, false) => known.settled,
-                    (false, true) => entry.settled,
-                    (false, false) => known.settled && entry.settled,
+                    (true, true) => (known.settled || entry.settled, known.when.max(entry.when)),
+                    (true, false) => (known.settled, known.when),
+                    (false, true) => (entry.settled, entry.when),
+                    // The older part may have been purged.
+                    (false, false) => (known.settled && entry.settled, known.when.min(entry.when)),
                 };
-                known.when = known.when.max(entry.when);
                 known.version.join(entry.version);
             }
             Err(at) => self.entries.insert(at, entry),
@@ -282,7 +289,9 @@ impl Dependencies {
                 let is_last = is_newest && source == Source::Own;
                 (is_last, !entry.settled, entry.when, !is_newest)
             });
-            let Entry { key, when, settled, .. } = self.entries.remove(first.unwrap_or(0));
+            // An entry may include versions that are newer than its time.
+            let when = self.entries.iter().map(|entry| entry.when).max().unwrap_or(0);
+            let Entry { key, settled, .. } = self.entries.remove(first.unwrap_or(0));
             self.forgotten.get_or_insert_default().add(key, settled, when);
         }
     }

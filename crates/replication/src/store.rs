@@ -1,29 +1,40 @@
 //! The async API: a running node and its keyspace handles.
 
+mod detector;
 mod handle;
 mod keyspaces;
+mod scan;
 mod session;
 mod start;
+#[cfg(feature = "typed")]
+mod typed;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
 use tokio::sync::{oneshot, watch};
 
+pub(crate) use self::detector::Detector;
 pub use self::keyspaces::{Causal, Changed, Consensus, LastWriter, Register, Siblings};
+pub use self::scan::Page;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL, StartError};
-use crate::driver::inbox::PushError;
+#[cfg(feature = "typed")]
+pub use self::typed::Typed;
+use crate::driver::inbox::{Command, PushError};
 use crate::driver::{Inbox, StopReason};
+use crate::hints::stored::HINTS;
 use crate::io::Input;
 use crate::key::KeyspaceId;
 use crate::manner::{Keyspace, Manner};
 use crate::node::Status;
+use crate::storage::shared::WeakStorage;
 use crate::view::View;
-use crate::{AnswerTimes, Error};
+use crate::{AnswerTimes, BackupError, Error, Progress};
 
 /// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
 ///
@@ -51,6 +62,8 @@ pub(crate) struct Shared {
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) times: watch::Receiver<AnswerTimes>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) storage: WeakStorage,
     pub(crate) ended: watch::Receiver<Option<StopReason>>,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
@@ -103,6 +116,45 @@ impl Store {
         self.0.status.borrow().clone()
     }
 
+    /// Returns the progress of hinted handoff, repair and state transfer. It can be 100 ms old. Takes a lock.
+    #[doc(alias("hint status", "repair status", "metrics"))]
+    pub fn progress(&self) -> Progress {
+        self.0.progress.borrow().clone()
+    }
+
+    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
+    /// each holds only its own replicas.
+    ///
+    /// [`restore`](crate::restore) loads the file into empty storage. What happens next depends on
+    /// [`Config::start`](crate::Config::start):
+    ///
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes.
+    /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// # let directory = tempfile::tempdir()?;
+    /// let file = directory.path().join("node-1.backup");
+    /// store.backup(&file).await?;
+    ///
+    /// let mut storage = MemoryStorage::drawn()?;
+    /// restore(&file, &mut storage)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
+    #[doc(alias = "snapshot")]
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        let keyspaces = self.0.keyspaces.keys().copied().chain([HINTS]).collect();
+        crate::backup::backup(&self.0.storage, keyspaces, path.as_ref()).await
+    }
+
     /// Returns a copy of the current membership view. Takes a lock.
     pub fn view(&self) -> View {
         self.0.view.borrow().clone()
@@ -150,9 +202,9 @@ impl Store {
 
     /// Submits one step of a membership change (see [`View`]). This node passes it on to the others.
     ///
-    /// A view that completes a change takes effect once all its members have caught up. Wait for that with
-    /// [`viewed`](Self::viewed), and submit the view again if this node restarts first. The current view and views of
-    /// older epochs are ignored and return `Ok`.
+    /// It returns when the view is durable on this node, after waiting up to 1 s for a majority to adopt it. A view that
+    /// completes a change takes effect once all its members have caught up; wait for that with
+    /// [`viewed`](Self::viewed). The current view and earlier ones are ignored and return `Ok`.
     ///
     /// ```
     #[doc = include_str!("store/doctest_setup.txt")]
@@ -173,19 +225,15 @@ impl Store {
     /// # Errors
     ///
     /// [`Error::Invalid`] if the view is invalid, cannot follow the current one, or differs from it in the same epoch.
-    /// Nothing is changed.
+    /// Nothing is changed. [`Error::Mismatch`] if other members adopted a different view of the same epoch; submit
+    /// [`View::abort`] to reunite the cluster.
     #[doc(alias("membership change", "add node", "remove node", "reconfigure"))]
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
         view.validate().map_err(|error| refused(error.reason))?;
         let (reply, answer) = oneshot::channel();
-        self.0.inbox.view(view, reply)?;
-        let is_taken = answer.await.map_err(|_| StoreError::Stopped)?;
-        if is_taken {
-            Ok(())
-        } else {
-            Err(refused("cannot follow the current view; build it with `View::joint` or `View::complete`"))
-        }
+        self.0.inbox.command(Command::View { view, reply })?;
+        Ok(answer.await.map_err(|_| StoreError::Stopped)??)
     }
 
     /// Waits, without a timeout, until the node has adopted a view of at least this epoch.
@@ -278,6 +326,9 @@ pub enum StoreError {
     /// The node stopped during the operation. The outcome is unknown.
     #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
     Stopped,
+    /// A typed value cannot be encoded, or a stored value is not of the handle's type. Nothing was changed.
+    #[error("the value does not match the handle's type, and nothing was changed: {0}")]
+    Codec(String),
 }
 
 impl From<PushError> for StoreError {
@@ -294,7 +345,7 @@ impl StoreError {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Failed(error) => error.outcome(),
-            Self::NotRunning => Outcome::NotDone,
+            Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
             Self::Stopped => Outcome::Unknown,
         }
     }

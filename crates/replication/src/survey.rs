@@ -3,6 +3,8 @@
 //! It deletes the keys that the node no longer replicates. They must be gone before it replicates them again, because
 //! their tombstones may have been purged meanwhile. It also builds the anti-entropy summaries and the tombstone queue.
 
+mod handover;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,11 +12,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{StoreId, Time};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::io::{Output, STATE_DOTS, ScanId};
+use self::handover::Handover;
+use crate::io::{Output, ScanId};
 use crate::key::{Key, KeyspaceId};
 use crate::manner::Manner;
 use crate::node::Node;
-use crate::record::{Record, Traits};
+use crate::record::{Record, Stored, Traits};
 use crate::replica::Job;
 use crate::storage::{Scanned, Write};
 
@@ -31,6 +34,7 @@ pub(crate) struct Survey {
     /// Whether dots were lost in it.
     has_lost_dots: bool,
     erasure: Erasure,
+    pub(crate) handover: Handover,
 }
 
 /// Whether a replaced store that has returned may erase its records, which can be the only copies.
@@ -60,13 +64,14 @@ pub(crate) enum Leftovers {
     Nothing,
     /// Those of keys that the node doesn't own.
     Unowned,
-    /// All: the store was replaced by another one, and has come back.
+    /// All but the recent ones: the store was replaced and has come back, or is an old copy.
     Everything,
 }
 
 impl Survey {
     pub(crate) fn wake(&self) -> Option<Time> {
-        (self.from.is_some() && self.scan.is_none() && !self.is_blocked()).then_some(self.wake)
+        let reads = self.from.is_some() && self.scan.is_none() && !self.is_blocked();
+        self.handover.wake().or(reads.then_some(self.wake))
     }
 
     pub(crate) fn is_blocked(&self) -> bool {
@@ -74,7 +79,7 @@ impl Survey {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.from.is_none()
+        self.from.is_none() && self.handover.len() == 0
     }
 
     pub(crate) fn is_reading(&self, scan: ScanId) -> bool {
@@ -94,6 +99,9 @@ impl Node {
     pub(crate) fn wake_survey(&mut self) {
         if self.survey.wake().is_none_or(|wake| wake > self.now) {
             return;
+        }
+        if self.survey.handover.len() > 0 {
+            return self.send_handover();
         }
         let Some(from) = self.survey.from.clone() else { return };
         // It has to see all that was written before; what comes after is noted as it is written.
@@ -123,10 +131,17 @@ impl Node {
         for (key, record) in scanned.records {
             bytes += key.len() + record.len();
             let key = Key::new(from.keyspace, key);
-            if self.is_leftover(&key) {
+            let stored = Stored::decode((&key).into(), record);
+            self.use_keyspace(key.keyspace);
+            if self.is_leftover(&key, &stored) {
                 touched.remove(&key);
-                self.remove_leftover(key);
+                if self.is_recent(&key, &stored) {
+                    self.hand_over(key, stored);
+                } else {
+                    self.remove_leftover(key);
+                }
             } else if !touched.contains_key(&key) {
+                let record = stored.record;
                 match Record::decode(&record) {
                     Ok(decoded) if !self.is_void(&record) => {
                         let traits = Traits::of(Some(&decoded), Some(&record));
@@ -145,6 +160,13 @@ impl Node {
         let pause = bytes as u64 * 1_000_000_000 / self.config.fill_bytes_per_second;
         self.survey.wake = self.now + Duration::from_nanos(pause);
         self.survey.from = next;
+        self.finish_page();
+    }
+
+    fn finish_page(&mut self) {
+        if self.survey.handover.len() > 0 {
+            return;
+        }
         // What was removed must be gone for whatever is read from now on, in the same turn, too.
         self.outbox.seal();
         if self.survey.is_done() && self.standing.leftovers != Leftovers::Nothing {
@@ -169,7 +191,8 @@ impl Node {
 
     /// State transfer waits for the removal of leftovers, unless that waits for its sources to answer.
     pub(crate) fn may_pull(&self) -> bool {
-        self.standing.leftovers == Leftovers::Nothing || self.survey.is_blocked()
+        !self.peers.is_starting()
+            && (self.standing.leftovers == Leftovers::Nothing || self.survey.is_blocked())
     }
 
     /// A record has changed.
@@ -195,13 +218,30 @@ impl Node {
         self.config.keyspaces.keys().find(|other| **other > keyspace).copied()
     }
 
-    fn is_leftover(&self, key: &Key) -> bool {
+    fn is_leftover(&self, key: &Key, stored: &Stored) -> bool {
+        let is_owned = || self.view.owns(&*self.config.strategy, key, self.config.node).1;
         match self.standing.leftovers {
             Leftovers::Nothing => false,
-            Leftovers::Unowned => {
-                !self.view.owners(&*self.config.strategy, key).has_current(self.config.node)
-            }
-            Leftovers::Everything => true,
+            Leftovers::Unowned => !is_owned(),
+            Leftovers::Everything => !is_owned() || !self.is_recent(key, stored),
+        }
+    }
+
+    /// Whether a record may be the only copy of a write, and is too new for its key's tombstone to have been purged.
+    ///
+    /// Register and consensus writes count only once a quorum holds them.
+    fn is_recent(&self, key: &Key, stored: &Stored) -> bool {
+        let margin = self.config.operation_max + self.config.drift_max + Duration::from_secs(1);
+        let window = (self.config.tombstones_after / 2).saturating_sub(margin);
+        let manner = Record::check(&stored.record).ok().filter(|_| !self.is_void(&stored.record));
+        matches!(manner, Some(Manner::Causal | Manner::LastWriter))
+            && manner == self.manner_of(key.keyspace)
+            && self.age(stored.written).is_some_and(|age| age < window)
+    }
+
+    pub(crate) fn use_keyspace(&mut self, keyspace: KeyspaceId) {
+        if self.layout.use_keyspace(keyspace) {
+            self.write_view();
         }
     }
 
@@ -217,9 +257,9 @@ impl Node {
     fn remove_leftover(&mut self, key: Key) {
         if self.manner_of(key.keyspace) == Some(Manner::Causal) && !self.survey.has_lost_dots {
             self.survey.has_lost_dots = true;
-            self.incarnation += 1;
-            self.write_dots();
+            self.change_actor();
         }
+        self.counts.erased += 1;
         if self.replica.is_working_on(&key) {
             return self.work(key, Job::Remove);
         }
@@ -237,11 +277,10 @@ impl Node {
         StoreId::new(xxh3_128(&bytes))
     }
 
-    pub(crate) fn write_dots(&mut self) -> u64 {
-        let mut value = BytesMut::new();
-        value.put_u32_le(self.incarnation);
-        value.put_u64_le(self.dots);
-        self.write_state(STATE_DOTS, value.freeze())
+    /// The incarnation is random, because an old copy of the storage does not know which ones were used.
+    pub(crate) fn change_actor(&mut self) {
+        self.incarnation = (self.rng.next_u64() as u32).max(1);
+        self.write_dots();
     }
 }
 

@@ -86,6 +86,11 @@ impl Tally {
         true
     }
 
+    /// Discounts an answer that turned out to be unusable.
+    pub(crate) fn withdraw(&mut self, node: NodeId) {
+        self.acknowledged.retain(|(known, _)| *known != node);
+    }
+
     /// Counts what an earlier round of the same epoch has counted.
     pub(crate) fn carry(&mut self, node: NodeId, earlier: &Self) {
         let known = earlier.acknowledged.iter().find(|(known, _)| *known == node);

@@ -3,6 +3,9 @@
 //! After [`tombstones_after`](crate::Config::tombstones_after), the key's first replica reads all copies. If they are
 //! identical, each replica purges its own unless it has changed. Hints and messages that held the old value have
 //! expired by then.
+//!
+//! A replica also vetoes the purge until it has held the tombstone for half the grace period. Any copy of a storage
+//! that is younger than that therefore holds no value whose tombstone is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -72,6 +75,27 @@ impl Node {
             let key = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
             self.tombstones.insert(key, self.now + left);
         }
+    }
+
+    /// The write time to store with a record. It is coarse, so that replicas usually store identical bytes.
+    pub(crate) fn write_time(&self) -> u32 {
+        let now = u64::from(self.clock.seconds(self.now).unwrap_or(0));
+        (now - now % self.write_time_step().as_secs()) as u32
+    }
+
+    fn write_time_step(&self) -> Duration {
+        Duration::from_secs((self.config.tombstones_after.as_secs() / 16).clamp(1, 3600))
+    }
+
+    /// An upper bound on the age of a record, unless its write time is unknown or from a wrong clock.
+    pub(crate) fn age(&self, written: u32) -> Option<Duration> {
+        let now = self.clock.seconds(self.now)?;
+        let is_plausible = written > 0 && written <= now.saturating_add(60);
+        is_plausible.then(|| Duration::from_secs(now.saturating_sub(written).into()))
+    }
+
+    pub(crate) fn may_purge(&self, written: u32) -> bool {
+        self.age(written).is_none_or(|age| age >= self.config.tombstones_after / 2 + self.write_time_step())
     }
 
     pub(crate) fn wake_tombstones(&mut self) {

@@ -74,6 +74,11 @@ impl Ordinals {
         true
     }
 
+    /// Skips counters that an old copy of the storage may not know to be used.
+    pub(crate) fn skip(&mut self, random: u8) {
+        self.last = self.last.saturating_add((u64::from(random) + 1) << 36);
+    }
+
     /// What to reserve now, if it is time: half of the stretch is used.
     pub(crate) fn reserve_next(&mut self) -> Option<u64> {
         if self.reserving.saturating_sub(self.last) > STRETCH / 2 {

@@ -58,7 +58,7 @@ impl Member {
 /// The cluster membership at one epoch.
 ///
 /// Views come from an external authority such as an operator or a Raft group. It must never issue two different views
-/// with the same epoch; nodes do not always detect that.
+/// with the same epoch. Nodes that hold such views reject each other until [`abort`](Self::abort) is submitted.
 ///
 /// A membership change takes two steps, so that the quorums of consecutive views overlap:
 ///
@@ -122,6 +122,11 @@ impl View {
     pub fn complete(&self) -> Self {
         let members = self.next.clone().unwrap_or_else(|| self.members.clone());
         Self { epoch: self.epoch.saturating_add(1), replicas: self.replicas, members, next: None }
+    }
+
+    /// Returns the view that cancels the change in progress and keeps the current members.
+    pub fn abort(&self) -> Self {
+        Self { epoch: self.epoch.saturating_add(1), next: None, ..self.clone() }
     }
 
     /// Whether two quorums, one of each, always meet, if this is the very next view. Of one that comes later, only the number of

@@ -4,6 +4,8 @@
 //! epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths. Payloads come last, so they
 //! need no copying.
 //!
+//! The handshake and key listings travel as requests that 0.1.0 rejects, so a driver treats them like any message.
+//!
 //! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
 //! allocating.
 
@@ -18,7 +20,7 @@ use quorate_core::{Outcome, StoreId};
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 pub(crate) use self::reader::Reader;
 use crate::message::{Epoch, Message};
-use crate::record::{Record, Traits};
+use crate::record::{Record, SUFFIX_BYTES, Traits};
 
 /// Why bytes could not be decoded. Drivers treat such a message as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,14 +69,17 @@ pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
 
 /// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
 ///
-/// Converged replicas have equal digests, although their bytes can differ in Paxos promises. `None` is equivalent to no
+/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos promises. `None` is equivalent to no
 /// record.
 ///
 /// # Errors
 ///
 /// Fails if the record is corrupt.
 pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
-    Ok(Traits::of(Some(&Record::decode(record)?), Some(record)).version)
+    // Without the key, only the record's own checksum can be verified.
+    let suffix = if Record::check(record).is_ok() { 0 } else { SUFFIX_BYTES };
+    let record = record.slice(..record.len().saturating_sub(suffix));
+    Ok(Traits::of(Some(&Record::decode(&record)?), Some(&record)).version)
 }
 
 /// Encodes a message into one buffer.

@@ -193,7 +193,8 @@ fn a_damaged_record_is_taken_from_the_other_owners() {
             cluster.damage(2, &key);
             cluster.call(2, &key, read(keyspace)).expect("a quorum can read it");
             cluster.run_for(Duration::from_secs(3));
-            assert_eq!(cluster.record(2, &key), cluster.record(1, &key), "{keyspace}");
+            let version = |node| cluster.record(node, &key).map(quorate_replication::wire::record_version);
+            assert_eq!(version(2), version(1), "{keyspace}");
         }
     }
 }

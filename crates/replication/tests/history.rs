@@ -235,7 +235,7 @@ fn plain_quorum_reads_are_not_linearizable() {
         }
     });
     let (seed, history, violation) = found.expect("some seed shows it");
-    assert_eq!(seed, 14, "docs/quorum_reads.svg shows this seed");
+    assert_eq!(seed, 17, "docs/quorum_reads.svg shows this seed");
     let least = minimal(&model, &history, &violation, 10_000_000).operations;
     is_drawn("quorum_reads", "Reads at a quorum go back in time", &history, &least, violation.blocked);
 }

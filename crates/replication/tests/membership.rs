@@ -123,7 +123,9 @@ fn a_view_of_another_cluster_costs_no_record() {
         cluster.run_for(Duration::from_secs(5));
         for node in 1..=2 {
             assert!(cluster.record(node, &key).is_some(), "node {node}");
-            assert!(cluster.has_event(node, |event| matches!(event, Event::Refused { .. })));
+            assert!(
+                cluster.has_event(node, |event| matches!(event, Event::Mismatch { field: "cluster", .. }))
+            );
         }
         // Nor does it stand in the way of a change.
         cluster.view = ours.joint([1, 2, 4].map(member));

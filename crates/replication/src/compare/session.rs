@@ -254,6 +254,7 @@ impl Node {
     /// The differences are known.
     fn compared(&mut self, mut found: Found) {
         let Some(Asking { peer, set, session, .. }) = self.comparing.asking.take() else { return };
+        self.counts.comparisons += 1;
         if found == Found::default() {
             return;
         }

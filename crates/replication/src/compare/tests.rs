@@ -145,6 +145,7 @@ fn replicas_that_differ_in_300_000_keys_converge_in_short_turns() {
     pair.handle(0, Input::Operate { id: OperationId(1), operation });
     pair.run_until(|pair| pair.disks.iter().all(|disk| disk.records.len() == 1));
     let record = pair.disks[0].records.values().next().cloned().expect("it was written");
+    let record = record.slice(..record.len() - crate::record::SUFFIX_BYTES);
     // A third is on both disks.
     for at in 0..450_000_u32 {
         let key = Bytes::copy_from_slice(&at.to_le_bytes());

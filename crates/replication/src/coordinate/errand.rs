@@ -33,7 +33,10 @@ impl Node {
         };
         let deadline = self.now + ERRAND_MAX.min(self.config.operation_max);
         self.coordinator.errands += 1;
-        let pending = self.pending(Origin::Errand(errand), (key, manner, owners), action, deadline, None);
+        let mut pending = self.pending(Origin::Errand(errand), (key, manner, owners), action, deadline, None);
+        if errand == Errand::Purge {
+            pending.attempt = PURGE_ATTEMPT;
+        }
         match errand {
             Errand::Purge | Errand::Rebuild => self.start_read(pending),
             // Not by a read, which would be content with what a quorum has.
@@ -60,6 +63,8 @@ impl Node {
     }
 }
 
+/// The read before a purge counts its rounds from here, so that replicas can tell it from other reads.
+pub(crate) const PURGE_ATTEMPT: u32 = 1 << 31;
 /// How many errands may be under way.
 const ERRANDS_MAX: usize = 64;
 /// How long one may take.

@@ -6,13 +6,14 @@ use quorate_core::{NodeId, StoreId};
 use super::pending::{Pending, Phase, Reply};
 use super::{First, round::State};
 use crate::config::AskFirst;
+use crate::error::Error;
 use crate::io::Event;
 use crate::key::Key;
 use crate::level::Level;
 use crate::manner::{Manner, merge_all};
-use crate::message::{Answer, Ask};
+use crate::message::{Answer, Ask, Epoch};
 use crate::node::Node;
-use crate::operation::{Context, Done, Seen};
+use crate::operation::{Action, Context, Done, Seen};
 use crate::record::{Record, Takeover, digest};
 use crate::session::Settled;
 use crate::tally::Tally;
@@ -131,27 +132,69 @@ impl Node {
                 return self.fetch(pending, &missing);
             }
         }
+        if let Some(node) = self.broken_clock(replies) {
+            if let Phase::Read { replies, .. } = &mut pending.phase {
+                replies.retain(|(other, _)| *other != node);
+            }
+            pending.round.tally.withdraw(node);
+            return if pending.round.tally.is_met() {
+                self.read_met(pending)
+            } else {
+                self.look_further(pending)
+            };
+        }
         let found = Found::of(replies, pending.manner);
         // A digest of a record that is not here may be of just what is looked for.
         let has_told =
             |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
-        let is_quorum = || self.settled(&pending.owners, has_told) >= Settled::Quorum;
-        if pending.session.is_some() && found.lacks_cause(&pending.key) && !is_quorum() {
-            return self.look_further(pending);
-        }
-        let seen = pending.session.as_ref().and_then(|token| token.dependencies.seen(&pending.key));
-        if seen.is_some_and(|seen| !found.record.has(&seen)) {
-            let is_removed = self.is_past_horizon(&pending) && is_quorum();
-            if !is_removed {
+        if let Some(token) = &pending.session {
+            let answered = self.settled(&pending.owners, has_told);
+            if found.lacks_cause(&pending.key) && answered < Settled::Quorum {
                 return self.look_further(pending);
             }
-            let key = pending.key.clone();
-            pending.session.as_mut().into_iter().for_each(|token| token.dependencies.forget(&key));
+            if let Some(seen) = token.dependencies.seen(&pending.key).filter(|seen| !found.record.has(seen)) {
+                // A version that a quorum held can only be missing from another quorum if it was purged.
+                let was_safe = token.dependencies.is_settled(&pending.key);
+                let needed = if was_safe { Settled::Quorum } else { Settled::Everywhere };
+                if !self.has_seen_long_ago(&pending) || answered < needed {
+                    return self.look_further(pending);
+                }
+                // Otherwise it may have been lost with a disk or a former replica, which changes the epoch.
+                let is_purged = was_safe || self.epoch == Epoch { view: 1, roster: 0 };
+                let is_older = matches!(seen, Seen::Stamp(_)) && !found.record.values().is_empty();
+                if let Some(token) = &mut pending.session {
+                    token.dependencies.forget(&pending.key);
+                }
+                if !is_purged || is_older {
+                    return self.finish(pending, Err(Error::SessionExpired));
+                }
+            }
         }
         if let Phase::Read { is_behind, .. } = &mut pending.phase {
             *is_behind = false;
         }
-        self.repair(pending, found);
+        pending.level = match pending.action {
+            Action::Put { level, .. } => level,
+            Action::PutSloppy { sloppy, .. } => Level::AtLeast(sloppy.nodes.max(1)),
+            _ => return self.repair(pending, found),
+        };
+        // This read has checked an old session entry for a causal write.
+        if let (Some(token), Some(now)) = (&mut pending.session, self.clock.seconds(self.now)) {
+            token.dependencies.renew(&pending.key, now);
+        }
+        self.start_mint(pending);
+    }
+
+    /// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later writes.
+    fn broken_clock(&self, replies: &[(NodeId, Reply)]) -> Option<NodeId> {
+        let is_broken = |reply: &Reply| {
+            matches!(
+                reply.record.as_deref(),
+                Some((Record::LastWriter(latest), _)) if self.is_implausible(latest.stamp.hybrid.time())
+            ) && self.view.replicas > 1
+                && replies.iter().filter(|(_, other)| other.digest == reply.digest).count() == 1
+        };
+        replies.iter().find(|(_, reply)| is_broken(reply)).map(|(node, _)| *node)
     }
 
     /// What was deleted before may have been removed since: in seconds since the start of 1970, if the time is known.
@@ -160,9 +203,10 @@ impl Node {
         self.clock.seconds(self.now).map(|now| now.saturating_sub(horizon))
     }
 
-    /// Whether what the session has seen of the key may have been deleted so long ago that nothing is left of it.
-    fn is_past_horizon(&self, pending: &Pending) -> bool {
-        let Some(before) = self.horizon() else { return false };
+    /// Whether the session saw the key so long ago that no hint or message can still carry that version.
+    pub(super) fn has_seen_long_ago(&self, pending: &Pending) -> bool {
+        let age = (self.config.hints.life + self.config.operation_max).as_secs();
+        let before = self.clock.seconds(self.now).map_or(0, |now| u64::from(now).saturating_sub(age) as u32);
         pending.session.as_ref().is_some_and(|token| token.dependencies.is_before(&pending.key, before))
     }
 
@@ -223,7 +267,7 @@ impl Node {
         if pending.session.is_some() && settled < Settled::Everywhere && seen != Seen::Nothing {
             self.follow_spread(&pending, &seen, Some(digest(Some(&merged.encode()))));
         }
-        self.remember(&mut pending, &seen, settled);
+        self.remember(&mut pending, &seen, settled, merged.tombstone());
         let context = Context { seen, writes: merged.writes() };
         self.finish(pending, Ok(Done::Read { values, context }));
     }

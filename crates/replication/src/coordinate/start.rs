@@ -72,7 +72,7 @@ impl Node {
             pending.round.tally = self.tally(&pending.owners, level);
         }
         pending.sloppy = sloppy;
-        let alive = |node| !self.is_suspected(node);
+        let alive = |node| !self.is_suspected(node) && self.peers.rejected(node).is_none();
         let short = match sloppy {
             None => pending.round.tally.short(alive),
             Some(sloppy) => {
@@ -81,10 +81,14 @@ impl Node {
                 one.and_then(|one| one.short(alive)).or_else(|| self.short_of(sloppy, &pending.owners))
             }
         };
-        match short {
-            Some(short) => Err(Error::Unavailable { alive: short.have, needed: short.needed }),
-            None => Ok(pending),
+        let Some(short) = short else { return Ok(pending) };
+        for Member { node: peer, .. } in pending.owners.all() {
+            if let Some(field) = self.peers.rejected(peer) {
+                self.greet(peer);
+                return Err(Error::Mismatch { peer, field });
+            }
         }
+        Err(Error::Unavailable { alive: short.have, needed: short.needed })
     }
 
     /// How far a sloppy write is from being met, if every owner that is alive takes it, and another node for each of the rest.
@@ -144,10 +148,15 @@ impl Node {
     }
 
     /// Begins an operation, or begins it anew: nothing of it has had an effect.
-    pub(super) fn start(&mut self, pending: Box<Pending>) {
+    pub(super) fn start(&mut self, mut pending: Box<Pending>) {
         match (&pending.action, pending.manner) {
             (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
                 self.start_read(pending)
+            }
+            // The version that the write would depend on may have been purged.
+            (_, Manner::Causal) if pending.attempt == 0 && self.has_seen_long_ago(&pending) => {
+                pending.level = Level::ONE;
+                self.start_read(pending);
             }
             (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.start_mint(pending),
             (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_latest(pending),

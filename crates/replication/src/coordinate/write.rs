@@ -339,7 +339,7 @@ impl Node {
             if settled < Settled::Everywhere {
                 self.follow_spread(&pending, &written, None);
             }
-            self.remember(&mut pending, &written, settled);
+            self.remember(&mut pending, &written, settled, None);
         }
         let asked = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(self.now);
         self.linger(pending.number, &pending.key, record, lacking, asked);

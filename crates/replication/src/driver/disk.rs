@@ -1,5 +1,4 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::{Outcome, Time};
@@ -21,7 +20,7 @@ use crate::{Storage, StorageError};
 pub(super) struct Disk {
     pending: Vec<Job>,
     inbox: Arc<Inbox>,
-    has_hints: Arc<AtomicBool>,
+    hints: Arc<Mutex<HintCounts>>,
     place: Place,
 }
 
@@ -32,14 +31,23 @@ pub(crate) struct Devices {
     /// The node's time and the wall clock, as told last.
     now: Time,
     wall: Time,
-    /// Whether there is anything on the shelf, for the node's task to see.
-    has_hints: Arc<AtomicBool>,
+    /// For the node's task to read.
+    hints: Arc<Mutex<HintCounts>>,
+}
+
+/// The hint figures of [`Progress`](crate::Progress).
+#[derive(Clone, Copy, Default)]
+pub(super) struct HintCounts {
+    pub(super) queued: usize,
+    pub(super) delivered: u64,
+    pub(super) expired: u64,
+    pub(super) rejected: u64,
 }
 
 impl Devices {
     pub(crate) fn new(storage: Box<dyn Storage>, shelf: Shelf) -> Self {
-        let has_hints = Arc::new(AtomicBool::new(!shelf.is_empty()));
-        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, has_hints }
+        let hints = Arc::new(Mutex::new(HintCounts { queued: shelf.len(), ..HintCounts::default() }));
+        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, hints }
     }
 }
 
@@ -70,18 +78,17 @@ struct Queue {
 
 impl Disk {
     pub(super) fn new(devices: Devices, inbox: Arc<Inbox>) -> Self {
-        let has_hints = Arc::clone(&devices.has_hints);
+        let hints = Arc::clone(&devices.hints);
         let place = if devices.storage.blocks() || devices.shelf.blocks() {
             Place::Pool(Arc::new(Mutex::new(Queue { devices: Some(devices), ..Queue::default() })))
         } else {
             Place::Inline(devices)
         };
-        Self { pending: Vec::new(), inbox, has_hints, place }
+        Self { pending: Vec::new(), inbox, hints, place }
     }
 
-    /// Whether it is worth while to look for hints that are due.
-    pub(super) fn has_hints(&self) -> bool {
-        self.has_hints.load(Ordering::Relaxed)
+    pub(super) fn hints(&self) -> HintCounts {
+        *lock(&self.hints)
     }
 
     /// Takes a job for the end of the turn.
@@ -174,10 +181,11 @@ fn run(
     jobs: impl Iterator<Item = Job>,
     done: &mut dyn FnMut(Input),
 ) -> Result<(), StopReason> {
-    let Devices { storage, shelf, now: shelf_now, wall: shelf_wall, has_hints } = devices;
+    let Devices { storage, shelf, now: shelf_now, wall: shelf_wall, hints: counts } = devices;
     let outcome = catch_unwind(AssertUnwindSafe(|| {
-        let (mut newest, mut hints) = (None, Vec::new());
+        let (mut newest, mut hints, mut is_changed) = (None, Vec::new(), false);
         for job in jobs {
+            is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
             let job = match job {
                 Job::Output(job) => job,
                 Job::Hints { now, wall } => {
@@ -223,10 +231,20 @@ fn run(
         }
         // A shelf that fails keeps nothing; the node goes on without.
         let is_synced = hints.is_empty() || note(shelf.sync()).is_some();
+        if is_changed {
+            let mut counts = lock(counts);
+            let rejected =
+                counts.rejected + hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count() as u64;
+            *counts = HintCounts {
+                queued: shelf.len(),
+                delivered: shelf.delivered(),
+                expired: shelf.expired(),
+                rejected,
+            };
+        }
         for (id, kept) in hints {
             done(Input::HintKept { id, kept: kept && is_synced });
         }
-        has_hints.store(!shelf.is_empty(), Ordering::Relaxed);
         Ok(())
     }));
     let result = outcome.unwrap_or_else(|payload| {
@@ -243,6 +261,6 @@ fn note<T>(result: Result<T, StorageError>) -> Option<T> {
         .ok()
 }
 
-fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

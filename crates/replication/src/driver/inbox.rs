@@ -8,10 +8,11 @@ use tokio::sync::oneshot;
 
 use super::stop::StopReason;
 use crate::io::Input;
+use crate::list::Keys;
 use crate::message::Message;
 use crate::operation::{Failure, Operation, Success};
 use crate::view::View;
-use crate::wire;
+use crate::{Error, Key, Level, wire};
 
 /// Where everything that a node waits for comes in: one lock, three classes, one waker.
 ///
@@ -40,8 +41,7 @@ pub(super) struct Batch {
     /// Of peers, in order.
     pub(super) messages: Vec<(NodeId, Message)>,
     pub(super) requests: Vec<Request>,
-    /// Views that are to be taken over, and who wants to know whether they are.
-    pub(super) views: Vec<(View, oneshot::Sender<bool>)>,
+    pub(super) commands: Vec<Command>,
     pub(super) stop: Option<StopReason>,
 }
 
@@ -51,6 +51,21 @@ pub(crate) struct Request {
     pub(crate) operation: Operation,
     pub(crate) within: Duration,
     pub(crate) reply: oneshot::Sender<Result<Success, Failure>>,
+}
+
+/// A request other than an operation on one key.
+pub(crate) enum Command {
+    View {
+        view: View,
+        reply: oneshot::Sender<Result<(), Error>>,
+    },
+    List {
+        from: Key,
+        limit: usize,
+        level: Level,
+        within: Duration,
+        reply: oneshot::Sender<Result<Keys, Error>>,
+    },
 }
 
 /// Why a request was not taken.
@@ -78,15 +93,15 @@ impl Inbox {
         Ok(())
     }
 
-    pub(crate) fn view(&self, view: View, reply: oneshot::Sender<bool>) -> Result<(), PushError> {
+    pub(crate) fn command(&self, command: Command) -> Result<(), PushError> {
         let mut inner = self.lock();
         if inner.closed {
             return Err(PushError::Closed);
         }
-        if inner.batch.views.len() >= VIEWS_MAX {
-            return Err(PushError::Full { limit: VIEWS_MAX });
+        if inner.batch.commands.len() >= COMMANDS_MAX {
+            return Err(PushError::Full { limit: COMMANDS_MAX });
         }
-        inner.batch.views.push((view, reply));
+        inner.batch.commands.push(command);
         wake(inner);
         Ok(())
     }
@@ -191,13 +206,13 @@ impl Batch {
         self.completions.is_empty()
             && self.messages.is_empty()
             && self.requests.is_empty()
-            && self.views.is_empty()
+            && self.commands.is_empty()
             && self.stop.is_none()
     }
 }
 
-/// How many views may wait.
-const VIEWS_MAX: usize = 64;
+/// How many commands may wait.
+const COMMANDS_MAX: usize = 256;
 /// How many messages of peers may wait.
 const MESSAGES_MAX: usize = 65_536;
 /// How many bytes of messages may wait before more are dropped.

@@ -33,7 +33,7 @@ impl Progress {
         self.sources.get(&node).filter(|_| is_same).cloned()
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u64_le(self.epoch.view);
         out.put_u64_le(self.epoch.roster);

@@ -6,7 +6,7 @@ use quorate_core::NodeId;
 use super::{HintLog, KeptHint};
 use crate::StorageError;
 
-/// The default hint log, which is lost on restart. Anti-entropy then recovers the writes that at least one replica
+/// A hint log that is lost on restart. Anti-entropy then recovers the writes that at least one replica
 /// holds.
 #[derive(Clone, Debug, Default)]
 pub struct HintsInMemory(BTreeMap<(NodeId, u64), Bytes>);

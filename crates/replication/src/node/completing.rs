@@ -81,15 +81,41 @@ impl Node {
             self.completing.remove(at);
         }
         self.completing.push(Completing { view, spare, wake: self.now, kin });
+        if is_next {
+            self.write_view();
+        }
         self.wake_completing();
     }
 
-    /// Whether the node has this view or a later one, or will take it over once all have been filled.
+    /// The next view, if it is to survive a restart.
+    pub(super) fn pending_view(&self) -> Option<View> {
+        let next =
+            self.completing.iter().find(|completing| completing.kin == Kin::Next && completing.spare == 0);
+        next.map(|completing| completing.view.clone())
+    }
+
+    /// The result of submitting a view, once it is durable and a majority has adopted it or `is_overdue`.
     #[cfg(feature = "driver")]
-    pub(crate) fn has_taken(&self, view: &View) -> bool {
-        view.epoch < self.view.epoch
-            || *view == self.view
-            || self.completing.iter().any(|completing| completing.view == *view)
+    pub(crate) fn view_outcome(&self, view: &View, is_overdue: bool) -> Option<Result<(), crate::Error>> {
+        let is_past = view.epoch < self.view.epoch && self.view.may_follow(view);
+        if !is_past
+            && *view != self.view
+            && !self.completing.iter().any(|completing| completing.view == *view)
+        {
+            let reason = "cannot follow the current view; build it with `View::joint`, `complete` or `abort`";
+            return Some(Err(crate::Error::Invalid { field: "view", reason }));
+        }
+        if self.view_written > self.outbox.persisted_sequence() {
+            return None;
+        }
+        let mut members = view.members.iter().map(|member| member.node);
+        let agrees = |node: &NodeId| *node == self.config.node || self.peers.agrees(*node, view.epoch);
+        if *view != self.view || members.clone().filter(agrees).count() > view.members.len() / 2 {
+            return Some(Ok(()));
+        }
+        let rival =
+            members.find_map(|peer| Some(crate::Error::Mismatch { peer, field: self.peers.rejected(peer)? }));
+        is_overdue.then(|| rival.map_or(Ok(()), Err))
     }
 
     pub(super) fn completing_next(&self) -> Option<Time> {

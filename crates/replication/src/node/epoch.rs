@@ -101,26 +101,33 @@ impl Node {
         }
     }
 
-    /// Store IDs are random, so only rosters of one cluster share any. A new store has no cluster yet, and an empty
-    /// roster is a request for this node's.
+    /// Whether the roster identifies the storage's cluster.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.standing.filled > 0 || self.standing.leftovers == Leftovers::Everything
+    }
+
+    /// Store IDs are random, so only rosters of one cluster share any. An empty roster is a request for this node's.
     fn is_foreign(&self, roster: &Roster) -> bool {
-        let has_cluster = self.standing.filled > 0 || self.standing.leftovers == Leftovers::Everything;
         let is_related = roster.stores.iter().any(|(node, (_, store))| self.roster.has(*node, *store));
-        has_cluster && !roster.stores.is_empty() && !is_related
+        self.has_cluster() && !roster.stores.is_empty() && !is_related
     }
 
     /// Looks at the store that another node knows this one by.
     fn compare_own(&mut self, from: NodeId, theirs: Option<(u32, StoreId)>, mine: (u32, StoreId)) {
-        let this = self.config.node;
         let Some((generation, store)) = theirs else { return };
-        if store == self.store {
+        if store == self.store && generation <= mine.0 {
             return self.confirmed(from);
         }
-        if generation < mine.0 || (generation > 0 && (generation, store) < mine) {
-            return;
+        if generation >= mine.0 && (generation == 0 || (generation, store) > mine) {
+            self.rejoin(generation);
         }
-        // The node is known by another store, so what this one lacks has been promised.
-        self.standing.generation = generation.saturating_add(1);
+    }
+
+    /// Registers as a new generation and catches up, because a later state of this node has made promises that this
+    /// storage lacks.
+    pub(crate) fn rejoin(&mut self, after: u32) {
+        let this = self.config.node;
+        self.standing.generation = after.max(self.standing.generation).saturating_add(1);
         self.standing.is_full = false;
         self.standing.is_founding = false;
         self.standing.filled = 0;
@@ -128,6 +135,10 @@ impl Node {
         self.standing.leftovers = Leftovers::Everything;
         self.roster.note(this, self.standing.generation, self.store);
         self.write_standing();
+        self.change_actor();
+        self.ordinals.skip(self.rng.next_u64() as u8);
+        self.clock.catch_up();
+        self.restart_marks();
         self.roster_changed();
         self.event(Event::Filling { epoch: self.view.epoch });
         self.start_survey();
@@ -145,7 +156,7 @@ impl Node {
         }
     }
 
-    pub(super) fn view_received(&mut self, from: NodeId, store: StoreId, view: View) {
+    pub(super) fn view_received(&mut self, from: NodeId, view: View) {
         if view.validate().is_err() {
             return self.refuse(from, "invalid view");
         }
@@ -154,10 +165,8 @@ impl Node {
             return self.send(from, Body::View(view), Urgency::Normal);
         }
         if view.epoch == self.view.epoch && view != self.view {
-            if self.roster.has(from, store) {
-                self.rivals.insert(from, store);
-            }
-            return self.refuse(from, RIVAL_VIEW);
+            return self
+                .refuse(from, "the sender has a different view of the same epoch; check `Config::view`");
         }
         if view.epoch - self.view.epoch > VIEWS_MISSED_MAX {
             return self.refuse(from, "the view's epoch is too far ahead");
@@ -176,9 +185,9 @@ impl Node {
         let this = self.config.node;
         let old = std::mem::replace(&mut self.view, view);
         self.epoch.view = self.view.epoch;
-        self.rivals.clear();
         self.completing.retain(|completing| completing.is_after(&self.view));
         self.config.strategy.prepare(&self.view.members, self.view.next.as_deref());
+        self.layout.update(&self.config, &self.view);
         self.suspected.retain(|node| self.view.member(*node).is_some());
         let was_full = self.standing.is_full;
         if !self.view.is_member(this) {
@@ -205,6 +214,9 @@ impl Node {
             self.write_standing();
             self.fence = self.write_view();
             self.event(Event::View { epoch: self.view.epoch });
+            if !self.peers.is_starting() {
+                self.greet_all();
+            }
         }
         if self.view.is_member(this) && !self.standing.is_full && (was_full || old.epoch == 0) {
             self.event(Event::Filling { epoch: self.view.epoch });
@@ -213,8 +225,6 @@ impl Node {
         self.restart_operations();
     }
 }
-
-pub(super) const RIVAL_VIEW: &str = "the sender has a different view of the same epoch; check `Config::view`";
 
 /// How many views a node may have missed. One that was away for more is started anew, with a view of today.
 const VIEWS_MISSED_MAX: u64 = 1 << 20;

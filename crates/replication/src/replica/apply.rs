@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Job;
 use super::held::{Change, Held};
 use crate::config::unions;
+use crate::coordinate::PURGE_ATTEMPT;
 use crate::error::Refusal;
 use crate::io::{Event, STATE_FLOOR};
 use crate::key::Key;
@@ -36,7 +37,7 @@ impl Node {
         let manner = self.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
         match job {
             Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
-            Job::Rebuild { record } => return self.rebuild(held, record.as_ref()),
+            Job::Rebuild { record } => return self.rebuild(held, manner, record.as_ref()),
             _ if held.is_damaged => return Err(Refusal::Damaged),
             _ => {}
         }
@@ -44,6 +45,13 @@ impl Node {
             return Err(Refusal::Manner(other));
         }
         match job {
+            Job::Request { call, .. }
+                if call.attempt >= PURGE_ATTEMPT
+                    && held.traits().tombstone.is_some()
+                    && !self.may_purge(held.written) =>
+            {
+                return Err(Refusal::Changed);
+            }
             Job::Request { ask: Ask::Read, .. } => return Ok((Answer::Record(held.bytes.clone()), None)),
             Job::Request { ask: Ask::Digest, .. } => {
                 return Ok((Answer::Digest(digest(held.bytes.as_ref())), None));
@@ -111,23 +119,22 @@ impl Node {
         };
         if floor > self.floor {
             self.floor = floor;
-            self.write_state(STATE_FLOOR, Bytes::copy_from_slice(&floor.to_le_bytes()));
+            self.write_state(STATE_FLOOR, &floor.to_le_bytes());
         }
         Ok((Answer::Done, Some(Change::removed())))
     }
 
     /// What the other owners have takes the place of what is damaged.
-    fn rebuild(&mut self, held: &Held, record: Option<&Bytes>) -> Applied {
+    fn rebuild(&mut self, held: &Held, manner: Manner, record: Option<&Bytes>) -> Applied {
         if !held.is_damaged {
             return Ok((Answer::Done, None));
         }
+        if manner == Manner::Causal {
+            // Dots that were made here may have been lost with it.
+            self.change_actor();
+        }
         let Some(bytes) = record else { return Ok((Answer::Done, Some(Change::removed()))) };
         let record = Record::decode(bytes).map_err(|_| Refusal::Malformed)?;
-        if let Record::Causal(_) = record {
-            // Dots that were made here may have been lost with it.
-            self.incarnation += 1;
-            self.write_dots();
-        }
         Ok((Answer::Done, Some(Change::encoded(record, bytes.clone()))))
     }
 

@@ -2,7 +2,7 @@ use bytes::Bytes;
 
 use crate::error::Refusal;
 use crate::manner::Manner;
-use crate::record::{Record, Traits};
+use crate::record::{Record, Stored, Traits};
 
 /// A record in memory: as it is stored, with changes up to the batch of a sequence, and read only if that is needed. Most
 /// requests want its bytes or their digest.
@@ -16,6 +16,8 @@ pub(super) struct Held {
     traits: Option<Traits>,
     pub(super) is_damaged: bool,
     pub(super) sequence: u64,
+    /// As in [`Stored`].
+    pub(super) written: u32,
 }
 
 /// What a record becomes.
@@ -41,14 +43,21 @@ impl Change {
 }
 
 impl Held {
-    pub(super) fn load(bytes: Option<Bytes>) -> Self {
+    pub(super) fn load(stored: Option<Stored>) -> Self {
+        let (written, bytes) = stored.map_or((0, None), |stored| (stored.written, Some(stored.record)));
         let manner = bytes.as_deref().map(Record::check).transpose();
-        Self { is_damaged: manner.is_err(), manner: manner.unwrap_or(None), bytes, ..Self::default() }
+        Self {
+            is_damaged: manner.is_err(),
+            manner: manner.unwrap_or(None),
+            bytes,
+            written,
+            ..Self::default()
+        }
     }
 
-    pub(super) fn changed(change: Change) -> Self {
+    pub(super) fn changed(change: Change, written: u32) -> Self {
         let Change { record, bytes } = change;
-        Self { manner: record.as_ref().map(Record::manner), record, bytes, ..Self::default() }
+        Self { manner: record.as_ref().map(Record::manner), record, bytes, written, ..Self::default() }
     }
 
     /// The record, if there is one.

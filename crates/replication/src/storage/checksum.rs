@@ -31,7 +31,7 @@ impl Location {
         (*trailer == self.trailer(value)).then(|| stored.slice(..value.len()))
     }
 
-    fn trailer(self, value: &[u8]) -> [u8; TRAILER_BYTES] {
+    pub(crate) fn trailer(self, value: &[u8]) -> [u8; TRAILER_BYTES] {
         let [a, b, c, d, ..] = xxh3_64_with_seed(value, self.0).to_le_bytes();
         [VERSION, a, b, c, d]
     }

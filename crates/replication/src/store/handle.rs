@@ -13,8 +13,8 @@ use crate::operation::{Action, Context, Done, Failure, Operation, Success};
 /// What the handles of all manners share: how their operations are to be done.
 #[derive(Clone, Debug)]
 pub(super) struct Handle {
-    store: Store,
-    keyspace: KeyspaceId,
+    pub(super) store: Store,
+    pub(super) keyspace: KeyspaceId,
     pub(super) read: Level,
     pub(super) write: Level,
     pub(super) within: Duration,

@@ -6,12 +6,14 @@ use quorate_core::{BootId, Liveness, Outcome, Time};
 use quorate_transport::{Handler, ProtocolId, Transport};
 use tokio::task::spawn_blocking;
 
-use super::{Shared, Store};
+use super::{Detector, Shared, Store};
 use crate::driver::{self, Devices, Inbox, Surroundings};
+use crate::hints::stored::{HINTS, HintsInStorage};
 use crate::hints::{HintLog, HintsInMemory, Shelf};
 use crate::io::{Event, Recovered};
 use crate::node::Node;
-use crate::{Config, ConfigError, HintLimits, Storage, StorageError, Tenant};
+use crate::storage::shared::SharedStorage;
+use crate::{Config, ConfigError, HintLimits, KeyspaceId, Storage, StorageError, Tenant};
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -23,8 +25,9 @@ pub struct Builder {
     config: Config,
     protocol: ProtocolId,
     wall: Box<dyn TimeSource + Send>,
-    liveness: Option<Box<dyn Liveness + Send>>,
-    hints: Box<dyn HintLog>,
+    liveness: Option<Detector>,
+    hints: Option<Box<dyn HintLog>>,
+    retired: Vec<KeyspaceId>,
     observer: Box<dyn FnMut(&Event) + Send>,
 }
 
@@ -55,7 +58,8 @@ impl Store {
             protocol: QUORUM_PROTOCOL,
             wall: Box::new(WallSource::new()),
             liveness: None,
-            hints: Box::new(HintsInMemory::new()),
+            hints: None,
+            retired: Vec::new(),
             observer: Box::new(|_| {}),
         }
     }
@@ -80,14 +84,55 @@ impl Builder {
     #[doc(alias = "failure detector")]
     #[must_use]
     pub fn liveness(mut self, liveness: impl Liveness + Send + 'static) -> Self {
-        self.liveness = Some(Box::new(liveness));
+        self.liveness = Some(Detector::Custom(Box::new(liveness)));
         self
     }
 
-    /// Sets the log for hinted handoff. By default hints are in memory. Stores cannot share a log.
+    /// Sets a failure detector that watches the nodes of the current view. It replaces [`liveness`](Self::liveness).
+    ///
+    /// All nodes need one, because it also sends their heartbeats. Operations that need a suspected node then fail
+    /// immediately instead of timing out.
+    ///
+    /// ```
+    /// # use quorate_replication::*;
+    /// use quorate_failure_detector::FailureDetector;
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = NodeId::new(1);
+    /// # let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(ClusterId::new(1)).join(node));
+    /// # let (storage, config) = (MemoryStorage::drawn()?, Config::new(node, View::new(1, [Member::new(node)])));
+    /// let store = Store::builder(transport.clone(), storage, config)
+    ///     .failure_detector(FailureDetector::start(transport, Default::default())?)
+    ///     .start()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "failure-detector")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
+    #[must_use]
+    pub fn failure_detector(
+        mut self,
+        detector: impl Into<Arc<quorate_failure_detector::FailureDetector>>,
+    ) -> Self {
+        self.liveness = Some(Detector::Following(detector.into()));
+        self
+    }
+
+    /// Lets the node start without a keyspace that its storage holds records of. One such start is enough.
+    ///
+    /// The records stay in the storage and are no longer replicated. Do not use the ID again.
+    #[doc(alias = "drop keyspace")]
+    #[must_use]
+    pub fn retire_keyspace(mut self, keyspace: KeyspaceId) -> Self {
+        self.retired.push(keyspace);
+        self
+    }
+
+    /// Sets the log for hinted handoff. Stores cannot share a log.
+    ///
+    /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the application uses it.
     #[must_use]
     pub fn hints(mut self, hints: impl HintLog) -> Self {
-        self.hints = Box::new(hints);
+        self.hints = Some(Box::new(hints));
         self
     }
 
@@ -109,7 +154,7 @@ impl Builder {
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
     /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
-        let Self { transport, storage, config, protocol, wall, liveness, hints, observer } = self;
+        let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer } = self;
         if transport.local().node != config.node {
             return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
         }
@@ -118,7 +163,14 @@ impl Builder {
                 "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
             return Err(ConfigError { field: "record_bytes_max", reason }.into());
         }
-        let (devices, recovered) = recover(storage, hints, config.hints).await?;
+        let shared = SharedStorage::new(storage);
+        let storage = shared.downgrade();
+        let hints = hints.unwrap_or_else(|| match config.keyspaces.contains_key(&HINTS) {
+            true => Box::new(HintsInMemory::new()),
+            false => Box::new(HintsInStorage::new(shared.clone())),
+        });
+        let (devices, mut recovered) = recover(Box::new(shared), hints, config.hints).await?;
+        retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         let core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         let inbox = Arc::new(Inbox::new(config.operations_max));
@@ -134,6 +186,8 @@ impl Builder {
             status: seen.status,
             view: seen.view,
             times: seen.times,
+            progress: seen.progress,
+            storage,
             ended: seen.ended,
             keyspaces: config.keyspaces,
             operation_max: config.operation_max,

@@ -84,6 +84,22 @@ impl Reader {
         length.map(|length| self.bytes(length)).transpose()
     }
 
+    /// A flag, then the value if it is set.
+    pub(crate) fn optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Option<T>, WireError> {
+        self.flag("option")?.then(|| read(self)).transpose()
+    }
+
+    /// A count, then the items.
+    pub(crate) fn list<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Vec<T>, WireError> {
+        (0..self.count(1)?).map(|_| read(self)).collect()
+    }
+
     /// All that is left.
     pub(crate) fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.0)

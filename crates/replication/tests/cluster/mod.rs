@@ -55,8 +55,8 @@ impl Disk {
 
 pub(crate) struct Host {
     pub(crate) node: Option<Node>,
-    store: StoreId,
-    durable: Disk,
+    pub(crate) store: StoreId,
+    pub(crate) durable: Disk,
     seen: Disk,
     writes: VecDeque<(WriteId, Vec<Write>)>,
     pub(crate) events: Vec<Event>,
@@ -90,6 +90,7 @@ pub(crate) struct Cluster {
     pub(crate) replayed: Vec<Delivery>,
     /// A node whose reads of records don't end, and what they have found.
     pub(crate) stalled: Option<(NodeId, Vec<Input>)>,
+    /// Messages other than protocol extensions.
     pub(crate) sent: u64,
     pub(crate) sent_bytes: u64,
 }
@@ -222,7 +223,7 @@ impl Cluster {
                         Ok(&message),
                         "the layout loses nothing"
                     );
-                    self.sent += 1;
+                    self.sent += u64::from(!is_extension(&message));
                     self.sent_bytes += bytes.len() as u64;
                     self.mail.push((id, to, bytes));
                     host.sent.push_back(message);
@@ -405,6 +406,16 @@ impl Cluster {
         }
     }
 
+    /// Makes every pending write durable.
+    pub(crate) fn sync_all(&mut self) {
+        for id in self.hosts.keys().copied().collect::<Vec<_>>() {
+            let host = self.hosts.get_mut(&id).expect("it was listed");
+            let writes = std::mem::take(&mut host.writes);
+            writes.iter().for_each(|(_, batch)| host.durable.apply(batch));
+            writes.into_iter().for_each(|(write, _)| self.input(id, Input::Persisted(write)));
+        }
+    }
+
     /// Has the reads end that were stalled.
     pub(crate) fn end_stall(&mut self) {
         let (node, reads) = self.stalled.take().expect("a node is stalled");
@@ -446,6 +457,11 @@ impl Cluster {
         let first = std::env::var("QUORATE_SEED").ok().and_then(|first| first.parse().ok()).unwrap_or(0);
         first..first + count
     }
+}
+
+/// Whether a message is a handshake, mark or listing.
+fn is_extension(message: &Message) -> bool {
+    matches!(&message.body, quorate_replication::Body::Request { call, .. } if call.operation == 0)
 }
 
 pub(crate) const CAUSAL: KeyspaceId = KeyspaceId::new(1);

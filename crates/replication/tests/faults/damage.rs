@@ -39,3 +39,34 @@ fn opening_a_file_with_a_zeroed_page_does_not_panic() {
     }
     assert!(detected > 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flipped_bit_in_any_metadata_entry_stops_the_start() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    stores[0].shutdown().await;
+    for (name, value) in disks[0].recover().unwrap().states {
+        for bit in 0..value.len() * 8 {
+            let (mut damaged, mut value) = (copy(&disks[0]), value.to_vec());
+            value[bit / 8] ^= 1 << (bit % 8);
+            damaged.write(&[Write::State { name, value: value.into() }]).unwrap();
+            assert_eq!(
+                invalid_field(network.try_start(&damaged, config(1, &view(3))).await),
+                Some("recovered")
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_under_a_corrupt_key_is_not_served_or_spread() {
+    let (network, mut disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    names(&stores[0]).at(Level::ALL).put("a", "value").await.unwrap();
+    let record = disks[0].get(&Key::new(NAMES, "a")).unwrap();
+    disks[0].write(&[Write::Record { key: Key::new(NAMES, "c"), record }]).unwrap();
+    assert_eq!(names(&stores[0]).get("c").await, Ok(None));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(disks.each_ref().map(records), [1; 3]);
+}

@@ -1,7 +1,7 @@
 //! Hinted handoff with dead fallback nodes, full disks and long outages.
 
 use quorate_clocks::ManualSource;
-use quorate_replication::{Action, Context, Done, Key, Sloppy, Time};
+use quorate_replication::{Action, Context, Done, Key, Sloppy};
 
 use super::*;
 use crate::cluster::{Cluster, LATEST, key, plain};
@@ -38,6 +38,7 @@ async fn expired_hints_are_logged() {
     wall.advance(Duration::from_secs(4 * 3600));
     settle().await;
     assert!(log.contains("20 hints have expired"));
+    assert_eq!(store.progress().hints_expired, 20);
 }
 
 #[cfg(feature = "wal")]
@@ -57,4 +58,37 @@ fn hints_pause_on_a_full_disk_and_resume_when_it_has_room() {
     assert_eq!(keep(), (false, false));
     disk.set_capacity(None);
     assert_eq!(keep(), (true, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sloppy_write_survives_a_crash_of_its_fallback_node_and_a_change_of_replicas() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let config = |node| Config {
+        start: Start::Found,
+        strategy: Box::new(|_: &Key, all: &[Member], _: usize, owners: &mut Vec<NodeId>| {
+            owners.push(all[0].node)
+        }),
+        ..config(node, &View::new(1, members(1..=3)))
+    };
+    let start = |node: u64| network.start(&disks[node as usize - 1], config(node));
+    let (one, two, three) = tokio::join!(start(1), start(2), start(3));
+    settle().await;
+    network.links.isolate(NodeId::new(1));
+    assert_eq!(names(&three).put_sloppy("key", "value", Sloppy { nodes: 1 }).await, Ok((0, 1)));
+    three.shutdown().await;
+    disks[2].crash(0);
+    network.links.mend_all();
+    network.links.cut(NodeId::new(1), NodeId::new(3));
+    let joint = one.view().joint(members([2]));
+    one.change(joint.clone()).await.unwrap();
+    one.change(joint.complete()).await.unwrap();
+    let three = start(3).await;
+    assert_eq!(three.progress().hints_queued, 1);
+    settle().await;
+    one.shutdown().await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(names(&two).get("key").await, Ok(Some("value".into())));
+    assert_eq!((three.progress().hints_queued, three.progress().hints_delivered), (0, 1));
+    three.shutdown().await;
+    assert_eq!(start(3).await.progress().hints_queued, 0);
 }

@@ -22,9 +22,10 @@ async fn a_node_of_another_cluster_erases_nothing() {
         let before = records(foreign);
         let stranger = production.start(foreign, config(stranger, &view(4))).await;
         assert!(names(&stranger).get("0").await.is_err());
+        assert_eq!(mismatch(names(&stranger).at(Level::ALL).put("0", "foreign").await), Some("cluster"));
         settle().await;
         assert_eq!((disks.each_ref().map(records), records(foreign)), ([KEYS; 3], before));
-        assert!(production.has_refused("another cluster"));
+        assert!(production.has_refused("cluster"));
         assert_keys(&stores[1]).await;
     }
 }
@@ -103,11 +104,7 @@ async fn a_volume_that_returns_keeps_unreplicated_records() {
 #[tokio::test(start_paused = true)]
 async fn a_volume_that_returns_to_healthy_replicas_revives_no_deleted_key() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
-    let config = |node| {
-        let mut config = Config { start: Start::Found, ..config(node, &view(3)) };
-        (config.tombstones_after, config.hints.life) = (Duration::from_secs(40), Duration::from_secs(1));
-        config
-    };
+    let config = |node| Config { start: Start::Found, ..config(node, &view(3)) };
     let start = |node: u64| network.start(&disks[node as usize - 1], config(node));
     let (one, _two, three) = tokio::join!(start(1), start(2), start(3));
     settle().await;
@@ -115,10 +112,60 @@ async fn a_volume_that_returns_to_healthy_replicas_revives_no_deleted_key() {
     three.shutdown().await;
     let replacement = network.start(&disk(13), config(3)).await;
     names(&one).delete("0").await.unwrap();
-    tokio::time::sleep(Duration::from_secs(90)).await;
+    tokio::time::sleep(2 * GRACE).await;
     assert_eq!(records(&disks[0]), KEYS - 1, "the tombstone is purged");
     replacement.shutdown().await;
     let _three = start(3).await;
     assert_eq!(names(&one).at(Level::ALL).get("0").await, Ok(None));
     assert_eq!(disks.each_ref().map(records), [KEYS - 1; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_returns_keeps_its_recent_unreplicated_writes() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    network.links.isolate(NodeId::new(3));
+    write_keys(&stores[2], Level::ONE).await;
+    stores[2].shutdown().await;
+    network.links.mend_all();
+    for volume in [&disk(13), &disks[2]] {
+        let store = network.start(volume, config(3, &view(3))).await;
+        store.filled().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(25)).await;
+        store.shutdown().await;
+    }
+    assert_keys(&stores[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_replica_hands_over_writes_that_state_transfer_missed() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    network.links.isolate(NodeId::new(3));
+    let joint = view(3).joint(members([1, 2]));
+    stores[0].change(joint.clone()).await.unwrap();
+    stores[0].change(joint.complete()).await.unwrap();
+    write_keys(&stores[2], Level::ONE).await;
+    stores[2].shutdown().await;
+    let removed = network.start(&disks[2], config(3, &joint.complete())).await;
+    settle().await;
+    assert_eq!(records(&disks[2]), KEYS);
+    network.links.mend_all();
+    settle().await;
+    assert_eq!((disks.each_ref().map(records), removed.progress().is_cleaning), ([KEYS, KEYS, 0], false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_joins_only_the_first_cluster_that_it_meets() {
+    let (production, disks, foreign) = (Network::new(), [1, 2, 3].map(disk), [11, 12, 13].map(disk));
+    let stores = production.bootstrap(&disks, &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    drop(Network::new().bootstrap(&foreign, &view(3)).await);
+    tokio::join!(stores[1].shutdown(), stores[2].shutdown());
+    let wiped = production.start(&disk(4), config(2, &view(3))).await;
+    settle().await;
+    let _stranger = production.start(&foreign[2], config(3, &view(3))).await;
+    settle().await;
+    assert_eq!((wiped.status().is_full, records(&foreign[2])), (false, 0));
+    assert_eq!(wiped.progress().mismatches, [(NodeId::new(3), "cluster")]);
 }

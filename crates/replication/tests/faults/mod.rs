@@ -1,46 +1,67 @@
 //! Operator mistakes, failing disks and slow links.
 
+mod backups;
 mod configuration;
 mod damage;
 mod hints;
 mod identity;
 mod ordering;
 mod resends;
+mod scans;
+mod sessions;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_replication::{
     ClusterId, Config, Event, Keyspace, KeyspaceId, LastWriter, Level, Member, NodeId, SimulatedStorage,
-    Start, StartError, Storage, Store, StoreId, View,
+    Start, StartError, Storage, Store, StoreId, Time, View,
 };
 use quorate_transport::MemoryNetwork;
 
 const NAMES: KeyspaceId = KeyspaceId::new(1);
+const CARTS: KeyspaceId = KeyspaceId::new(100);
+const LOCKS: KeyspaceId = KeyspaceId::new(101);
+const GRACE: Duration = Duration::from_secs(300);
 const KEYS: usize = 20;
 
-/// A network of stores, and the reasons of their `Refused` events.
+/// A network of stores, and the reasons of their `Refused` and `Mismatch` events.
 struct Network {
     links: MemoryNetwork,
     refusals: Arc<Mutex<Vec<&'static str>>>,
+    wall: Wall,
+}
+
+/// A wall clock that follows Tokio's paused clock.
+#[derive(Clone, Copy)]
+struct Wall(tokio::time::Instant, Time);
+
+impl quorate_clocks::TimeSource for Wall {
+    fn now(&self) -> Time {
+        self.1 + self.0.elapsed()
+    }
 }
 
 impl Network {
     fn new() -> Self {
-        Self { links: MemoryNetwork::new(ClusterId::new(1)), refusals: Arc::default() }
+        let wall = Wall(tokio::time::Instant::now(), Time::from_millis(1 << 40));
+        Self { links: MemoryNetwork::new(ClusterId::new(1)), refusals: Arc::default(), wall }
     }
 
     async fn try_start(&self, disk: &SimulatedStorage, config: Config) -> Result<Store, StartError> {
+        self.builder(disk, config).start().await
+    }
+
+    fn builder(&self, disk: &SimulatedStorage, config: Config) -> quorate_replication::Builder {
         let refusals = Arc::clone(&self.refusals);
         let observer = move |event: &Event| {
-            if let Event::Refused { reason, .. } = event {
+            if let Event::Refused { reason, .. } | Event::Mismatch { field: reason, .. } = event {
                 refusals.lock().expect("no panic").push(*reason);
             }
         };
         Store::builder(Arc::new(self.links.join(config.node)), disk.clone(), config)
             .observer(observer)
-            .start()
-            .await
+            .wall(self.wall)
     }
 
     async fn start(&self, disk: &SimulatedStorage, config: Config) -> Store {
@@ -70,7 +91,12 @@ fn view(nodes: u64) -> View {
 }
 
 fn config(node: u64, view: &View) -> Config {
-    Config::new(NodeId::new(node), view.clone()).keyspace(NAMES, Keyspace::LAST_WRITER)
+    let mut config = Config::new(NodeId::new(node), view.clone());
+    (config.tombstones_after, config.hints.life) = (GRACE, GRACE / 4);
+    config
+        .keyspace(NAMES, Keyspace::LAST_WRITER)
+        .keyspace(CARTS, Keyspace::CAUSAL)
+        .keyspace(LOCKS, Keyspace::CONSENSUS)
 }
 
 fn disk(store: u128) -> SimulatedStorage {
@@ -106,4 +132,30 @@ fn invalid_field<T>(started: Result<T, StartError>) -> Option<&'static str> {
         Err(StartError::Config(error)) => Some(error.field),
         _ => None,
     }
+}
+
+fn mismatch<T>(result: Result<T, quorate_replication::StoreError>) -> Option<&'static str> {
+    match result {
+        Err(quorate_replication::StoreError::Failed(quorate_replication::Error::Mismatch {
+            field, ..
+        })) => Some(field),
+        _ => None,
+    }
+}
+
+/// A copy of a node's files, with the same store ID.
+fn copy(disk: &SimulatedStorage) -> SimulatedStorage {
+    use quorate_replication::{Key, Write};
+    let recovered = disk.recover().expect("readable");
+    let mut batch: Vec<Write> =
+        recovered.states.into_iter().map(|(name, value)| Write::State { name, value }).collect();
+    for keyspace in [NAMES, CARTS, LOCKS] {
+        let records = disk.scan(keyspace, &[], usize::MAX).expect("readable").records.into_iter();
+        batch.extend(
+            records.map(|(key, record)| Write::Record { key: Key::new(keyspace, key), record: Some(record) }),
+        );
+    }
+    let mut copy = SimulatedStorage::new(recovered.store);
+    copy.write(&batch).and_then(|()| copy.sync()).expect("writable");
+    copy
 }

@@ -1,7 +1,7 @@
 //! The order of last-writer-wins writes with nearly equal timestamps.
 
 use quorate_clocks::ManualSource;
-use quorate_replication::{Action, Context, Time};
+use quorate_replication::{Action, Context};
 
 use super::*;
 use crate::cluster::{Cluster, LATEST, bytes, key, plain};
@@ -52,4 +52,33 @@ fn a_write_does_not_return_after_it_was_read_and_replaced_in_the_same_millisecon
         assert_eq!(read(&mut cluster), Ok(Some(bytes("second"))), "seed {seed}");
     }
     assert!(ties > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_stamped_a_year_ahead_neither_spreads_nor_hides_later_writes() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    tokio::join!(stores[0].shutdown(), stores[2].shutdown());
+    let ahead = Wall(network.wall.0, network.wall.1 + Duration::from_secs(365 * 24 * 3600));
+    let broken = network.builder(&disks[0], config(1, &view(3))).wall(ahead).start().await.unwrap();
+    names(&broken).at(Level::ONE).delete("0").await.unwrap();
+    let wiped = network.start(&disk(13), config(3, &view(3))).await;
+    wiped.filled().await.unwrap();
+    assert!(network.has_refused("far future"));
+    assert_keys(&wiped).await;
+    names(&wiped).put("0", "later").await.unwrap();
+    assert_eq!(names(&stores[1]).get("0").await, Ok(Some("later".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_clock_is_far_behind_still_receives_every_record() {
+    let (network, disks) = (Network::new(), [1, 2, 3, 4].map(disk));
+    let stores = network.bootstrap(&disks[..3], &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    stores[2].shutdown().await;
+    let behind = Wall(network.wall.0, Time::ZERO);
+    let wiped = network.builder(&disks[3], config(3, &view(3))).wall(behind).start().await.unwrap();
+    wiped.filled().await.unwrap();
+    assert_eq!(records(&disks[3]), KEYS);
 }

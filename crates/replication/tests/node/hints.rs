@@ -129,17 +129,14 @@ fn an_owner_that_does_not_know_a_keyspace_refuses_its_hints_and_takes_others() {
             cluster.crash(3);
         }
     }
-    assert_eq!(cluster.hints.len(), 2);
+    let hints = cluster.hints.clone();
+    assert_eq!(hints.len(), 2);
     cluster.replay_hints();
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(cluster.replayed, [Delivery::Unanswered; 2]);
     cluster.start(3, Start::Found);
     cluster.replayed.clear();
-    let record = |cluster: &Cluster, keyspace| cluster.record(1, &key(keyspace, "k")).cloned();
-    for keyspace in [LATEST, CAUSAL] {
-        let record = record(&cluster, keyspace).expect("node 1 is an owner");
-        cluster.hints.push((NodeId::new(1), NodeId::new(3), key(keyspace, "k"), record));
-    }
+    cluster.hints = hints;
     cluster.replay_hints();
     cluster.run_for(Duration::from_secs(1));
     cluster.replayed.sort_unstable();

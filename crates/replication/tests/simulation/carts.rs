@@ -21,6 +21,10 @@ pub(crate) struct Carts {
     by_value: BTreeMap<i64, usize>,
     /// The time of each moment.
     times: Vec<Time>,
+    /// Whether the keys are last-writer-wins, so that a write may also lose to one that it has not seen.
+    pub(crate) is_last_writer: bool,
+    /// The moment from which every acknowledged write must show, whatever its level.
+    pub(crate) converged: Option<usize>,
 }
 
 #[derive(Debug)]
@@ -104,8 +108,8 @@ impl Carts {
         cover
     }
 
-    /// Judges the whole history. After `patience`, a session may give up a write that no quorum has acknowledged.
-    pub(crate) fn check(&self, patience: Duration) -> Result<(), Violation> {
+    /// Judges the whole history.
+    pub(crate) fn check(&self) -> Result<(), Violation> {
         for read in &self.reads {
             for value in &read.values {
                 let Some(written) = self.by_value.get(value).map(|place| &self.writes[*place]) else {
@@ -117,8 +121,9 @@ impl Carts {
                 }
             }
             for (place, write) in self.writes.iter().enumerate().filter(|(_, write)| write.key == read.key) {
-                let is_settled =
-                    write.level == Level::QUORUM && write.acked.is_some_and(|acked| acked < read.begun);
+                let is_converged = self.converged.is_some_and(|converged| converged < read.begun);
+                let is_settled = (write.level == Level::QUORUM || is_converged)
+                    && write.acked.is_some_and(|acked| acked < read.begun);
                 if is_settled && read.level == Level::QUORUM {
                     self.check_shown(
                         write,
@@ -127,8 +132,7 @@ impl Carts {
                         "what was replaced does not come back",
                     )?;
                 }
-                let is_awaited = self.times[read.ended] < self.times[write.begun] + patience;
-                if read.past.contains(&place) && (is_settled || is_awaited) {
+                if read.past.contains(&place) {
                     self.check_shown(
                         write,
                         read,
@@ -156,7 +160,19 @@ impl Carts {
                 format!("{value} is in {read:?}\nand was replaced by {write:?}"),
             ));
         }
-        if write.value.is_some_and(|value| !self.is_there(value, read, &mut BTreeSet::new())) {
+        let is_lost = if self.is_last_writer {
+            !self.writes.iter().any(|shown| {
+                let is_shown = shown.key == read.key && shown.value == read.values.first().copied();
+                let is_earlier = |acked: usize| self.times[acked] + SKEW < self.times[write.begun];
+                is_shown
+                    && !shown.has_failed
+                    && shown.begun < read.ended
+                    && !shown.acked.is_some_and(is_earlier)
+            })
+        } else {
+            write.value.is_some_and(|value| !self.is_there(value, read, &mut BTreeSet::new()))
+        };
+        if is_lost {
             return Err(Violation::new(lost, format!("{write:?}\nis not in {read:?}")));
         }
         Ok(())
@@ -175,3 +191,6 @@ impl Carts {
                 }))
     }
 }
+
+/// How far timestamps can be from true time, in both directions together.
+const SKEW: Duration = Duration::from_millis(1000);

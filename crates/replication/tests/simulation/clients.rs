@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome as Effect, Rng, Time};
 use quorate_replication::{
-    Action, Change, Context, Done, Error, Key, Level, Operation, OperationId, Success, Token,
+    Action, Change, Context, Done, Error, Key, Level, Operation, OperationId, Sloppy, Success, Token,
 };
 use quorate_sim::check::{Call, Value};
 use quorate_sim::{Recorder, Ticket, World};
@@ -82,7 +82,8 @@ impl Clients {
             known: BTreeMap::new(),
         };
         let clients = (0..options.clients).map(client).collect();
-        let (recorder, carts, open) = (Recorder::new(), Carts::default(), BTreeMap::new());
+        let (recorder, mut carts, open) = (Recorder::new(), Carts::default(), BTreeMap::new());
+        carts.is_last_writer = options.keyspace == LATEST;
         let processes = options.clients;
         Self {
             recorder,
@@ -172,10 +173,12 @@ impl Clients {
         let is_deleting = self.mood == Mood::Deleting;
         let deletes = is_deleting || options.deletes > 0 && self.rng.range(0..options.deletes) == 0;
         self.values += 1;
-        let new = (!deletes || options.keyspace == LATEST).then_some(self.values);
+        let new = (!deletes || options.keyspace == LATEST && options.sessions).then_some(self.values);
+        let text = |number: i64| Bytes::from(format!("{number:<0$}", options.value_bytes));
         let value = new.map(text);
         let is_quorum = self.rng.chance(500_000) || !options.sessions || options.is_forgotten();
-        let level = if is_quorum { Level::QUORUM } else { Level::ONE };
+        let is_weak = options.weak_writes && !reads && self.rng.chance(500_000);
+        let level = if is_quorum && !is_weak { Level::QUORUM } else { Level::ONE };
         let (action, call) = match (options.keyspace, reads) {
             (REGISTER, true) => (Action::ReadRegister, Call::Read),
             (REGISTER, false) => (Action::WriteRegister { value }, Call::Write(number(new))),
@@ -187,7 +190,7 @@ impl Clients {
             }
             (CONSENSUS, false) => (Action::Change(Change::Set(value)), Call::Write(number(new))),
             (_, true) => (Action::Read { level }, Call::Read),
-            (LATEST, false) => {
+            (LATEST, false) if options.sessions => {
                 (Action::Put { level, value, context: Context::default() }, Call::Write(number(new)))
             }
             // Half of the writes replace what their client has read last.
@@ -201,6 +204,12 @@ impl Clients {
             Action::Put { context, .. } if *context != Context::default() => known.cover,
             _ => Cover::default(),
         };
+        let action = match action {
+            Action::Put { value, context, .. } if is_weak && self.rng.chance(500_000) => {
+                Action::PutSloppy { sloppy: Sloppy { nodes: 2 }, value, context }
+            }
+            action => action,
+        };
         self.operations += 1;
         let id = OperationId(self.operations);
         let client = &self.clients[place];
@@ -209,9 +218,10 @@ impl Clients {
         if !world.task(node, Duration::ZERO, Task::Operate { id, operation, within: PATIENCE }) {
             return false;
         }
-        let what = match (options.keyspace, reads) {
-            (CARTS, true) => What::Look(self.carts.moment(world.now()), level),
-            (CARTS, false) => {
+        let what = match (options.keyspace == CARTS || options.keyspace == LATEST && !options.sessions, reads)
+        {
+            (true, true) => What::Look(self.carts.moment(world.now()), level),
+            (true, false) => {
                 What::Fill(self.carts.write(world.now(), key, new, cover, level, client.past.clone()))
             }
             _ => {
@@ -262,6 +272,11 @@ impl Clients {
         let client = &mut self.clients[place];
         client.next = now + pause;
         let Some(Asked { key, what }) = client.asked.take() else { return };
+        if self.error == Some(Error::SessionExpired) {
+            // The session has said that its guarantees end here.
+            self.renew(place);
+        }
+        let client = &mut self.clients[place];
         let success = outcome.ok();
         if let Some(Success { session: Some(token), .. }) = &success {
             client.session = Some(token.clone());
@@ -302,12 +317,8 @@ impl Clients {
     }
 }
 
-fn text(number: i64) -> Bytes {
-    number.to_string().into()
-}
-
 fn parse(text: &Bytes) -> i64 {
-    String::from_utf8_lossy(text).parse().expect("a number was written")
+    String::from_utf8_lossy(text).trim_end().parse().expect("a number was written")
 }
 
 fn number(value: Option<i64>) -> Value {

@@ -1,119 +1,23 @@
 //! A node with its disk and its shelf of hints, each with delays that a crash can fall into.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{BootId, Core, NodeId, Rng, StoreId, Time};
+use quorate_core::{BootId, Core, NodeId, Rng, Time};
 use quorate_replication::{
-    Config, Due, Error, HintLog, HintsInMemory, Input, KeptHint, Key, Message, Node as Replica, Operation,
-    OperationId, Output, Recovered, Shelf, StorageError, Success, View, Write, WriteId, wire,
+    Due, Error, Input, Key, Message, Node as Replica, Operation, OperationId, Output, Shelf, Success, View,
+    WriteId, wire,
 };
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
 
+use super::disk::{Disk, scan};
+use super::operator::{Board, Mounted};
 use super::options::Options;
 
 /// What became of an operation.
 pub(crate) type Outcome = Result<Success, Error>;
-
-/// What all hosts of a run share with the scenario.
-#[derive(Clone, Debug)]
-pub(crate) struct Board(Rc<RefCell<Notes>>);
-
-#[derive(Debug)]
-pub(crate) struct Notes {
-    /// The latest view of the operator.
-    pub(crate) view: View,
-    /// Of each node whether its word counts, as far as was seen.
-    full: BTreeMap<NodeId, bool>,
-    /// How many disks may yet be lost.
-    pub(crate) losses: u32,
-    pub(crate) lost: u32,
-    pub(crate) answers: Vec<(OperationId, Outcome)>,
-}
-
-impl Board {
-    pub(crate) fn new(view: View, losses: u32) -> Self {
-        let notes = Notes { view, full: BTreeMap::new(), losses, lost: 0, answers: Vec::new() };
-        Self(Rc::new(RefCell::new(notes)))
-    }
-
-    pub(crate) fn notes(&self) -> std::cell::RefMut<'_, Notes> {
-        self.0.borrow_mut()
-    }
-}
-
-impl Notes {
-    /// A quorum survives the loss of one disk, if all the others have what they own.
-    fn may_lose(&self, node: NodeId) -> bool {
-        let others = self.view.members.iter().filter(|member| member.node != node);
-        self.losses > 0
-            && self.view.next.is_none()
-            && others.into_iter().all(|member| self.full.get(&member.node) == Some(&true))
-            && self.full.get(&node) == Some(&true)
-    }
-}
-
-#[derive(Clone, Debug, Default)]
-struct Contents {
-    records: BTreeMap<Key, Bytes>,
-    states: BTreeMap<quorate_replication::StateName, Bytes>,
-}
-
-impl Contents {
-    fn apply(&mut self, batch: &[Write]) {
-        for write in batch {
-            match write {
-                Write::Record { key, record: Some(record) } => {
-                    drop(self.records.insert(key.clone(), record.clone()))
-                }
-                Write::Record { key, record: None } => drop(self.records.remove(key)),
-                Write::State { name, value } => drop(self.states.insert(*name, value.clone())),
-            }
-        }
-    }
-}
-
-/// What survives a crash: batches that were synced, and of those behind them the first few.
-#[derive(Debug)]
-struct Disk {
-    store: StoreId,
-    durable: Contents,
-    seen: Contents,
-    writes: VecDeque<(WriteId, Vec<Write>)>,
-    hints: HintsOnDisk,
-}
-
-/// Hints that survive a crash of the process.
-#[derive(Clone, Debug, Default)]
-struct HintsOnDisk(Arc<Mutex<HintsInMemory>>);
-
-impl HintsOnDisk {
-    fn lock(&self) -> std::sync::MutexGuard<'_, HintsInMemory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl HintLog for HintsOnDisk {
-    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
-        self.lock().recover()
-    }
-    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
-        self.lock().append(owner, index, hint)
-    }
-    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
-        self.lock().read(owner, index)
-    }
-    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
-        self.lock().remove_before(owner, index)
-    }
-    fn sync(&mut self) -> Result<(), StorageError> {
-        Ok(())
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Host {
@@ -129,6 +33,10 @@ pub(crate) struct Host {
     look: Time,
     /// Whether it is about to carry out what the core wants.
     turning: bool,
+    /// Whether it runs on another cluster's volume.
+    is_stranger: bool,
+    /// Until when the link to each peer is busy.
+    busy: BTreeMap<NodeId, Time>,
     actions: VecDeque<Action<Self>>,
 }
 
@@ -146,6 +54,10 @@ pub(crate) enum Task {
     Read(Input),
     /// All that came in meanwhile was one batch: now what the core wants is carried out.
     Turn,
+    /// A message has left through a slow link.
+    Sent(NodeId, Message),
+    /// The operator stops the node to correct a mistake.
+    Stop,
 }
 
 impl Host {
@@ -155,34 +67,43 @@ impl Host {
             Some(previous) => previous.disk,
             None => Disk::new(&mut rng),
         };
-        let kept = rng.index(disk.writes.len() + 1);
-        for (_, batch) in std::mem::take(&mut disk.writes).into_iter().take(kept) {
-            disk.durable.apply(&batch);
-        }
-        disk.seen = disk.durable.clone();
+        disk.crash(&mut rng);
         let mut notes = board.notes();
-        if life > 0 && notes.may_lose(node) && rng.chance(options.loss_chance) {
-            disk = Disk::new(&mut rng);
-            notes.losses -= 1;
-            notes.lost += 1;
-        }
+        let mounted = if life > 0 { notes.mount(node, &mut disk, options, &mut rng)? } else { Mounted::Own };
         let is_founder = life == 0 && options.first.is_member(node);
-        let view = if is_founder { options.first.clone() } else { notes.view.clone() };
-        let mut config: Config = options.config(node, view);
+        let is_stranger = mounted == Mounted::Foreign;
+        let view = if is_founder || is_stranger { options.first.clone() } else { notes.view.clone() };
+        let mut config = options.config(node, view);
         config.start =
             if is_founder { quorate_replication::Start::Found } else { quorate_replication::Start::Join };
         drop(notes);
-        let states = disk.durable.states.iter().map(|(name, value)| (*name, value.clone())).collect();
-        let recovered = Recovered { store: disk.store, states };
+        let recovered = disk.recovered();
         let broken = |error: String| Violation::new("a node starts", error);
         let limits = config.hints;
         let core = Replica::new(config, recovered, BootId::new(rng.next_u64()), rng.next_u64(), now)
             .map_err(|error| broken(error.to_string()))?;
         let shelf =
             Shelf::new(Box::new(disk.hints.clone()), limits).map_err(|error| broken(error.to_string()))?;
-        let (board, options, actions) = (board.clone(), Rc::clone(options), VecDeque::new());
-        let mut host =
-            Self { core, disk, shelf, wall, rng, board, options, now, look: now, turning: false, actions };
+        let mut actions = VecDeque::new();
+        if mounted != Mounted::Own {
+            actions.push_back(Action::After { delay: Duration::from_millis(700), task: Task::Stop });
+        }
+        let (board, options, busy) = (board.clone(), Rc::clone(options), BTreeMap::new());
+        let mut host = Self {
+            core,
+            disk,
+            shelf,
+            wall,
+            rng,
+            board,
+            options,
+            now,
+            look: now,
+            turning: false,
+            is_stranger,
+            busy,
+            actions,
+        };
         host.look_around();
         host.drain();
         Ok(host)
@@ -190,6 +111,10 @@ impl Host {
 
     pub(crate) fn core(&self) -> &Replica {
         &self.core
+    }
+
+    pub(crate) fn has_hints(&self) -> bool {
+        !self.shelf.is_empty()
     }
 
     pub(crate) fn records(&self) -> &BTreeMap<Key, Bytes> {
@@ -203,6 +128,9 @@ impl Host {
         self.look = self.now + Duration::from_millis(100);
         let wall = self.wall.now();
         self.input(Input::Wall(wall));
+        if self.options.losses > 0 && !self.is_stranger && self.rng.chance(30_000) {
+            self.board.notes().back_up(self.core.status().node, &self.disk);
+        }
         for Due { id, owner, key, record } in self.shelf.due(self.now, wall).unwrap_or_default() {
             self.input(Input::Replay { id, owner, key, record });
         }
@@ -217,12 +145,12 @@ impl Host {
             self.output(output);
         }
         let status = self.core.status();
-        self.board.notes().full.insert(status.node, status.is_full);
+        self.board.notes().observe(status.node, status.is_full && !self.is_stranger);
     }
 
     fn output(&mut self, output: Output) {
         match output {
-            Output::Send { to, message, .. } => self.actions.push_back(Action::Send { to, message }),
+            Output::Send { to, message, .. } => self.send(to, message),
             Output::Persist { id, batch } => {
                 self.disk.seen.apply(&batch);
                 self.disk.writes.push_back((id, batch));
@@ -242,10 +170,25 @@ impl Host {
                 self.input(Input::HintKept { id, kept });
             }
             Output::Replayed { id, delivered } => self.shelf.replayed(self.now, id, delivered),
+            Output::Reply { .. } if self.is_stranger => {}
             Output::Reply { id, result } => {
                 self.board.notes().answers.push((id, result.map_err(|failure| failure.error)));
             }
             Output::Event(_) => {}
+        }
+    }
+
+    /// Queues a message behind the earlier ones on its link, or drops it if the queue is full.
+    fn send(&mut self, to: NodeId, message: Message) {
+        if self.options.bytes_per_second == 0 {
+            return self.actions.push_back(Action::Send { to, message });
+        }
+        let busy = self.busy.entry(to).or_insert(self.now);
+        if busy.since(self.now) < Duration::from_millis(200) {
+            let bytes = wire::encode_whole(&message).len() as u64;
+            *busy = self.now.max(*busy) + Duration::from_secs(bytes) / self.options.bytes_per_second;
+            self.actions
+                .push_back(Action::After { delay: busy.since(self.now), task: Task::Sent(to, message) });
         }
     }
 
@@ -257,28 +200,6 @@ impl Host {
         let delay = self.rng.duration(Duration::ZERO..self.options.read_max);
         self.actions.push_back(Action::After { delay, task: Task::Read(input) });
     }
-}
-
-impl Disk {
-    fn new(rng: &mut Rng) -> Self {
-        let store = StoreId::new(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
-        let (durable, seen) = (Contents::default(), Contents::default());
-        Self { store, durable, seen, writes: VecDeque::new(), hints: HintsOnDisk::default() }
-    }
-}
-
-fn scan(records: &BTreeMap<Key, Bytes>, from: &Key, bytes_max: usize) -> quorate_replication::Scanned {
-    let mut scanned = quorate_replication::Scanned { records: Vec::new(), ended: true };
-    let mut bytes = 0;
-    for (key, record) in records.range(from.clone()..).filter(|(key, _)| key.keyspace == from.keyspace) {
-        if bytes >= bytes_max {
-            scanned.ended = false;
-            break;
-        }
-        bytes += key.bytes.len() + record.len();
-        scanned.records.push((key.bytes.clone(), record.clone()));
-    }
-    scanned
 }
 
 impl Node for Host {
@@ -296,6 +217,10 @@ impl Node for Host {
                 operation.deadline = now + within;
                 self.input(Input::Operate { id, operation });
             }
+            Event::Task(Task::Sent(to, message)) => self.actions.push_back(Action::Send { to, message }),
+            Event::Task(Task::Stop) => {
+                self.actions.push_back(Action::Crash { lasting: Duration::from_millis(10) })
+            }
             Event::Task(Task::View(view)) => self.input(Input::View(view)),
             Event::Task(Task::Read(input)) => self.input(input),
             Event::Task(Task::Synced(id)) => {
@@ -303,6 +228,9 @@ impl Node for Host {
                     if let Some((_, batch)) = self.disk.writes.pop_front() {
                         self.disk.durable.apply(&batch);
                     }
+                }
+                if self.options.losses > 0 && !self.is_stranger {
+                    self.board.notes().metadata.insert(self.core.status().node, self.disk.recovered());
                 }
                 self.input(Input::Persisted(id));
             }

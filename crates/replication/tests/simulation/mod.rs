@@ -1,12 +1,15 @@
 //! A replicated store under all faults: lost, doubled and late messages, partitions, crashes, disks that are lost, pauses,
-//! clocks that differ, and members that change. Every run is judged by the checkers of `quorate-sim`.
+//! clocks that differ, slow links, members that change, and an operator's mistakes.
+//! Every run is judged by the checkers of `quorate-sim`.
 //!
 //! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-replication --test integration simulation::a_store_keeps -- --nocapture` runs many more
 //! seeds; `QUORATE_SEED=17 cargo test …` replays one.
 
 mod carts;
 mod clients;
+mod disk;
 mod host;
+mod operator;
 mod options;
 mod scenario;
 
@@ -24,6 +27,17 @@ fn a_store_keeps_its_promises_under_faults() {
 fn sessions_on_causal_keys_see_causes_first() {
     let replay = "cargo test --release -p quorate-replication --test integration simulation::sessions";
     Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
+}
+
+#[test]
+fn every_kind_of_mistake_is_made() {
+    let made = std::sync::Mutex::new(std::collections::BTreeSet::new());
+    Seeds::exactly(0..200, REPLAY).check(|run| {
+        let mistakes = scenario::simulate_counting(run, &["register", "consensus"])?;
+        made.lock().expect("no panic").extend(mistakes);
+        Ok(())
+    });
+    assert_eq!(Vec::from_iter(made.into_inner().expect("no panic")), operator::MISTAKES);
 }
 
 #[test]

@@ -19,7 +19,9 @@ pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
 
 /// What clients do in a run, each as often as it is to be drawn.
 pub(crate) const MODES: &[&str] =
-    &["latest", "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
+    &["latest", LATEST_DELETES, "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
+/// Last-writer keys that are also deleted, without sessions.
+const LATEST_DELETES: &str = "latest_deletes";
 /// Causal keys that sessions read and write.
 pub(crate) const CART_SESSIONS: &str = "cart_sessions";
 
@@ -45,7 +47,7 @@ pub(crate) struct Options {
     pub(crate) read_max: Duration,
     /// How long a node gathers what comes in before it carries out what comes of it, at most; zero if it does each by itself.
     pub(crate) turn_max: Duration,
-    /// How many disks are lost at the most, and how likely a crash costs one, in millionths.
+    /// How many mistakes the operator makes at most, and how likely one is at a restart, in millionths.
     pub(crate) losses: u32,
     pub(crate) loss_chance: u32,
     /// How long before the faults end one node goes down that only comes back with their end: longer than deletions are
@@ -61,6 +63,14 @@ pub(crate) struct Options {
     pub(crate) change_every: Duration,
     /// Of how many operations one deletes.
     pub(crate) deletes: u64,
+    /// Whether clients without sessions also write at level ONE and to sloppy quorums.
+    pub(crate) weak_writes: bool,
+    /// Whether the operator cancels some changes.
+    pub(crate) aborts: bool,
+    /// The speed of each link; zero for no limit.
+    pub(crate) bytes_per_second: u32,
+    /// The length to which values are padded.
+    pub(crate) value_bytes: usize,
     pub(crate) faults: Faults,
     repair: Repair,
     ask: AskFirst,
@@ -93,7 +103,7 @@ impl Options {
         let name = swarm.pick("keyspace", modes);
         let sessions = matches!(name, "latest" | CART_SESSIONS);
         let keyspace = match name {
-            "latest" => LATEST,
+            "latest" | LATEST_DELETES => LATEST,
             "carts" | CART_SESSIONS => CARTS,
             "register" => REGISTER,
             _ => CONSENSUS,
@@ -117,7 +127,13 @@ impl Options {
         let farewell = !absence.is_zero() && swarm.chance("farewell", 500_000);
         // The operations are used up in half of the time, or last to its end.
         let think_max = chaos * clients as u32 * swarm.pick("leisure", &[1, 2]) / operations as u32;
+        let bytes_per_second = swarm.pick("bytes_per_second", &[0, 0, 0, 100_000, 1_250_000]);
+        let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
         Self {
+            aborts: changes && swarm.chance("aborts", 300_000),
+            weak_writes: swarm.chance("weak_writes", 500_000) && !sessions,
+            bytes_per_second,
+            value_bytes: if is_large && swarm.chance("large_values", 500_000) { 17_000 } else { 0 },
             nodes,
             first,
             keyspace,
@@ -137,7 +153,7 @@ impl Options {
             sync_max: Duration::from_micros(swarm.pick("sync_max_us", &[100, 1_000, 20_000])),
             read_max: Duration::from_micros(swarm.pick("read_max_us", &[0, 0, 500, 10_000])),
             turn_max: Duration::from_micros(swarm.pick("turn_max_us", &[0, 0, 100, 1_000])),
-            losses: swarm.pick("disks_lost", &[0, 0, 1, 3]),
+            losses: swarm.pick("disks_lost", &[0, 0, 1, 3, 6]),
             loss_chance: 500_000,
             absence,
             farewell,
@@ -154,7 +170,7 @@ impl Options {
             ask,
             hand_off: if swarm.chance("hints", 500_000) { HandOff::After(ms(200)) } else { HandOff::Never },
             compare_every: ms(swarm.pick("compare_every_ms", &[200, 1_000])),
-            horizon: if is_prompt { HORIZON_SHORT } else { Duration::from_secs(40) },
+            horizon: if is_prompt { HORIZON_SHORT } else { Duration::from_secs(120) },
             resend_after: ms(swarm.pick("resend_ms", &[30, 100, 300])),
             fill_bytes_max: swarm.pick("fill_bytes_max", &[1024, 1 << 18]),
         }
@@ -165,18 +181,14 @@ impl Options {
         self.losses > 0 || !self.change_every.is_zero()
     }
 
-    /// How long a session waits for a version at the least: the horizon, in whole seconds, by clocks that differ.
-    pub(crate) fn patience(&self) -> Duration {
-        Duration::from_secs(self.horizon.as_secs()) - Duration::from_millis(300)
+    /// Whether every acknowledged write must survive, at any level: no disk is lost, and no hint or hand-over expires.
+    pub(crate) fn keeps_all(&self) -> bool {
+        self.losses == 0 && self.horizon != HORIZON_SHORT
     }
 
-    /// Whether sessions may forget what a single owner has before the others have it, too, and the checker can't allow for it: that
-    /// owner is away for longer than they wait for it, or its copy is lost, and they have too many keys to name this one or outlive the
-    /// horizon. The checker of causal keys knows of the horizon.
+    /// Whether a token may evict a version that then vanishes or stays on an absent replica. Its filter cannot report that.
     pub(crate) fn is_forgotten(&self) -> bool {
-        let outlives = self.keyspace == LATEST && self.horizon == HORIZON_SHORT;
-        let forgets = self.keys > Token::ENTRIES_MAX as u64 || outlives;
-        forgets && (self.absence > self.horizon || self.loses_copies())
+        self.keys > Token::ENTRIES_MAX as u64 && (self.absence > self.horizon || self.loses_copies())
     }
 
     pub(crate) fn config(&self, node: NodeId, view: View) -> Config {
@@ -195,7 +207,8 @@ impl Options {
         config.anti_entropy =
             Some(AntiEntropy { every: self.compare_every, sums_bytes: 4096, ..AntiEntropy::default() });
         config.operation_max = Duration::from_secs(1);
-        config.hints = HintLimits { life: Duration::from_secs(1), ..HintLimits::default() };
+        let life = Duration::from_secs(if self.horizon == HORIZON_SHORT { 1 } else { 100 });
+        config.hints = HintLimits { life, ..HintLimits::default() };
         config.tombstones_after = self.horizon;
         config.resend_after = self.resend_after;
         config.fill_bytes_max = self.fill_bytes_max;

@@ -12,7 +12,8 @@ use quorate_sim::check::{Budget, CasRegister};
 use quorate_sim::{Partition, PartitionKind, Run, Violation, World};
 
 use super::clients::{Clients, Mood};
-use super::host::{Board, Host, Task};
+use super::host::{Host, Task};
+use super::operator::{Board, Mistake};
 use super::options::{CARTS, LATEST, Options};
 
 struct Cluster {
@@ -32,6 +33,11 @@ struct Cluster {
 
 /// The whole run, in one of these modes.
 pub(crate) fn simulate(run: &mut Run, modes: &[&str]) -> Result<(), Violation> {
+    simulate_counting(run, modes).map(drop)
+}
+
+/// Also returns the operator's mistakes.
+pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mistake>, Violation> {
     let options = Rc::new(Options::draw(&mut run.swarm, modes));
     let board = Board::new(options.first.clone(), options.losses);
     let (shared, drawn) = (board.clone(), Rc::clone(&options));
@@ -51,9 +57,11 @@ pub(crate) fn simulate(run: &mut Run, modes: &[&str]) -> Result<(), Violation> {
     };
     cluster.found()?;
     cluster.chaos()?;
+    cluster.board.notes().losses = 0;
     cluster.world.heal()?;
     cluster.rest()?;
-    cluster.judge(run)
+    cluster.judge(run)?;
+    Ok(cluster.board.notes().made.clone())
 }
 
 impl Cluster {
@@ -119,6 +127,7 @@ impl Cluster {
         }
         let view = self.board.notes().view.clone();
         let next = match &view.next {
+            None if self.board.notes().is_busy() => return,
             None => {
                 let count = self.rng.range(3..self.options.nodes + 1) as usize;
                 let mut members: Vec<u64> = (1..=self.options.nodes).collect();
@@ -132,6 +141,10 @@ impl Cluster {
                     let host = self.world.node(member.node).map(|host| host.core().status());
                     host.is_some_and(|status| status.epoch.view == view.epoch && status.filled >= view.epoch)
                 };
+                if self.options.aborts && self.split.is_none() && self.rng.chance(200_000) {
+                    self.board.notes().view = view.abort();
+                    return self.tell();
+                }
                 if !next.iter().all(filled) {
                     return self.tell();
                 }
@@ -189,6 +202,10 @@ impl Cluster {
                 return Err(Violation::new("a change comes to its end", states.join("\n")));
             }
         }
+        let (board, nodes) = (self.board.clone(), self.options.nodes as usize);
+        self.world.demand("the operator's mistakes are noticed", QUIET, |world| {
+            !board.notes().is_busy() && world.alive().count() == nodes
+        })?;
         let view = self.board.notes().view.clone();
         for node in self.world.nodes().collect::<Vec<_>>() {
             self.world.task(node, Duration::ZERO, Task::View(view.clone()));
@@ -199,6 +216,9 @@ impl Cluster {
         let is_at_rest = |world: &World<Host>| {
             let members = || world.alive().filter(|(id, _)| view.is_member(*id));
             members().all(|(_, host)| host.core().status().is_full && host.core().view().epoch == view.epoch)
+                && !(options.keeps_all()
+                    && options.weak_writes
+                    && world.alive().any(|(_, host)| host.has_hints()))
                 && keys.iter().all(|key| is_alike(world, &view.members, key))
         };
         let alike = self.world.run_while(self.world.now() + QUIET, is_at_rest)?;
@@ -218,6 +238,9 @@ impl Cluster {
                 states.join("\n")
             );
             return Err(Violation::new("replicas converge", detail));
+        }
+        if options.keeps_all() {
+            self.clients.carts.converged = Some(self.clients.carts.moment(self.world.now()));
         }
         self.read_all()
     }
@@ -256,7 +279,8 @@ impl Cluster {
     fn judge(&self, run: &mut Run) -> Result<(), Violation> {
         let recorder = &self.clients.recorder;
         match self.options.keyspace {
-            CARTS => self.clients.carts.check(self.options.patience()),
+            CARTS => self.clients.carts.check(),
+            LATEST if !self.options.sessions => self.clients.carts.check(),
             LATEST => {
                 let history = recorder.history();
                 let broken = |name, detail: String| Err(Violation::new(name, detail));
@@ -295,7 +319,8 @@ fn is_alike(world: &World<Host>, members: &[Member], key: &Key) -> bool {
     for (id, host) in world.alive() {
         let record = host.records().get(key);
         if owners.contains(&id) {
-            records.insert(record.and_then(|record| wire::record_version(record).expect("no disk rots")));
+            let Ok(version) = record.map_or(Ok(None), wire::record_version) else { return false };
+            records.insert(version);
         } else if record.is_some() {
             return false;
         }

@@ -1,0 +1,51 @@
+//! View changes and key listings that wait for the state machine.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{Core as _, Time};
+use tokio::sync::oneshot::Sender;
+
+use super::inbox::Command;
+use crate::list::Keys;
+use crate::{Error, Input, Node, Refusal, View};
+
+#[derive(Default)]
+pub(super) struct Commands {
+    /// Each with the time after which it stops waiting for peers.
+    views: Vec<(View, Time, Sender<Result<(), Error>>)>,
+    lists: BTreeMap<u64, Sender<Result<Keys, Error>>>,
+}
+
+impl Commands {
+    pub(super) fn start(&mut self, core: &mut Node, now: Time, command: Command) {
+        match command {
+            Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
+                let _ = reply.send(Err(Error::Refused(Refusal::Overloaded)));
+            }
+            Command::View { view, reply } => {
+                core.handle(now, Input::View(view.clone()));
+                self.views.push((view, now + AGREEMENT_WAIT, reply));
+            }
+            Command::List { from, limit, level, within, reply } => {
+                self.lists.insert(core.list(from, limit, level, now + within), reply);
+            }
+        }
+    }
+
+    /// Answers the commands that have a result. A caller may have stopped waiting.
+    pub(super) fn finish(&mut self, core: &mut Node, now: Time) {
+        for (view, overdue, reply) in std::mem::take(&mut self.views) {
+            match core.view_outcome(&view, now >= overdue) {
+                Some(result) => drop(reply.send(result)),
+                None => self.views.push((view, overdue, reply)),
+            }
+        }
+        for (id, result) in core.lists.finished.drain(..) {
+            self.lists.remove(&id).map(|reply| reply.send(result));
+        }
+    }
+}
+
+const VIEWS_MAX: usize = 64;
+const AGREEMENT_WAIT: Duration = Duration::from_secs(1);

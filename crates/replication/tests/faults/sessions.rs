@@ -1,0 +1,49 @@
+//! Sessions whose versions were purged or lost.
+
+use quorate_replication::{Context, Error};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_session_writes_and_reads_a_key_again_after_its_tombstone_is_purged() {
+    for level in [Level::QUORUM, Level::ONE] {
+        let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+        let stores = network.bootstrap(&disks, &view(3)).await;
+        let (writer, reader) = (stores[0].session(), stores[0].session());
+        let carts = |at: usize, session| stores[at].causal(CARTS).unwrap().at(level).in_session(session);
+        let context = carts(0, &writer).put("cart", "old", &Context::default()).await.unwrap();
+        carts(0, &writer).delete("cart", &context).await.unwrap();
+        tokio::time::sleep(GRACE - Duration::from_secs(5)).await;
+        assert!(carts(2, &reader).get("cart").await.unwrap().values.is_empty());
+        settle().await;
+        assert!(disks[0].scan(CARTS, &[], 1).unwrap().records.is_empty(), "the tombstone is purged");
+        carts(1, &writer).put("cart", "new", &Context::default()).await.unwrap();
+        reader.follow(&writer.token());
+        for (at, session) in [(0, &reader), (1, &writer), (2, &writer)] {
+            assert_eq!(carts(at, session).get("cart").await.unwrap().values, ["new"], "{level:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_says_once_that_its_write_was_lost_before_it_reads_an_older_value() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    let session = stores[0].session();
+    let names = |at: usize| names(&stores[at]).at(Level::ONE).in_session(&session);
+    names(0).at(Level::ALL).put("replaced", "old").await.unwrap();
+    network.links.isolate(NodeId::new(1));
+    for key in ["replaced", "created"] {
+        names(0).put(key, "new").await.unwrap();
+    }
+    stores[0].shutdown().await;
+    network.links.mend_all();
+    tokio::time::sleep(2 * GRACE).await;
+    assert_eq!(names(1).get("replaced").await, Err(Error::Behind.into()), "the only holder is down");
+    let wiped = network.start(&disk(11), config(1, &view(3))).await;
+    wiped.filled().await.unwrap();
+    for (key, older) in [("replaced", Some("old".into())), ("created", None)] {
+        assert_eq!(names(1).get(key).await, Err(Error::SessionExpired.into()));
+        assert_eq!(names(1).get(key).await, Ok(older));
+    }
+}

@@ -1,0 +1,112 @@
+//! A disk with records, metadata and hints.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Rng, StoreId};
+use quorate_replication::{HintLog, HintsInMemory, KeptHint, Key, Recovered, StorageError, Write, WriteId};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Contents {
+    pub(crate) records: BTreeMap<Key, Bytes>,
+    pub(crate) states: BTreeMap<quorate_replication::StateName, Bytes>,
+}
+
+impl Contents {
+    pub(crate) fn apply(&mut self, batch: &[Write]) {
+        for write in batch {
+            match write {
+                Write::Record { key, record: Some(record) } => {
+                    drop(self.records.insert(key.clone(), record.clone()))
+                }
+                Write::Record { key, record: None } => drop(self.records.remove(key)),
+                Write::State { name, value } => drop(self.states.insert(*name, value.clone())),
+            }
+        }
+    }
+}
+
+/// What survives a crash: batches that were synced, and of those behind them the first few.
+#[derive(Clone, Debug)]
+pub(crate) struct Disk {
+    pub(crate) store: StoreId,
+    pub(crate) durable: Contents,
+    pub(crate) seen: Contents,
+    pub(crate) writes: VecDeque<(WriteId, Vec<Write>)>,
+    pub(crate) hints: HintsOnDisk,
+}
+
+/// Hints that survive a crash of the process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HintsOnDisk(Arc<Mutex<HintsInMemory>>);
+
+impl HintsOnDisk {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HintsInMemory> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl HintLog for HintsOnDisk {
+    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
+        self.lock().recover()
+    }
+    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
+        self.lock().append(owner, index, hint)
+    }
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        self.lock().read(owner, index)
+    }
+    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
+        self.lock().remove_before(owner, index)
+    }
+    fn sync(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+}
+
+impl Disk {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let store = StoreId::new(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
+        let (durable, seen) = (Contents::default(), Contents::default());
+        Self { store, durable, seen, writes: VecDeque::new(), hints: HintsOnDisk::default() }
+    }
+
+    /// Loses all but some of the first unsynced batches.
+    pub(crate) fn crash(&mut self, rng: &mut Rng) {
+        let kept = rng.index(self.writes.len() + 1);
+        for (_, batch) in std::mem::take(&mut self.writes).into_iter().take(kept) {
+            self.durable.apply(&batch);
+        }
+        self.seen = self.durable.clone();
+    }
+
+    /// What a snapshot of the volume would hold.
+    pub(crate) fn copy(&self) -> Self {
+        let hints = HintsOnDisk(Arc::new(Mutex::new(self.hints.lock().clone())));
+        let (durable, seen) = (self.durable.clone(), self.durable.clone());
+        Self { store: self.store, durable, seen, writes: VecDeque::new(), hints }
+    }
+
+    pub(crate) fn recovered(&self) -> Recovered {
+        Recovered { store: self.store, states: self.durable.states.clone().into_iter().collect() }
+    }
+}
+
+pub(crate) fn scan(
+    records: &BTreeMap<Key, Bytes>,
+    from: &Key,
+    bytes_max: usize,
+) -> quorate_replication::Scanned {
+    let mut scanned = quorate_replication::Scanned { records: Vec::new(), ended: true };
+    let mut bytes = 0;
+    for (key, record) in records.range(from.clone()..).filter(|(key, _)| key.keyspace == from.keyspace) {
+        if bytes >= bytes_max {
+            scanned.ended = false;
+            break;
+        }
+        bytes += key.bytes.len() + record.len();
+        scanned.records.push((key.bytes.clone(), record.clone()));
+    }
+    scanned
+}
