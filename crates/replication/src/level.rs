@@ -101,8 +101,8 @@ pub struct Demand {
 /// A fallback node stores the write as a hint and delivers it when the replica returns. Reads at any [`Level`] do not
 /// see hints. The write's result reports how many true replicas hold it.
 ///
-/// A write that exists only as hints is lost if the hints are lost or [expire](crate::HintLimits::life). By default
-/// hints are in memory, even with durable storage: use `HintsOnDisk` to keep them across restarts.
+/// A write that exists only as hints is lost if the hints are lost or [expire](crate::HintLimits::life). A `Store`
+/// keeps hints in its storage, and counts expired ones in [`Progress`](crate::Progress).
 #[doc(alias = "sloppy quorum")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Sloppy {

@@ -12,6 +12,9 @@
 //! | Tune consistency | [`Level`], [`Sloppy`], [`Session`] |
 //! | Tune hinted handoff, read repair and anti-entropy | [`HandOff`], [`Repair`], [`AntiEntropy`] |
 //! | Add or remove nodes | [`View`], [`Store::change`] |
+//! | Page through keys | [`LastWriter::scan`], [`Page`] |
+//! | Back up and restore | [`Store::backup`], [`restore`] |
+//! | Watch hints and repair | [`Store::progress`] |
 //! | One primary with read replicas | [`single_leader`] |
 //! | Local writes in several regions | [`multi_leader`] |
 //! | Another storage engine | [`Storage`], [`conformance`] |
@@ -26,15 +29,17 @@
 //!
 //! # Before deploying
 //!
-//! Nodes trust all peers that the transport accepts. Restoring a backup or editing the placement strategy
-//! can destroy data. See `docs/operations.md` in this crate.
-//! The same directory has `consistency.md`, `design.md` and `testing.md`.
+//! Nodes trust all peers that the transport accepts, so use mutual TLS. `docs/operations.md` in this crate covers
+//! bootstrap, membership changes, backups and upgrades. The same directory has `consistency.md`, `design.md` and
+//! `testing.md`.
 //!
 //! # Features
 //!
 //! - `driver` (default): [`Store`], [`single_leader::Replica`] and [`multi_leader::Site`] on Tokio.
 //! - `redb`: `Redb`, for records on disk. Requires Rust 1.90.
-//! - `wal`: `HintsOnDisk`, for hints that survive a restart.
+//! - `typed`: `Typed`, for serde values.
+//! - `failure-detector`: `Builder::failure_detector`, for a detector that follows the view.
+//! - `wal`: `HintsOnDisk`, for hints in a log of their own instead of the storage.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -219,6 +219,7 @@ impl Node {
             answers: None,
             store: self.store,
             mark: self.marks.of(peer),
+            registered: self.roster.known(peer),
             wall: self.clock.time(self.now),
             view: xxh3_64(&view),
             // Too short to reveal the secret.
@@ -262,6 +263,10 @@ impl Node {
                 self.write_marks();
             }
             self.check_mark(from, theirs.mark);
+            // New storage learns this from the roster, which also tells it the cluster.
+            if let Some(registered) = theirs.registered.filter(|_| self.has_cluster()) {
+                self.rejoin_if_replaced(registered);
+            }
             if epoch < self.view.epoch {
                 self.send(from, Body::View(self.view.clone()), Urgency::Normal);
             }

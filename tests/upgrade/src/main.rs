@@ -111,6 +111,7 @@ cluster!(ours, current);
 cluster!(peer, released);
 
 /// Microseconds per operation.
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
 async fn measure(nodes: &[Operate], clients: usize, operations: usize) -> f64 {
     let (started, mut tasks) = (Instant::now(), tokio::task::JoinSet::new());
     for client in 0..clients {

@@ -13,6 +13,8 @@ use crate::view::View;
 #[derive(Clone, Debug)]
 pub(crate) struct Completing {
     view: View,
+    /// The epoch in which they must have been filled.
+    begun: u64,
     /// How many need not be.
     spare: usize,
     /// When the others are asked again how far they are.
@@ -65,6 +67,12 @@ impl Node {
             (true, true) => view.members.len().min(view.replicas.into()) / 2,
             (true, false) => 0,
         };
+        // They were filled in the view that began the change: the one before, or, if another change has begun, before that.
+        let mut begun = view.epoch.saturating_sub(if view.next.is_some() { 2 } else { 1 });
+        if from != self.config.node && self.view.next.as_ref() == Some(&view.members) {
+            // The sender has completed this node's change, and later ones were aborted.
+            begun = begun.min(self.view.epoch);
+        }
         // One that may prove to be another cluster's does not stand in the way of the next.
         let kin = match (is_next, is_shown) {
             (true, _) => Kin::Next,
@@ -75,12 +83,12 @@ impl Node {
         if let Some(at) = self.completing.iter().position(is_rival) {
             let other = &self.completing[at];
             let is_later = other.is_kin() && other.view.epoch > view.epoch;
-            if is_later || (other.view == view && other.spare >= spare) {
+            if is_later || (other.view == view && other.spare >= spare && other.begun <= begun) {
                 return;
             }
             self.completing.remove(at);
         }
-        self.completing.push(Completing { view, spare, wake: self.now, kin });
+        self.completing.push(Completing { view, begun, spare, wake: self.now, kin });
         if is_next {
             self.write_view();
         }
@@ -126,7 +134,7 @@ impl Node {
     pub(super) fn wake_completing(&mut self) {
         while let Some(at) = self.completing.iter().position(|completing| completing.wake <= self.now) {
             let mut completing = self.completing.remove(at);
-            let unfilled = self.unfilled(&completing.view);
+            let unfilled = self.unfilled(&completing);
             if completing.is_kin() && unfilled.len() <= completing.spare {
                 self.complete(completing);
                 continue;
@@ -201,13 +209,11 @@ impl Node {
     }
 
     /// Which members of a view that waits are not known to have all that they own by it.
-    fn unfilled(&self, view: &View) -> Vec<NodeId> {
-        // They were filled in the view that began the change: the one before, or, if another change has begun, before that.
-        let begun = view.epoch.saturating_sub(if view.next.is_some() { 2 } else { 1 });
+    fn unfilled(&self, Completing { view, begun, .. }: &Completing) -> Vec<NodeId> {
         let is_filled = |node: NodeId| {
             let told = self.filled_by.get(&node).copied().unwrap_or(0);
             let filled = if node == self.config.node { self.filled_as_of() } else { told };
-            filled >= begun
+            filled >= *begun
         };
         view.members.iter().map(|member| member.node).filter(|node| !is_filled(*node)).collect()
     }
@@ -233,7 +239,7 @@ impl Node {
             self.send(from, Body::Standing { filled, asks: false }, Urgency::Normal);
         }
         let is_ready = |completing: &Completing| {
-            completing.is_kin() && self.unfilled(&completing.view).len() <= completing.spare
+            completing.is_kin() && self.unfilled(completing).len() <= completing.spare
         };
         if let Some(at) = self.completing.iter().position(is_ready) {
             self.completing[at].wake = self.now;

@@ -88,12 +88,16 @@ impl Node {
         if !self.is_kin(from, roster) {
             return;
         }
-        let (this, mine) = (self.config.node, (self.standing.generation, self.store));
-        let theirs = roster.known(this);
         if self.roster.merge(roster) {
             self.roster_changed();
         }
-        self.compare_own(from, theirs, mine);
+        match roster.known(self.config.node) {
+            Some((generation, store)) if store == self.store && generation <= self.standing.generation => {
+                self.confirmed(from)
+            }
+            Some(registered) => self.rejoin_if_replaced(registered),
+            None => {}
+        }
         // Two nodes that each lack what the other has would refuse each other for ever. Rosters only grow, and the answer
         // holds all of theirs, so that it is not answered in turn.
         if self.roster.is_news_to(roster) {
@@ -112,13 +116,11 @@ impl Node {
         self.has_cluster() && !roster.stores.is_empty() && !is_related
     }
 
-    /// Looks at the store that another node knows this one by.
-    fn compare_own(&mut self, from: NodeId, theirs: Option<(u32, StoreId)>, mine: (u32, StoreId)) {
-        let Some((generation, store)) = theirs else { return };
-        if store == self.store && generation <= mine.0 {
-            return self.confirmed(from);
-        }
-        if generation >= mine.0 && (generation == 0 || (generation, store) > mine) {
+    /// Checks the generation and store that another node knows this one by.
+    pub(crate) fn rejoin_if_replaced(&mut self, (generation, store): (u32, StoreId)) {
+        // Of two stores of one generation the greater counts, except that the first founder stands.
+        let wins_tie = store != self.store && (generation == 0 || store > self.store);
+        if generation > self.standing.generation || (generation == self.standing.generation && wins_tie) {
             self.rejoin(generation);
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Hello {
     pub(super) store: StoreId,
     /// The recipient's last mark that the sender knows.
     pub(super) mark: Option<Mark>,
+    /// The recipient's generation and store ID in the sender's roster.
+    pub(super) registered: Option<(u32, StoreId)>,
     pub(super) wall: Option<Time>,
     /// Hashes of the view and of the anti-entropy secret.
     pub(super) view: u64,
@@ -107,6 +109,10 @@ impl Hello {
         put_optional(out, self.answers, |boot, out| out.put_u64_le(boot.get()));
         out.put_u128_le(self.store.get());
         put_optional(out, self.mark, Mark::encode);
+        put_optional(out, self.registered, |(generation, store), out| {
+            out.put_u32_le(generation);
+            out.put_u128_le(store.get());
+        });
         put_optional(out, self.wall, |wall, out| out.put_u64_le(wall.as_nanos()));
         out.put_u64_le(self.view);
         put_optional(out, self.secret, |secret, out| out.put_u16_le(secret));
@@ -122,6 +128,7 @@ impl Hello {
             answers: reader.optional(Reader::u64)?.map(BootId::new),
             store: StoreId::new(reader.u128()?),
             mark: reader.optional(Mark::decode)?,
+            registered: reader.optional(|reader| Ok((reader.u32()?, StoreId::new(reader.u128()?))))?,
             wall: reader.optional(Reader::u64)?.map(Time::from_nanos),
             view: reader.u64()?,
             secret: reader.optional(Reader::u16)?,

@@ -179,3 +179,29 @@ async fn the_failure_detector_follows_the_view() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(names(&nodes[0].0).get("key").await, Err(Error::Unavailable { alive: 1, needed: 2 }.into()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_zone_is_removed_without_losing_quorum_writes() {
+    let zoned = |count| {
+        members(1..=count).map(|member| Member {
+            zone: quorate_replication::Zone::new(member.node.get().div_ceil(2) as u32),
+            ..member
+        })
+    };
+    let (network, disks, view) = (Network::new(), [1, 2, 3, 4, 5, 6].map(disk), View::new(3, zoned(6)));
+    let mut stores = network.bootstrap(&disks, &view).await;
+    write_keys(&stores[0], Level::QUORUM).await;
+    stores.truncate(4);
+    let joint = view.joint(zoned(4));
+    stores[0].change(joint.clone()).await.unwrap();
+    stores[0].change(joint.complete()).await.unwrap();
+    settle().await;
+    settle().await;
+    for store in &stores {
+        assert_eq!(store.status().lacks, [5, 6].map(NodeId::new));
+        store.status().lacks.into_iter().for_each(|dead| store.forsake(dead));
+    }
+    stores[0].viewed(joint.complete().epoch).await.unwrap();
+    assert_keys(&stores[0]).await;
+    assert_eq!(disks[..4].iter().map(records).sum::<usize>(), 3 * KEYS);
+}

@@ -146,7 +146,10 @@ impl Notes {
     ) -> Result<Option<Mounted>, Violation> {
         let config = |node| options.config(node, self.view.clone());
         match mistake {
-            Mistake::Wipe => drop(self.replaced.insert(node, std::mem::replace(disk, Disk::new(rng)))),
+            // After all disks are replaced, an old one counts as another cluster's, so only the last is kept.
+            Mistake::Wipe => {
+                self.replaced = BTreeMap::from([(node, std::mem::replace(disk, Disk::new(rng)))])
+            }
             // Until it reaches a peer, an outdated node serves its old records at level ONE, which sessions use.
             Mistake::OldVolume | Mistake::Restore if options.sessions => return Ok(None),
             Mistake::OldVolume | Mistake::Restore => {
@@ -201,7 +204,7 @@ impl Notes {
                 let at = rng.index(recovered.states.len());
                 flip(&mut recovered.states[at].1, rng);
                 demand_refusal("recovered", config(node), recovered)?;
-                *disk = Disk::new(rng);
+                return self.make(Mistake::Wipe, node, disk, options, rng);
             }
         }
         Ok(Some(Mounted::Own))

@@ -141,7 +141,11 @@ impl Cluster {
                     let host = self.world.node(member.node).map(|host| host.core().status());
                     host.is_some_and(|status| status.epoch.view == view.epoch && status.filled >= view.epoch)
                 };
-                if self.options.aborts && self.split.is_none() && self.rng.chance(200_000) {
+                let is_adopted = self
+                    .world
+                    .alive()
+                    .any(|(node, host)| view.is_member(node) && *host.core().view() == view);
+                if self.options.aborts && is_adopted && self.split.is_none() && self.rng.chance(200_000) {
                     self.board.notes().view = view.abort();
                     return self.tell();
                 }
