@@ -258,7 +258,12 @@ impl Node {
             self.send_extension(from, &Extension::Hello(Box::new(answer)), Urgency::Normal);
         }
         if conflict.is_none() {
-            if !self.has_cluster() && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
+            let is_fresh = theirs.answers == Some(self.boot);
+            if is_fresh
+                && !self.has_cluster()
+                && !theirs.stores.is_empty()
+                && self.marks.cluster != theirs.stores
+            {
                 self.marks.cluster.clone_from(&theirs.stores);
                 self.write_marks();
             }

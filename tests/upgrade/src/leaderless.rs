@@ -21,7 +21,7 @@ macro_rules! version {
                 node: u64,
                 is_first: bool,
             ) -> Store {
-                let view = View::new(3, (1..=4).map(NodeId::new).map(Member::new));
+                let view = View::new(3, (1..=4_u64).map(|node| Member::new(node.into())));
                 let mut config = Config::new(node.into(), view);
                 let modes =
                     [Keyspace::CAUSAL, Keyspace::LAST_WRITER, Keyspace::REGISTER, Keyspace::CONSENSUS];

@@ -10,11 +10,13 @@ use super::inbox::Command;
 use crate::list::Keys;
 use crate::{Error, Input, Node, Refusal, View};
 
+type Reply<T> = Sender<Result<T, Error>>;
+
 #[derive(Default)]
 pub(super) struct Commands {
     /// Each with the time after which it stops waiting for peers.
-    views: Vec<(View, Time, Sender<Result<(), Error>>)>,
-    lists: BTreeMap<u64, Sender<Result<Keys, Error>>>,
+    views: Vec<(View, Time, Reply<()>)>,
+    lists: BTreeMap<u64, Reply<Keys>>,
 }
 
 impl Commands {

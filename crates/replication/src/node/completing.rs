@@ -52,7 +52,8 @@ impl Node {
     /// would remove what nobody else may have yet.
     pub(super) fn follow(&mut self, view: View, from: NodeId) {
         let is_next = view.epoch == self.view.epoch.saturating_add(1);
-        let ends_change = is_next && self.view.next.as_ref() == Some(&view.members);
+        let ends_change =
+            is_next && self.view.members != view.members && self.view.next.as_ref() == Some(&view.members);
         let has_records = self.standing.is_full || self.standing.filled >= self.view.epoch;
         let leaves = has_records && self.view.members != view.members;
         let is_sound = view.epoch > self.view.epoch && view.validate().is_ok() && view.may_follow(&self.view);

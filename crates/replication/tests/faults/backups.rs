@@ -27,8 +27,8 @@ async fn a_node_restored_from_copied_files_forgets_no_acknowledged_write() {
         network.links.isolate(NodeId::new(3));
         assert!(lock(&stores[0], "first").await);
         network.links.mend_all();
-        for at in 0..if restart_all { 3 } else { 1 } {
-            stores[at].shutdown().await;
+        for store in &stores[..if restart_all { 3 } else { 1 }] {
+            store.shutdown().await;
         }
         for at in (0..if restart_all { 3 } else { 1 }).rev() {
             let disk = if at == 0 { &backup } else { &disks[at] };
