@@ -2,10 +2,11 @@ use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
-use redb::{Database, Durability, Error, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, Durability, Error, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
 
@@ -13,6 +14,15 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 ///
 /// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
 /// is about 1.5 times the size of the records, and larger after many deletions.
+///
+/// # Corruption
+///
+/// Opening reads the whole file and verifies its page checksums. There are two cases that this cannot detect:
+///
+/// - After a crash, corruption in the last commit looks like an unfinished sync, and that commit is rolled back.
+/// - redb does not verify pages while the file is open. The nodes' record checksums cover that time.
+///
+/// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics abort.
 ///
 /// ```
 /// # let directory = tempfile::tempdir()?;
@@ -22,7 +32,10 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 /// ```
 #[derive(Debug)]
 pub struct Redb {
-    database: Database,
+    /// `None` only during the drop.
+    database: Option<Database>,
+    /// A read transaction that lasts until the next write or sync.
+    snapshot: OnceLock<Records>,
     store: StoreId,
     /// Whether there is a batch that no sync has covered.
     is_dirty: bool,
@@ -34,21 +47,22 @@ impl Redb {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be opened, is in use, or is detected as corrupt.
-    ///
-    /// # Panics
-    ///
-    /// redb panics on some corrupt files. That is reported as [`StorageError::Damaged`], unless panics abort.
+    /// Fails if the file cannot be opened, is in use, or is [corrupt](Self#corruption).
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Self::new(guarded("opening", || Ok(Database::create(path)?))?)
+        let create = || Ok(Database::builder().set_check_integrity_on_open(true).create(path)?);
+        Self::verified(guarded("opening", create)?)
     }
 
     /// Uses an open database, which must hold no other data.
     ///
     /// # Errors
     ///
-    /// Fails if the database cannot be read or is detected as corrupt.
-    pub fn new(database: Database) -> Result<Self, StorageError> {
+    /// Fails if the database cannot be read or is [corrupt](Self#corruption).
+    pub fn new(mut database: Database) -> Result<Self, StorageError> {
+        Self::verified(guarded("opening", move || Ok(database.check_integrity().map(|_| database)?))?)
+    }
+
+    fn verified(database: Database) -> Result<Self, StorageError> {
         let draw = || {
             let halves = [getrandom::u64(), getrandom::u64()];
             let [Ok(high), Ok(low)] = halves else {
@@ -61,19 +75,37 @@ impl Redb {
             what: "the store ID".to_owned(),
             reason: "expected 16 bytes".to_owned(),
         })?;
-        Ok(Self { database, store, is_dirty: false, has_failed: false })
+        Ok(Self {
+            database: Some(database),
+            snapshot: OnceLock::new(),
+            store,
+            is_dirty: false,
+            has_failed: false,
+        })
+    }
+
+    fn database(&self) -> &Database {
+        self.database.as_ref().expect("only the drop takes the database")
+    }
+
+    fn records(&self) -> Result<&Records, Error> {
+        if let Some(table) = self.snapshot.get() {
+            return Ok(table);
+        }
+        let table = self.database().begin_read()?.open_table(RECORDS)?;
+        Ok(self.snapshot.get_or_init(|| table))
     }
 
     fn check(&self, doing: &'static str) -> Result<(), StorageError> {
         if self.has_failed {
-            let reason = "an earlier sync failed; check the disk and reopen the storage".to_owned();
+            let reason = "an earlier write or sync failed; check the disk and reopen the storage".to_owned();
             return Err(StorageError::Failed { doing, reason, outcome: Outcome::NotDone });
         }
         Ok(())
     }
 
     fn states(&self) -> Result<Vec<(StateName, Bytes)>, Error> {
-        let table = self.database.begin_read()?.open_table(STATES)?;
+        let table = self.database().begin_read()?.open_table(STATES)?;
         let mut states = Vec::new();
         for row in table.range::<u16>(..)? {
             let (name, value) = row?;
@@ -83,13 +115,12 @@ impl Redb {
     }
 
     fn record(&self, key: &Key) -> Result<Option<Bytes>, Error> {
-        let table = self.database.begin_read()?.open_table(RECORDS)?;
-        let found = table.get((key.keyspace.get(), &key.bytes[..]))?;
+        let found = self.records()?.get((key.keyspace.get(), &key.bytes[..]))?;
         Ok(found.map(|record| Bytes::copy_from_slice(record.value())))
     }
 
     fn part(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, Error> {
-        let table = self.database.begin_read()?.open_table(RECORDS)?;
+        let table = self.records()?;
         let from = (keyspace.get(), from);
         // No key of the next keyspace comes before the empty one.
         let end = match keyspace.get().checked_add(1) {
@@ -111,8 +142,9 @@ impl Redb {
         Ok(scanned)
     }
 
-    fn apply(&self, batch: &[Write]) -> Result<(), Error> {
-        let mut transaction = self.database.begin_write()?;
+    fn apply(&mut self, batch: &[Write]) -> Result<(), Error> {
+        self.snapshot.take();
+        let mut transaction = self.database().begin_write()?;
         transaction.set_durability(Durability::None)?;
         {
             let mut records = transaction.open_table(RECORDS)?;
@@ -153,7 +185,10 @@ impl Storage for Redb {
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
         self.check("writing")?;
         self.is_dirty = true;
-        self.apply(batch).map_err(|error| failed("writing", error))
+        let result = guarded("writing", || self.apply(batch));
+        // A later sync must not commit on top of a corrupt tree.
+        self.has_failed = matches!(result, Err(StorageError::Damaged { .. }));
+        result
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
@@ -161,8 +196,10 @@ impl Storage for Redb {
         if !self.is_dirty {
             return Ok(());
         }
-        let commit = || -> Result<(), Error> { Ok(self.database.begin_write()?.commit()?) };
-        let result = commit();
+        let result = caught(|| {
+            self.snapshot.take();
+            Ok(self.database().begin_write()?.commit()?)
+        });
         self.has_failed = result.is_err();
         self.is_dirty = false;
         // Even on a full disk, the earlier batches may have become durable.
@@ -171,6 +208,16 @@ impl Storage for Redb {
             reason: error.to_string(),
             outcome: Outcome::Unknown,
         })
+    }
+}
+
+impl Drop for Redb {
+    fn drop(&mut self) {
+        // Closing commits, which reads pages. After a failure, the next open recovers the file.
+        let _ = caught(|| {
+            drop((self.snapshot.take(), self.database.take()));
+            Ok(())
+        });
     }
 }
 
@@ -199,11 +246,14 @@ fn identify(
     Ok(known)
 }
 
-/// Runs a call that changes no record. redb trusts the pages that it reads, and panics on some corrupt ones.
 fn guarded<T>(doing: &'static str, call: impl FnOnce() -> Result<T, Error>) -> Result<T, StorageError> {
+    caught(call).map_err(|error| failed(doing, error))
+}
+
+/// redb trusts the pages that it reads, and panics on some corrupt ones.
+fn caught<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(call))
         .unwrap_or_else(|_| Err(Error::Corrupted("redb panicked while reading it".to_owned())))
-        .map_err(|error| failed(doing, error))
 }
 
 fn failed(doing: &'static str, error: Error) -> StorageError {
@@ -213,6 +263,8 @@ fn failed(doing: &'static str, error: Error) -> StorageError {
         error => StorageError::Failed { doing, reason: error.to_string(), outcome: Outcome::Unknown },
     }
 }
+
+type Records = ReadOnlyTable<(u32, &'static [u8]), &'static [u8]>;
 
 /// By keyspace and key, in the order of both.
 const RECORDS: TableDefinition<(u32, &[u8]), &[u8]> = TableDefinition::new("records");
