@@ -19,15 +19,18 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The records and the log share one [`Storage`](crate::Storage).
+//! The records and the log share one [`Storage`](crate::Storage). The crate's `docs/single-leader.md` covers
+//! bootstrap, backup and restore, corruption and upgrades.
 //!
 //! # Limits
 //!
 //! - There is no automatic failover. An operator or supervisor promotes a new leader. For leader election, use
 //!   `quorate-raft`.
-//! - Records and log entries have no checksum, so corruption within a value goes undetected unless the storage reports
-//!   it.
-//! - Do not restore a node from a backup: a restored leader can diverge from its followers. Rejoin with empty storage.
+//! - A restarted node checks with its peers that its storage is not an older copy. While a peer is down, this can delay
+//!   writes and promotions by five times the sum of [`Config::idle`] and [`Config::resend_after`].
+//! - That check needs a reachable node that holds the later writes. Without one, a lossless promotion can lose them, or
+//!   the logs fork ([`Event::Diverged`]). A backup made with [`Replica::backup`] has neither risk.
+//! - Records are verified on access ([`Error::Corrupt`]) and repaired from a peer. There is no background scrub.
 //!
 //! # What a failover can lose
 //!
@@ -66,7 +69,8 @@
 //! # Costs and catch-up
 //!
 //! A write takes one sync on the leader, then one message and one sync per follower. Concurrent writes share them.
-//! Followers pull one batch at a time, so a slow one builds no queue and does not delay the others.
+//! Followers pull one batch at a time, so a slow one builds no queue and does not delay the others. A batch is
+//! resent only after the follower has shown that it was lost.
 //!
 //! A follower that falls behind the retained log ([`Config::log_bytes_max`]) discards its data and does a full state
 //! transfer while writes continue. Until that ends, it neither acknowledges writes nor serves reads, so the group has
@@ -83,26 +87,35 @@
 //!   count.
 //! - To remove members, restart the leader first. Restart the others after they have caught up, so that the remaining
 //!   nodes hold all acknowledged writes.
+//!
+//! A lossless promotion of a node that lacks one of the leader's members fails with [`Error::Mismatch`].
 
 mod config;
 mod entry;
 mod error;
 mod fill;
 mod follow;
+mod format;
+mod handshake;
 mod io;
 mod lead;
 mod log;
 mod message;
+mod metadata;
 mod node;
 mod promote;
 mod read;
+mod receive;
 mod reign;
+mod repair;
 #[cfg(feature = "driver")]
 mod replica;
+mod restart;
 mod serve;
 mod standing;
 mod status;
 mod tentative;
+mod transfer;
 pub mod wire;
 
 pub use config::{Acknowledge, Config, Start};

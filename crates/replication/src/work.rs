@@ -121,6 +121,11 @@ impl<P> Stage<P> {
         self.staged.push(write);
     }
 
+    /// Adds several writes to the batch.
+    pub(crate) fn extend(&mut self, writes: impl IntoIterator<Item = Write>) {
+        self.staged.extend(writes);
+    }
+
     /// The sequence of the batch that holds the newest write.
     pub(crate) fn newest(&self) -> u64 {
         self.sealed + u64::from(!self.staged.is_empty())

@@ -15,7 +15,8 @@ pub struct Config {
     /// Whether a node with empty storage bootstraps a group or joins one. Default: [`Start::Join`].
     pub start: Start,
     /// The acknowledgement mode for writes that do not override it. Must be the same on all nodes, because
-    /// [`Promotion::Lossless`](super::Promotion::Lossless) relies on it.
+    /// [`Promotion::Lossless`](super::Promotion::Lossless) relies on it; see
+    /// [`Error::Mismatch`](super::Error::Mismatch).
     pub acknowledge: Acknowledge,
     /// Maximum unreplicated writes; further writes are rejected until a follower catches up. Default: unlimited;
     /// minimum: 1.
@@ -24,7 +25,7 @@ pub struct Config {
     /// partitioned and still running.
     pub exposed_max: u64,
     /// Log retention on disk, in bytes. A follower that falls further behind needs a full state transfer, so size it
-    /// for the longest expected outage. Each entry also takes 8 bytes of memory. Default: 64 MiB.
+    /// for the longest expected outage. Each entry also takes up to 16 bytes of memory. Default: 64 MiB.
     pub log_bytes_max: u64,
     /// Bytes of recent entries cached in memory, so that current followers cause no disk reads. Default: 4 MiB.
     pub tail_bytes_max: usize,
@@ -35,7 +36,7 @@ pub struct Config {
     /// 100 ms; minimum: 1 ms.
     pub idle: Duration,
     /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
-    /// Default: 200 ms; minimum: 1 ms.
+    /// The wait doubles with each resend, up to eight times. Default: 200 ms; minimum: 1 ms.
     pub resend_after: Duration,
     /// Maximum writes awaiting acknowledgement. Default: 16,384; minimum: 1.
     pub writes_max: usize,
@@ -98,6 +99,11 @@ impl Config {
         self.members.len().saturating_sub(1)
     }
 
+    /// How long to wait for a reply after `resends` repetitions of the request.
+    pub(crate) fn backoff(&self, resends: u32) -> Duration {
+        (self.idle + self.resend_after) * (1 << resends.min(3))
+    }
+
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let milli = Duration::from_millis(1);
         let enough = self.acknowledge.replicas(self.others()) <= self.others();
@@ -131,8 +137,8 @@ impl Config {
 /// Whether a node with empty storage bootstraps or joins. Ignored if the storage has been used before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Start {
-    /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`], or writes
-    /// that it acknowledged can be lost.
+    /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`]: in the
+    /// group's first epoch it would otherwise count without the other members confirming the leader.
     #[doc(alias = "bootstrap")]
     Found {
         /// The initial leader.

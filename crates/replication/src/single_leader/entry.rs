@@ -9,8 +9,23 @@ use crate::wire::{Reader, WireError};
 pub struct Epoch {
     /// Increases with each promotion; zero before the first leader.
     pub number: u64,
-    /// The leader's store ID, which distinguishes concurrent promotions.
+    /// Distinguishes epochs with the same number. It is derived from the leader's store ID, and increases with the
+    /// leader's first write after a restart.
     pub store: StoreId,
+}
+
+impl Epoch {
+    /// Whether both are of one lineage: the epoch of a promotion, and its renewals after restarts of that leader.
+    pub(crate) fn is_related(self, other: Self) -> bool {
+        let distance = self.store.get().abs_diff(other.store.get());
+        self.number == other.number && distance % RENEWAL_STEP == 0 && distance < RENEWAL_STEP << 56
+    }
+
+    /// A later epoch of the lineage. It stays so close that its order among other lineages is the same.
+    pub(crate) fn renewed(self, random: u32) -> Self {
+        let step = (1 + u128::from(random)) * RENEWAL_STEP;
+        Self { store: StoreId::new(self.store.get().saturating_add(step)), ..self }
+    }
 }
 
 /// A log position: an entry's epoch and index.
@@ -121,5 +136,7 @@ pub(crate) fn read_number(reader: &mut Reader) -> Result<u64, WireError> {
 
 /// The greatest epoch, index and offset that another node, or the disk, can name.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
+/// Keeps small consecutive store IDs, as in tests, in separate lineages.
+const RENEWAL_STEP: u128 = 1 << 16;
 /// What every entry takes beside its changes.
 const HEAD: usize = 28;

@@ -55,7 +55,8 @@ pub enum Error {
         limit: usize,
     },
     /// The required freshness was not confirmed in time: a follower was waiting for the leader, or the leader for
-    /// confirmation that it still leads.
+    /// confirmation that it still leads. A request also waits while the storage is migrated, and a write while a
+    /// restarted leader checks its log with its peers.
     #[error(
         "timed out confirming that this node is up to date; nothing was changed, so retry or use another node"
     )]
@@ -79,7 +80,7 @@ pub enum Error {
          `Config::founded_by` on a new group's first start only)"
     )]
     Unfounded,
-    /// State transfer to this node is in progress.
+    /// State transfer to this node is in progress, or it was restored and has not caught up.
     #[error("request rejected: state transfer to this node is in progress; retry later or use another node")]
     Filling,
     /// Too few peers are reachable for a lossless promotion. The leader is unchanged. Retry later or promote a
@@ -124,6 +125,23 @@ pub enum Error {
     /// The node stopped during the request. The outcome is unknown.
     #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
     Stopped,
+    /// A requested record failed its checksum. [`Event::Corrupt`](super::Event::Corrupt) names the key.
+    #[error(
+        "read failed: a stored record is corrupt; retry while it is repaired from a peer, use another node, or \
+         overwrite the key"
+    )]
+    Corrupt,
+    /// The leader acknowledged writes under settings that conflict with this node's, so a promotion might not be
+    /// lossless. The leader is unchanged.
+    #[error(
+        "promotion rejected: `Config::{field}` differs from the leader's; restart this node with the leader's \
+         setting, or let it catch up after a change"
+    )]
+    #[non_exhaustive]
+    Mismatch {
+        /// The field of [`Config`](super::Config): `acknowledge` or `members`.
+        field: &'static str,
+    },
 }
 
 impl Error {

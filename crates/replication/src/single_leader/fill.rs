@@ -11,12 +11,13 @@ use quorate_core::{NodeId, Time};
 
 use super::entry::{Mark, decode};
 use super::follow::Pulling;
-use super::io::{Event, LOG, Output, RECORDS, after, index_of, log_key};
+use super::format::{Segments, read_segment};
+use super::io::{CHECKSUMS, Event, LOG, Output, RECORDS, after, log_key};
 use super::log::{Base, Log};
 use super::message::{Body, Wanted};
 use super::node::{Node, Purpose};
-use super::serve::FETCH_KEYS_MAX;
 use super::standing::Standing;
+use super::transfer::FETCH_KEYS_MAX;
 use crate::io::Urgency;
 use crate::key::{Key, KeyspaceId};
 use crate::storage::{Scanned, Write};
@@ -27,8 +28,8 @@ use crate::work::{ReadId, Work};
 pub(crate) struct Fetching {
     /// The same when it is asked again, so that a late answer counts too.
     call: u64,
-    /// When it was asked last.
-    pub(crate) at: Time,
+    pub(crate) resend_at: Time,
+    sent: u32,
     /// The keys that entries have changed since it was asked first.
     pub(crate) touched: BTreeSet<Bytes>,
 }
@@ -45,12 +46,22 @@ pub(crate) struct Rewind {
     /// Whether mending the keys is enough; otherwise all records are fetched.
     is_usable: bool,
     keys: BTreeSet<Bytes>,
+    /// The entries that stay in the segment that is cut.
+    kept: Vec<Bytes>,
     reading: Option<ReadId>,
 }
 
 impl Rewind {
     pub(crate) fn new(to: u64, acknowledged: Mark, is_usable: bool) -> Self {
-        Self { to, acknowledged, next: to + 1, is_usable, keys: BTreeSet::new(), reading: None }
+        Self {
+            to,
+            acknowledged,
+            next: to + 1,
+            is_usable,
+            keys: BTreeSet::new(),
+            kept: Vec::new(),
+            reading: None,
+        }
     }
 }
 
@@ -76,13 +87,20 @@ impl Node {
         let rewind = self.pulling.rewind.as_mut().filter(|rewind| rewind.reading == Some(id));
         let Some(rewind) = rewind else { return };
         rewind.reading = None;
-        for (key, entry) in &scanned.records {
-            rewind.next = index_of(key).map_or(u64::MAX, |index| index.saturating_add(1));
-            let (Some(index), Ok((epoch, changes))) = (index_of(key), decode(entry)) else {
-                // Nobody knows which keys it has changed.
-                rewind.is_usable = false;
+        let first = rewind.next;
+        let intact = scanned.records.iter().filter_map(|(key, segment)| read_segment(key, segment));
+        for (index, entry) in intact.flatten() {
+            if index <= rewind.to {
+                rewind.kept.push(entry);
                 continue;
-            };
+            }
+            let Ok((epoch, changes)) = decode(&entry) else { continue };
+            if index != rewind.next {
+                // The keys that the missing entries changed are unknown.
+                rewind.is_usable = false;
+                self.out.push_back(Output::Event(Event::Damaged { index: rewind.next }));
+            }
+            rewind.next = index.saturating_add(1);
             if rewind.keys.len() <= self.config.mend_keys_max {
                 rewind.keys.extend(changes.iter().map(|change| change.key.clone()));
             }
@@ -91,8 +109,9 @@ impl Node {
                 self.out.push_back(Output::Event(Event::Lost { mark, changes }));
             }
         }
-        if scanned.records.is_empty() {
-            rewind.next = u64::MAX;
+        if rewind.next == first {
+            (rewind.next, rewind.is_usable) = (u64::MAX, false);
+            self.event(Event::Damaged { index: first });
         }
     }
 
@@ -114,9 +133,7 @@ impl Node {
             self.write_standing();
             return self.event(Event::Filling);
         }
-        for index in rewind.to + 1..=self.last().index {
-            self.stage.write(Write::Record { key: Key::new(LOG, log_key(index)), record: None });
-        }
+        self.stage.extend(self.segments.truncate(rewind.to, rewind.kept));
         self.log.truncate(rewind.to);
         self.log_replaced();
         if !rewind.keys.is_empty() {
@@ -153,10 +170,13 @@ impl Node {
         if !scanned.ended {
             return self.clear_next(keyspace);
         }
-        if keyspace == LOG {
-            return self.clear_next(RECORDS);
+        match keyspace {
+            LOG => return self.clear_next(RECORDS),
+            RECORDS => return self.clear_next(CHECKSUMS),
+            _ => {}
         }
         self.pulling.clearing = None;
+        self.segments = Segments::default();
         self.log = Log::new(Base::default());
         self.log_replaced();
         self.standing = Standing::New { through: None };
@@ -166,8 +186,7 @@ impl Node {
 
     /// Asks for records that are lacking, unless that was done.
     pub(crate) fn fetch(&mut self, upstream: NodeId) {
-        let patience = self.config.idle + self.config.resend_after;
-        if self.pulling.fetching.as_ref().is_some_and(|fetching| self.now < fetching.at + patience) {
+        if self.pulling.fetching.as_ref().is_some_and(|fetching| self.now < fetching.resend_at) {
             return;
         }
         let wanted = match &self.standing {
@@ -186,9 +205,10 @@ impl Node {
         let (now, Pulling { fetches, fetching, .. }) = (self.now, &mut self.pulling);
         let fetching = fetching.get_or_insert_with(|| {
             *fetches += 1;
-            Fetching { call: *fetches, at: now, touched: BTreeSet::new() }
+            Fetching { call: *fetches, resend_at: now, sent: 0, touched: BTreeSet::new() }
         });
-        fetching.at = now;
+        fetching.resend_at = now + self.config.backoff(fetching.sent);
+        fetching.sent = fetching.sent.saturating_add(1);
         let call = fetching.call;
         self.send(upstream, Body::Fetch { call, wanted }, Urgency::Normal);
     }
@@ -223,7 +243,7 @@ impl Node {
         self.standing = standing;
         for (key, record) in records.into_iter().filter(|(key, _)| !touched.contains(key)) {
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
-            self.stage.write(Write::Record { key: Key::new(RECORDS, copy(key)), record: record.map(copy) });
+            self.write_record(copy(key), record.map(copy));
         }
         // After a crash, keys are mended from the first on: there are few.
         if !matches!(self.standing, Standing::Mending { .. }) {

@@ -12,6 +12,7 @@ use super::io::Event;
 use super::log::{Base, Log};
 use super::message::Body;
 use super::node::{Node, Role};
+use super::restart::Restore;
 use super::standing::Standing;
 use crate::io::Urgency;
 use crate::work::ReadId;
@@ -52,6 +53,7 @@ struct Asked {
     hold: bool,
     /// What it said to be durable.
     durable: u64,
+    resends: u32,
 }
 
 impl Pulling {
@@ -64,6 +66,16 @@ impl Pulling {
     /// Another leader: what is known of the last one says nothing.
     pub(crate) fn reset(&mut self) {
         *self = Self { call: self.call, settled: self.call, fetches: self.fetches, ..Self::default() };
+    }
+
+    /// The leader is reachable but has not heard from this node.
+    pub(crate) fn reset_backoff(&mut self) {
+        self.asked.iter_mut().for_each(|asked| asked.resends = 0);
+    }
+
+    /// Whether the leader of this epoch has shown that this log is a prefix of its own.
+    pub(crate) fn is_matched(&self) -> bool {
+        self.is_led && self.leader_at.0 > 0
     }
 
     /// When the leader was last known to have come so far that it is here, or will be.
@@ -88,10 +100,9 @@ impl Node {
             return;
         }
         let Some(upstream) = self.upstream() else { return };
-        let patience = self.config.idle + self.config.resend_after;
         match self.pulling.asked {
             None if self.has_room() => self.pull(upstream),
-            Some(asked) if self.now >= asked.at + patience => self.pull(upstream),
+            Some(asked) if self.now >= asked.at + self.config.backoff(asked.resends) => self.pull(upstream),
             // Somebody wants to know how far the leader is just now.
             Some(asked) if asked.hold && self.wanted_news().is_some() => self.pull(upstream),
             Some(asked) if asked.durable < self.durable => self.tell(upstream, asked),
@@ -111,14 +122,17 @@ impl Node {
         self.pulling.call += 1;
         let hold = self.wanted_news().is_none();
         let since = self.pulling.asked.map_or(self.now, |asked| asked.since);
-        self.tell(upstream, Asked { at: self.now, since, hold, durable: 0 });
+        let resent = self.pulling.asked.filter(|asked| asked.hold == hold);
+        let resends = resent.map_or(0, |asked| asked.resends.saturating_add(1));
+        self.tell(upstream, Asked { at: self.now, since, hold, durable: 0, resends });
     }
 
     /// Says how far this node is, with a question that is new or was asked before.
     fn tell(&mut self, upstream: NodeId, asked: Asked) {
         let durable = self.durable;
         self.pulling.asked = Some(Asked { durable, ..asked });
-        let (call, after, is_full) = (self.pulling.call, self.last(), self.is_full());
+        let (call, after, is_full) =
+            (self.pulling.call, self.last(), self.is_full() && !self.is_on_probation());
         let (hold, heard) = (asked.hold, self.pulling.heard);
         let witness = self.witness();
         let body = Body::Pull { call, after, durable, is_full, witness, hold, heard };
@@ -129,7 +143,7 @@ impl Node {
     pub(crate) fn witness(&self) -> Option<Mark> {
         let is_here = self.standing == Standing::Full;
         let acknowledged = if is_here { self.floor.max(self.last()) } else { self.floor };
-        self.is_trusted.then_some(acknowledged)
+        (self.is_trusted && !self.is_on_probation()).then_some(acknowledged)
     }
 
     /// There is a leader: it has answered.
@@ -163,6 +177,7 @@ impl Node {
         }
         (self.pulling.asked, self.pulling.heard, self.pulling.settled) = (None, call, self.pulling.call);
         self.pulling.leader_at = (last, offset);
+        self.extend_probation(last);
         // What any leader had acknowledged by then is in the log up to `last`.
         let as_of = asked_at.as_nanos().checked_sub(age).map(Time::from_nanos);
         self.trust(as_of, last);
@@ -180,7 +195,8 @@ impl Node {
     /// A new storage may follow another that has acknowledged more than it knows of. That is in the log up to `last`,
     /// if the leader is the right one: which it was, if it was since this storage came.
     fn trust(&mut self, as_of: Option<Time>, last: u64) {
-        let is_trusted = self.is_trusted || as_of.is_some_and(|as_of| as_of >= self.started);
+        let is_trusted =
+            self.is_trusted || self.is_bootstrapping() || as_of.is_some_and(|as_of| as_of >= self.started);
         let Standing::New { through: through @ None } = &mut self.standing else { return };
         if is_trusted {
             *through = Some(last);
@@ -220,7 +236,8 @@ impl Node {
             return;
         }
         let common = self.log.common(&base);
-        let is_exact = matches!(self.standing, Standing::Full | Standing::Mending { .. });
+        let is_exact =
+            matches!(self.standing, Standing::Full | Standing::New { .. } | Standing::Mending { .. });
         let usable = common.index >= first.max(own) && is_exact;
         if common == self.last() && usable {
             // It is asked again, after a while.
@@ -228,17 +245,30 @@ impl Node {
             return self.refuse(from, "the sender reports divergence, but the logs match");
         }
         // The leader has all that was acknowledged. So nothing behind their last common entry was, if that is known.
-        let is_known = common != Mark::ZERO || self.log.is_known() && Log::new(base).is_known();
+        let theirs = Log::new(base);
+        let is_known = common != Mark::ZERO || self.log.is_known() && theirs.is_known();
+        if is_known && self.is_forked(common, &theirs) {
+            self.pulling.asked = Some(asked);
+            return self.event(Event::Diverged { from, after: common });
+        }
         let acknowledged = if is_known { common } else { self.last() };
         self.pulling.rewind = Some(Rewind::new(common.index.max(own), acknowledged, usable));
+    }
+
+    /// Whether the entries after `common` were dropped by their own leader, which only a restore can cause. Both
+    /// branches may hold acknowledged writes. A backup is exempt: it can hold entries that were never synced.
+    fn is_forked(&self, common: Mark, theirs: &Log) -> bool {
+        let next = |log: &Log| log.epoch_at(common.index + 1).filter(|_| log.last().index > common.index);
+        let other = next(theirs).unwrap_or(self.epoch);
+        next(&self.log).is_some_and(|own| own.is_related(other))
+            && self.group.restore != Some(Restore::Backup)
     }
 
     /// When to ask again, or to ask for records again.
     pub(crate) fn pull_deadline(&self) -> Option<Time> {
         self.upstream().filter(|_| self.speaks)?;
-        let patience = self.config.idle + self.config.resend_after;
-        let asked = self.pulling.asked.map(|asked| asked.at + patience);
-        asked.into_iter().chain(self.pulling.fetching.as_ref().map(|fetching| fetching.at + patience)).min()
+        let asked = self.pulling.asked.map(|asked| asked.at + self.config.backoff(asked.resends));
+        asked.into_iter().chain(self.pulling.fetching.as_ref().map(|fetching| fetching.resend_at)).min()
     }
 
     /// How long ago everything that the leader had acknowledged was here.
@@ -257,15 +287,17 @@ impl Node {
         if self.durable < through {
             return;
         }
-        let is_settled = matches!(self.standing, Standing::Settling { .. });
-        if is_settled && !self.is_trusted {
+        if !matches!(self.standing, Standing::New { .. }) && !self.is_trusted {
             self.standing = Standing::New { through: None };
             return self.write_standing();
         }
         self.standing = Standing::Full;
         self.write_standing();
         if !std::mem::replace(&mut self.is_trusted, true) {
+            self.group.restore = None;
+            self.end_probation();
             self.write_reign();
+            self.write_group();
         }
         self.event(Event::Full);
     }

@@ -8,10 +8,12 @@ use quorate_core::{NodeId, StoreId, Time};
 use super::config::Acknowledge;
 use super::entry::{Change, Epoch, Mark, epoch};
 use super::error::Error;
+use super::format::read_segment;
 use super::message::Message;
+use super::metadata::Metadata;
 use crate::io::Urgency;
 use crate::key::KeyspaceId;
-use crate::storage::{StateName, Storage, StorageError, Tenant};
+use crate::storage::{StateName, Storage, StorageError, Tenant, restored};
 use crate::work::{Finished, Work};
 
 /// An input to the sans-IO [`Node`](super::Node).
@@ -153,6 +155,9 @@ pub enum Promotion {
     /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed.
     Lossless,
     /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
+    ///
+    /// On a restored backup that has not caught up, it rebuilds the group as a new cluster instance. Only nodes with
+    /// empty storage or restored backups follow it; the others keep their data.
     Forced,
 }
 
@@ -167,7 +172,7 @@ pub enum Event {
         /// Its leader.
         leader: NodeId,
     },
-    /// This node became the leader.
+    /// This node became the leader, or renewed its epoch for its first write after a restart.
     Leads(Epoch),
     /// A local log entry, possibly acknowledged, was lost in a failover and is rolled back. The event repeats if the
     /// node crashes during the rollback.
@@ -207,6 +212,38 @@ pub enum Event {
         /// The cause.
         reason: &'static str,
     },
+    /// A record failed its checksum. The node requests a peer's copy. If no peer has one, put or delete the key.
+    #[non_exhaustive]
+    Corrupt {
+        /// The record's key.
+        key: Bytes,
+    },
+    /// A corrupt record was replaced with a peer's copy.
+    #[non_exhaustive]
+    Repaired {
+        /// The record's key.
+        key: Bytes,
+    },
+    /// The storage is a backup or an older copy. The node serves no reads and does not count until it has caught up.
+    Restored,
+    /// A leader was restored from an older copy and accepted writes while this node was unreachable. Both logs may
+    /// hold acknowledged writes, so this node keeps its data and does not follow. Restart the nodes of one branch with
+    /// empty storage.
+    #[non_exhaustive]
+    Diverged {
+        /// The peer with the other branch.
+        from: NodeId,
+        /// The last entry that both have.
+        after: Mark,
+    },
+    /// A peer's configuration conflicts with this node's. Replication continues; see [`Error::Mismatch`].
+    #[non_exhaustive]
+    Mismatch {
+        /// The peer.
+        node: NodeId,
+        /// The field of [`Config`](super::Config).
+        field: &'static str,
+    },
 }
 
 /// The stored state from which a node starts.
@@ -225,22 +262,35 @@ impl Recovered {
     ///
     /// # Errors
     ///
-    /// Fails if the storage cannot be read or belongs to another replication style.
+    /// Fails if the storage cannot be read, belongs to another replication style or is an unfinished restore, or if its
+    /// metadata or log is corrupt.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let crate::Recovered { store, states } = storage.recover()?;
         Tenant::SingleLeader.check(&states)?;
+        restored::source(&states)?;
         let mut recovered = Self { store, states, log: Vec::new() };
+        let Metadata { migration, .. } =
+            Metadata::read(&recovered).map_err(|error| StorageError::Damaged {
+                what: "the metadata".to_owned(),
+                reason: format!("{error}; it may also be from a newer version"),
+            })?;
+        let format_1 = migration.filter(|next| next.keyspace == LOG).map(|next| next.from);
         let mut from = Bytes::new();
         loop {
             let scanned = storage.scan(LOG, &from, SCAN_BYTES)?;
-            for (key, entry) in &scanned.records {
+            for (key, stored) in &scanned.records {
                 let damaged = |reason: &str| StorageError::Damaged {
                     what: format!("log entry {}", key.escape_ascii()),
-                    reason: reason.to_owned(),
+                    reason: format!("{reason}; rejoin with empty storage or restore a backup"),
                 };
-                let index = index_of(key).ok_or_else(|| damaged("its key is not a log index"))?;
-                let epoch = epoch(entry).map_err(|error| damaged(&error.to_string()))?;
-                recovered.log.push((index, epoch, entry.len()));
+                let entries = match &format_1 {
+                    Some(first) if key >= first => index_of(key).map(|index| vec![(index, stored.clone())]),
+                    _ => read_segment(key, stored),
+                };
+                for (index, entry) in entries.ok_or_else(|| damaged("its key or checksum is wrong"))? {
+                    let epoch = epoch(&entry).map_err(|error| damaged(&error.to_string()))?;
+                    recovered.log.push((index, epoch, entry.len()));
+                }
             }
             match scanned.records.last() {
                 Some((last, _)) if !scanned.ended => from = after(last),
@@ -267,10 +317,14 @@ pub(crate) fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// The storage keyspace that holds the application's keys and values.
+/// The storage keyspace that holds the application's keys and values, unmodified.
+///
+/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as corruption.
 pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
-/// Where the log is, under the big-endian bytes of each index.
+/// The log segments, each under the big-endian index of its last entry.
 pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
+/// The checksum of each record, under the record's key.
+pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
 
 /// The founder, the epoch, whose it is, and whether this node has led in it.
 pub(crate) const STATE_REIGN: StateName = StateName(0x100);
@@ -278,7 +332,11 @@ pub(crate) const STATE_REIGN: StateName = StateName(0x100);
 pub(crate) const STATE_BASE: StateName = StateName(0x101);
 /// What the node lacks.
 pub(crate) const STATE_STANDING: StateName = StateName(0x102);
-
-const SCAN_BYTES: usize = 1 << 20;
+/// The position of the migration from format 1; empty when it is complete.
+pub(crate) const STATE_FORMAT: StateName = StateName(0x103);
+/// The store ID, the restore state and the leader's settings.
+pub(crate) const STATE_GROUP: StateName = StateName(0x104);
 /// The node that the storage belongs to.
 pub(crate) const STATE_OWNER: StateName = StateName(0x1ff);
+
+const SCAN_BYTES: usize = 1 << 20;

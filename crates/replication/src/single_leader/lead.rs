@@ -8,10 +8,10 @@ use quorate_core::Time;
 use super::config::Acknowledge;
 use super::entry::{Change, Epoch, Mark, encode, encoded_len};
 use super::error::Error;
-use super::io::{LOG, RECORDS, Reply, RequestId, log_key};
+use super::format::record_writes;
+use super::io::{Reply, RequestId};
 use super::node::{Node, Role};
 use crate::key::Key;
-use crate::storage::Write;
 
 /// Writes that wait for their acknowledgement.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +61,9 @@ impl Node {
         let needed = acknowledge.unwrap_or(self.config.acknowledge).replicas(others);
         if let Err(error) = self.admit(changes, needed) {
             return self.reply(id, Err(error));
+        }
+        if self.restart.is_inherited {
+            self.renew_epoch();
         }
         let Mark { index, .. } = self.append(changes);
         let usual = self.config.acknowledge.replicas(others);
@@ -114,10 +117,13 @@ impl Node {
     /// Writes an entry, and does what it says, at once or not at all.
     pub(crate) fn apply(&mut self, epoch: Epoch, entry: Bytes, changes: &[Change]) {
         let index = self.log.push(epoch, entry.clone(), self.config.tail_bytes_max);
-        self.stage.write(Write::Record { key: Key::new(LOG, log_key(index)), record: Some(entry) });
-        for Change { key, value } in changes {
-            self.stage.write(Write::Record { key: Key::new(RECORDS, key.clone()), record: value.clone() });
-        }
+        self.stage.extend(self.segments.push(index, entry));
+        changes.iter().for_each(|Change { key, value }| self.write_record(key.clone(), value.clone()));
+    }
+
+    pub(crate) fn write_record(&mut self, key: Bytes, record: Option<Bytes>) {
+        self.repairs.keys.remove(&key);
+        self.stage.extend(record_writes(key, record));
     }
 
     /// Up to which index so many replicas have everything, and this node too.

@@ -141,11 +141,12 @@ impl Log {
         index
     }
 
-    /// Drops the oldest entry, and tells its index.
-    pub(crate) fn trim(&mut self) -> Option<u64> {
+    /// Drops the oldest entry.
+    pub(crate) fn trim(&mut self) {
         let index = self.base.index + 1;
         let epoch = self.epoch_at(index).unwrap_or(self.base.epoch);
-        self.base_offset = self.ends.pop_front()?;
+        let Some(offset) = self.ends.pop_front() else { return };
+        self.base_offset = offset;
         self.base = Mark { epoch, index };
         if self.tail.len() > self.ends.len() {
             self.tail_bytes -= self.tail.pop_front().map_or(0, |entry| entry.len());
@@ -153,7 +154,6 @@ impl Log {
         // Runs that ended long ago are forgotten.
         let past = self.runs.partition_point(|run| run.first <= index);
         self.runs.drain(..past.saturating_sub(PAST_RUNS_MAX));
-        Some(index)
     }
 
     /// Drops everything after `index`, which is not before the base.
@@ -171,18 +171,11 @@ impl Log {
         let tail_first = self.last().index + 1 - self.tail.len() as u64;
         let skipped = first.checked_sub(tail_first)? as usize;
         let wanted = last.saturating_sub(first) as usize + 1;
-        let mut bytes = 0;
-        let fits = |entry: &&Bytes| {
-            let is_first = bytes == 0;
-            // With its length.
-            bytes += 4 + entry.len();
-            is_first || bytes <= bytes_max
-        };
-        Some(self.tail.iter().skip(skipped).take(wanted).take_while(fits).cloned().collect())
+        Some(batch(self.tail.iter().skip(skipped).take(wanted).cloned(), bytes_max))
     }
 
     /// `None` for what is before all that is known.
-    fn epoch_at(&self, index: u64) -> Option<Epoch> {
+    pub(crate) fn epoch_at(&self, index: u64) -> Option<Epoch> {
         let next = self.runs.partition_point(|run| run.first <= index);
         next.checked_sub(1).map(|place| self.runs[place].epoch)
     }
@@ -192,6 +185,18 @@ impl Hash for Log {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.base, self.base_offset, &self.runs, &self.ends).hash(state);
     }
+}
+
+/// The entries that fit in one message, and at least one.
+pub(crate) fn batch(entries: impl Iterator<Item = Bytes>, bytes_max: usize) -> Vec<Bytes> {
+    let mut bytes = 0;
+    let fits = |entry: &Bytes| {
+        let is_first = bytes == 0;
+        // With its length.
+        bytes += 4 + entry.len();
+        is_first || bytes <= bytes_max
+    };
+    entries.take_while(fits).collect()
 }
 
 pub(crate) fn put_base(out: &mut BytesMut, base: &Base) {

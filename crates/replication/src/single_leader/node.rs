@@ -1,31 +1,31 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 
 use super::config::{Config, Start};
 use super::entry::{Epoch, Mark};
 use super::error::Error;
 use super::follow::Pulling;
-use super::io::{
-    Event, Input, LOG, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_BASE, STATE_OWNER,
-    STATE_REIGN, STATE_STANDING, log_key,
-};
+use super::format::{Migration, Segments};
+use super::handshake::{Contact, Settings};
+use super::io::{Event, Input, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_OWNER};
 use super::lead::Writes;
-use super::log::{Log, read_base};
+use super::log::Log;
 use super::message::{Body, Message};
+use super::metadata::{Group, Metadata};
 use super::promote::{Candidacy, Canvass};
 use super::read::Queries;
-use super::reign::read_reign;
+use super::repair::Repairs;
+use super::restart::{Restart, Restore};
 use super::serve::Peer;
 use super::standing::Standing;
 use super::tentative::Tentative;
+use super::transfer::Fetch;
 use crate::error::ConfigError;
 use crate::io::Urgency;
-use crate::key::{Key, KeyspaceId};
-use crate::storage::{Write, owner};
-use crate::wire::Reader;
+use crate::key::KeyspaceId;
+use crate::storage::restored;
 use crate::work::{Finished, ReadId, Stage, Work};
 
 /// A leader or follower as a sans-IO state machine. Most applications use [`Replica`](super::Replica), which runs it on
@@ -38,7 +38,7 @@ pub struct Node {
     pub(crate) boot: BootId,
     pub(crate) store: StoreId,
     pub(crate) now: Time,
-    /// The store that founded the log; zero while none is known.
+    /// The ID of the cluster instance and its log; zero while none is known.
     pub(crate) history: StoreId,
     pub(crate) epoch: Epoch,
     /// Whose epoch it is, as far as is known.
@@ -63,10 +63,15 @@ pub struct Node {
     pub(crate) standing: Standing,
     pub(crate) stage: Stage<Promise>,
     pub(crate) out: VecDeque<Output>,
-    reading: BTreeMap<ReadId, Purpose>,
+    pub(crate) reading: BTreeMap<ReadId, Purpose>,
     reads: u64,
-    /// The store that each node was last heard with.
-    stores: BTreeMap<NodeId, StoreId>,
+    pub(crate) contacts: BTreeMap<NodeId, Contact>,
+    pub(crate) group: Group,
+    pub(crate) segments: Segments,
+    /// While this is set, the node ignores messages and holds requests back.
+    pub(crate) migration: Option<Migration>,
+    pub(crate) restart: Restart,
+    pub(crate) repairs: Repairs,
     /// Who has asked for entries in this epoch.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) claim_at: Time,
@@ -108,8 +113,12 @@ pub(crate) enum Promise {
 pub(crate) enum Purpose {
     /// Entries behind this one, for a node that is behind those at hand.
     Entries { to: NodeId, after: Mark },
-    /// Records for a node that lacks them, as of this index at the latest.
-    Fetch { to: NodeId, call: u64, through: u64, keys: Vec<Bytes> },
+    /// The checksums for the [`Fetch`](Self::Fetch) that follows.
+    Checksums,
+    /// Records for a peer.
+    Fetch(Box<Fetch>),
+    /// A page in format 1.
+    Migrate,
     /// Somebody's read.
     Query(RequestId),
     /// What is to be removed.
@@ -126,43 +135,24 @@ impl Node {
     /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
-        let mut stage = Stage::new(boot);
-        if let Some(write) = owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)? {
-            stage.write(write);
+        let invalid = |field, reason| ConfigError { field, reason };
+        let source = restored::source(&recovered.states).map_err(|_| {
+            invalid("recovered", "the restore did not finish; restore into empty storage again")
+        })?;
+        let metadata = Metadata::read(recovered)
+            .map_err(|_| invalid("recovered", "stored metadata is corrupt or from a newer version"))?;
+        let (owner, log) = (metadata.bind(config.node)?, metadata.log(recovered)?);
+        let Metadata { reign, standing, group, migration, .. } = metadata;
+        let is_new = reign.history.get() == 0;
+        if matches!(config.start, Start::Found { leader } if is_new && !config.members.contains(&leader)) {
+            return Err(invalid("start", "the initial leader must be in `members`"));
         }
-        let damaged = |_| ConfigError {
-            field: "recovered",
-            reason: "stored metadata is corrupt or from a newer version",
-        };
-        let state = |name| recovered.state(name);
-        let reign = state(STATE_REIGN).map(read_reign).transpose().map_err(damaged)?;
-        let base = state(STATE_BASE).map(|bytes| read_base(&mut Reader::new(bytes.clone())));
-        let standing = state(STATE_STANDING).map(Standing::from_bytes).transpose().map_err(damaged)?;
-        let standing = standing.unwrap_or(Standing::New { through: None });
-        let mut log = Log::new(base.transpose().map_err(damaged)?.unwrap_or_default());
-        // What is being removed needn't be whole.
-        let entries = if standing == Standing::Clearing { &[] } else { &recovered.log[..] };
-        for (index, epoch, len) in entries {
-            if log.push_known(*epoch, *len) != *index {
-                return Err(ConfigError {
-                    field: "recovered",
-                    reason: "the stored log has a gap; rejoin with empty storage",
-                });
-            }
-        }
-        let is_new = reign.is_none();
-        if let (true, Start::Found { leader }) = (is_new, config.start) {
-            if !config.members.contains(&leader) {
-                return Err(ConfigError {
-                    field: "start",
-                    reason: "the initial leader must be in `members`",
-                });
-            }
-        }
-        let reign = reign.unwrap_or_default();
+        let (store, settings, is_format_2) = (recovered.store, Settings::of(&config), group.is_some());
+        let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });
+        let is_backup = source.is_some() || group.store != store;
         let mut node = Self {
             boot,
-            store: recovered.store,
+            store,
             now,
             history: reign.history,
             epoch: reign.epoch,
@@ -177,13 +167,18 @@ impl Node {
             promised: log.last().index,
             generation: 0,
             tentative: Tentative::inherit(log.last()),
+            segments: Segments::recovered(recovered.log.iter().map(|(index, ..)| *index)),
             log,
             standing,
-            stage,
+            stage: Stage::new(boot),
             out: VecDeque::new(),
             reading: BTreeMap::new(),
             reads: 0,
-            stores: BTreeMap::new(),
+            contacts: BTreeMap::new(),
+            group: Group { store, ..group },
+            migration,
+            restart: Restart::default(),
+            repairs: Repairs::default(),
             peers: BTreeMap::new(),
             claim_at: now,
             canvass: None,
@@ -195,121 +190,54 @@ impl Node {
             dirty: true,
             config,
         };
-        let founder = if let Start::Found { leader } = node.config.start { Some(leader) } else { None };
-        // Without a predecessor, there is nothing that it can have acknowledged.
-        node.is_trusted |= is_new && founder.is_some();
-        if is_new && founder == Some(node.config.node) {
-            node.history = node.store;
-            node.standing = Standing::Full;
+        if !is_format_2 {
+            owner.iter().for_each(|owner| node.write_state(STATE_OWNER, owner));
+            node.write_reign();
+            node.write_base();
             node.write_standing();
-            node.reign(Epoch { number: 1, store: node.store }, Some(node.config.node));
-            node.lead();
-        } else if node.has_led && node.standing == Standing::Full {
-            // Only what was durable here has ever been sent, so the log goes on where it ends.
-            node.role = Role::Leader;
-        } else if !node.is_led() {
-            node.offer_after(node.turn_to_offer());
+        }
+        node.write_group();
+        if is_backup {
+            node.stage.write(restored::handled());
+        }
+        if is_backup && !is_new {
+            node.restored(Restore::Backup);
+        }
+        node.migrate();
+        if is_new && node.config.start == (Start::Found { leader: node.config.node }) {
+            node.bootstrap();
         }
         Ok(node)
     }
 
-    fn message(&mut self, from: NodeId, message: Message) {
-        let Message { history, store, boot, epoch, body } = message;
-        if from == self.config.node || !self.config.members.contains(&from) {
-            return self.refuse(from, "the sender is not a peer in `Config::members`");
-        }
-        if self.history != history && self.history.get() != 0 && history.get() != 0 {
-            // A founder that has lost its storage founds another log.
-            if self.role == Role::Leader && self.history == self.store && self.peers.is_empty() {
-                self.reign(self.epoch, None);
-                self.offer_at = None;
-                self.event(Event::Unfollowed { by: from });
-            }
-            return self.refuse(from, "the sender has a different log: the group was bootstrapped twice");
-        }
-        self.recognise(from, store);
-        if history.get() != 0 && self.history.get() == 0 {
-            self.history = history;
-            self.write_reign();
-        }
-        if epoch < self.epoch {
-            let answer = match (self.leader, &body) {
-                (Some(by), _) => Body::Claim { by },
-                // Nobody may know any more whose epoch it is, and who would lead has to hear of it.
-                (None, Body::Canvass { call }) => self.standpoint(*call),
-                _ => return,
-            };
-            if self.speaks {
-                self.send(from, answer, Urgency::Normal);
-            }
-            return;
-        }
-        let owner = if let Body::Claim { by } = body { Some(by) } else { None };
-        if epoch > self.epoch {
-            self.reign(epoch, owner);
-            owner.into_iter().for_each(|leader| self.event(Event::Epoch { epoch, leader }));
-        } else if let (Some(leader), None) = (owner, self.leader) {
-            self.leader = owner;
-            self.write_reign();
-            self.event(Event::Epoch { epoch, leader });
-        }
-        match body {
-            Body::Claim { by } => {
-                // It is about to lead.
-                let later = self.now + self.silence();
-                self.offer_at = self.offer_at.map(|at| if by == from { at.max(later) } else { at });
-            }
-            Body::Canvass { call } if self.speaks => {
-                let body = self.standpoint(call);
-                self.send(from, body, Urgency::Normal);
-            }
-            Body::Canvass { .. } => {}
-            Body::Canvassed { call, last, witness, is_led } => {
-                self.canvassed(from, call, (last, witness), is_led);
-            }
-            Body::Pull { call, after, durable, is_full, witness, hold, heard } => {
-                self.pulled(from, boot, (call, heard), (after, durable), (is_full, witness), hold);
-            }
-            Body::Entries { call, after, entries, last, offset, age } => {
-                self.entries(from, call, after, entries, (last, offset, age));
-            }
-            Body::Off { call, first, base } => self.off(from, call, first, base),
-            Body::Fetch { call, wanted } => self.fetch_requested(from, call, wanted),
-            Body::Fetched { call, through, records, next } => {
-                self.fetched(from, call, through, records, next)
-            }
-        }
-    }
-
-    /// A node that comes back with another store has forgotten everything.
-    ///
-    /// A late message of the lost one counts as it would have before: whatever it vouches for, the new store has by the
-    /// time it [counts](Self::confirmed_for) itself. To tell which of two is the later one isn't needed.
-    fn recognise(&mut self, node: NodeId, store: StoreId) {
-        if self.stores.insert(node, store).is_some_and(|before| before != store) {
-            self.peers.remove(&node);
-            self.event(Event::Replaced { node, store });
+    /// Starts a request.
+    pub(crate) fn execute(&mut self, id: RequestId, request: Request, deadline: Time) {
+        match request {
+            Request::Write { changes, acknowledge } => self.write(id, &changes, acknowledge, deadline),
+            Request::Read { keys, freshness } => self.query(id, keys, freshness, deadline),
+            Request::Promote(_) if self.history.get() == 0 => self.reply(id, Err(Error::Unfounded)),
+            Request::Promote(Promotion::Lossless) if self.role == Role::Leader => self.affirm(id, deadline),
+            Request::Promote(promotion) => self.promote(id, promotion, deadline),
         }
     }
 
     fn finished(&mut self, finished: Finished) {
-        let (id, records, scanned) = match finished {
+        let id = match finished {
             Finished::Persisted(id) => return self.stage.persisted(id),
-            Finished::Read { id, records } => (id, records, None),
-            Finished::Scanned { id, scanned } => (id, Vec::new(), Some(scanned)),
+            Finished::Read { id, .. } | Finished::Scanned { id, .. } => id,
         };
         let Some(purpose) = self.reading.remove(&id) else { return };
-        match (purpose, scanned) {
-            (Purpose::Entries { to, after }, Some(scanned)) => self.entries_read(to, after, id, &scanned),
-            (Purpose::Fetch { to, call, through, .. }, Some(scanned)) => {
-                self.records_scanned(to, call, through, scanned);
-            }
-            (Purpose::Fetch { to, call, through, keys }, None) => {
-                self.records_read(to, call, through, keys, records);
-            }
-            (Purpose::Query(query), None) => self.query_read(query, id, records),
-            (Purpose::Clear(keyspace), Some(scanned)) => self.clear_read(id, keyspace, &scanned),
-            (Purpose::Rewind, Some(scanned)) => self.rewind_read(id, &scanned),
+        match (purpose, finished) {
+            (Purpose::Checksums, checksums) => self.checksums_read(id, checksums),
+            (Purpose::Fetch(fetch), records) => self.records_read(*fetch, records),
+            (Purpose::Query(query), Finished::Read { records, .. }) => self.query_read(query, id, records),
+            (purpose, Finished::Scanned { scanned, .. }) => match purpose {
+                Purpose::Entries { to, after } => self.entries_read(to, after, id, &scanned),
+                Purpose::Clear(keyspace) => self.clear_read(id, keyspace, &scanned),
+                Purpose::Rewind => self.rewind_read(id, &scanned),
+                Purpose::Migrate => self.migrate_page(scanned),
+                _ => {}
+            },
             _ => {}
         }
     }
@@ -345,14 +273,22 @@ impl Node {
             while let Some(promise) = self.stage.kept() {
                 self.keep(promise);
             }
+            if self.migration.is_some() {
+                self.release();
+                break;
+            }
             self.expire();
             self.settle();
+            self.resume();
+            self.adopt_settings();
             self.canvass();
             self.campaign();
+            self.release();
             self.claim();
             self.acknowledge();
             self.answer_queries();
             self.follow();
+            self.repair();
             self.serve();
             if !self.stage.has_kept() {
                 break;
@@ -363,8 +299,9 @@ impl Node {
 
     /// Hands out what was written, with the promise that the log is durable then.
     fn seal(&mut self) {
-        self.trim();
         let last = self.log.last().index;
+        self.stage.extend(self.segments.close(last));
+        self.trim();
         if last > self.promised {
             self.promised = last;
             self.stage.promise(Promise::Durable { generation: self.generation, index: last });
@@ -383,13 +320,13 @@ impl Node {
 
     /// Drops the oldest entries. Who lacks them has to fetch all records.
     pub(crate) fn trim_while(&mut self, goes_on: impl Fn(&Log) -> bool) {
-        if self.pulling.rewind.is_some() {
+        if self.pulling.rewind.is_some() || self.migration.is_some() {
             return;
         }
         while goes_on(&self.log) && self.log.base().index < self.durable {
-            let Some(index) = self.log.trim() else { break };
-            self.stage.write(Write::Record { key: Key::new(LOG, log_key(index)), record: None });
+            self.log.trim();
         }
+        self.stage.extend(self.segments.trim(self.log.base().index));
         self.write_base();
     }
 
@@ -440,18 +377,10 @@ impl Core for Node {
         self.now = self.now.max(now);
         self.dirty = true;
         match input {
-            Input::Message { from, message } => self.message(from, message),
-            Input::Deadline => {}
+            Input::Message { from, message } if self.migration.is_none() => self.message(from, message),
+            Input::Message { .. } | Input::Deadline => {}
             Input::Finished(finished) => self.finished(finished),
-            Input::Request { id, request, deadline } => match request {
-                Request::Write { changes, acknowledge } => self.write(id, &changes, acknowledge, deadline),
-                Request::Read { keys, freshness } => self.query(id, keys, freshness, deadline),
-                Request::Promote(_) if self.history.get() == 0 => self.reply(id, Err(Error::Unfounded)),
-                Request::Promote(Promotion::Lossless) if self.role == Role::Leader => {
-                    self.affirm(id, deadline)
-                }
-                Request::Promote(promotion) => self.promote(id, promotion, deadline),
-            },
+            Input::Request { id, request, deadline } => self.submit(id, request, deadline),
         }
     }
 
@@ -463,8 +392,11 @@ impl Core for Node {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let requests = [self.requests_deadline(), self.promotion_deadline()];
-        let times = [self.claims_deadline(), self.pull_deadline()];
+        if self.migration.is_some() {
+            return self.restart_deadline();
+        }
+        let requests = [self.requests_deadline(), self.promotion_deadline(), self.restart_deadline()];
+        let times = [self.claims_deadline(), self.pull_deadline(), self.repairs.deadline()];
         requests.into_iter().chain(times).flatten().chain(self.holds()).min()
     }
 

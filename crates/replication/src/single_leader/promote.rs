@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::entry::{Epoch, Mark, NUMBER_MAX};
+use super::entry::{Mark, NUMBER_MAX};
 use super::error::Error;
 use super::io::{Promotion, Reply, RequestId};
 use super::message::Body;
 use super::node::{Node, Promise, Role};
+use super::standing::Standing;
 use crate::io::Urgency;
 
 /// A promotion that has changed nothing yet.
@@ -25,7 +26,6 @@ pub(crate) struct Canvass {
     until: Time,
     call: u64,
     ask_at: Time,
-    needed: usize,
     heard: BTreeMap<NodeId, Standpoint>,
 }
 
@@ -53,16 +53,17 @@ impl Node {
         if self.role == Role::Leader {
             return self.reply(id, Ok(Reply::Leads(self.epoch)));
         }
-        if !self.is_full() {
+        if !self.can_lead() {
             return self.reply(id, Err(Error::Filling));
         }
         if self.epoch.number >= NUMBER_MAX {
             return self
                 .reply(id, Err(Error::Invalid { field: "epoch", reason: "the counter is exhausted" }));
         }
-        let needed = match promotion {
-            Promotion::Lossless => self.config.acknowledge.fenced(self.config.others()),
-            Promotion::Forced => 0,
+        let needed = match (promotion, self.group.settings.mismatch(&self.config)) {
+            (Promotion::Lossless, Some(field)) => return self.reply(id, Err(Error::Mismatch { field })),
+            (Promotion::Lossless, None) => self.fence_size(),
+            (Promotion::Forced, _) => 0,
         };
         self.outbid();
         if let Role::Candidate(candidacy) = &mut self.role {
@@ -71,8 +72,20 @@ impl Node {
         } else if needed == 0 {
             self.begin_epoch(Some(id), deadline, needed);
         } else {
-            self.begin_canvass(Some(id), deadline, needed);
+            self.begin_canvass(Some(id), deadline);
         }
+    }
+
+    /// Whether the records match the log. A restored node may lack entries, which a lossless promotion fetches.
+    fn can_lead(&self) -> bool {
+        let is_exact = matches!(self.standing, Standing::New { .. }) && self.pulling.rewind.is_none();
+        self.is_full() || is_exact && self.group.restore.is_some() && self.last() != Mark::ZERO
+    }
+
+    /// How many peers a lossless promotion must fence: one more if this node cannot vouch for its own log.
+    fn fence_size(&self) -> usize {
+        let others = self.config.others();
+        others.min(self.config.acknowledge.fenced(others) + usize::from(self.witness().is_none()))
     }
 
     /// Another promotion has taken the place of the one that was asked for.
@@ -85,7 +98,7 @@ impl Node {
         canvass.into_iter().chain(candidacy).for_each(|id| self.reply(id, Err(Error::Outbid)));
     }
 
-    fn begin_canvass(&mut self, request: Option<RequestId>, deadline: Time, needed: usize) {
+    fn begin_canvass(&mut self, request: Option<RequestId>, deadline: Time) {
         self.canvasses += 1;
         self.canvass = Some(Canvass {
             request,
@@ -93,7 +106,6 @@ impl Node {
             until: self.now + (deadline - self.now) / 2,
             call: self.canvasses,
             ask_at: self.now,
-            needed,
             heard: BTreeMap::new(),
         });
     }
@@ -105,8 +117,10 @@ impl Node {
         // Who was there a while ago may be gone.
         let patience = self.config.idle + self.config.resend_after;
         canvass.heard.retain(|_, standpoint| self.now <= standpoint.at + patience);
-        let Canvass { request, deadline, until, call, ask_at, needed, .. } = *canvass;
-        let outlook = self.outlook();
+        let Canvass { request, deadline, until, call, ask_at, .. } = *canvass;
+        // Alone, a node that offers itself can't know that there is no leader.
+        let needed = self.fence_size().max(usize::from(request.is_none())).min(self.config.others());
+        let outlook = self.outlook(needed);
         if outlook.is_ok() {
             self.canvass = None;
             return self.begin_epoch(request, deadline, needed);
@@ -127,23 +141,18 @@ impl Node {
     }
 
     /// Whether a promotion would succeed with those that have answered.
-    fn outlook(&self) -> Result<(), Error> {
-        let Some(Canvass { heard, needed, .. }) = &self.canvass else { return Ok(()) };
-        if !self.is_full() {
+    fn outlook(&self, needed: usize) -> Result<(), Error> {
+        let Some(Canvass { heard, .. }) = &self.canvass else { return Ok(()) };
+        if !self.can_lead() {
             return Err(Error::Filling);
         }
-        let (fenced, needed) = (heard.values().filter(|other| other.witness.is_some()).count(), *needed);
+        let fenced = heard.values().filter(|other| other.witness.is_some()).count();
         if fenced < needed {
             return Err(Error::Unfenced { fenced, needed });
         }
         let newest = heard.values().map(|other| other.last).fold(self.last(), Ord::max);
         let is_missing = heard.values().any(|other| other.witness > Some(newest));
         if is_missing { Err(Error::Missing) } else { Ok(()) }
-    }
-
-    /// What this node says to one that would lead.
-    pub(crate) fn standpoint(&self, call: u64) -> Body {
-        Body::Canvassed { call, last: self.last(), witness: self.witness(), is_led: self.is_led() }
     }
 
     /// Whether it is known here that somebody has led in this epoch: the first thing that a leader does is to add an entry.
@@ -158,6 +167,7 @@ impl Node {
         (last, witness): (Mark, Option<Mark>),
         is_led: bool,
     ) {
+        let is_led = is_led && !self.is_restored_leader();
         let Some(canvass) = self.canvass.as_mut().filter(|canvass| canvass.call == call) else { return };
         if is_led && canvass.request.is_none() {
             // The group has found its leader.
@@ -169,7 +179,7 @@ impl Node {
 
     /// Begins an epoch of this node: whoever hears of it follows nobody else any more.
     fn begin_epoch(&mut self, request: Option<RequestId>, deadline: Time, needed: usize) {
-        let epoch = Epoch { number: self.epoch.number + 1, store: self.store };
+        let epoch = self.next_epoch(needed);
         self.reign(epoch, Some(self.config.node));
         (self.claim_at, self.offer_at) = (self.now, None);
         self.role = Role::Candidate(Candidacy { request, deadline, needed, donor: None });
@@ -198,7 +208,7 @@ impl Node {
         let donor = donor.flatten();
         // What it has got from others is durable first: whatever it says to be the end of the log includes all that was
         // acknowledged.
-        if has_all && donor.is_none() && self.is_full() && self.durable == last.index {
+        if has_all && donor.is_none() && self.can_lead() && self.durable == last.index {
             self.lead();
             let epoch = self.epoch;
             request.into_iter().for_each(|id| self.stage.promise(Promise::Leads { id, epoch }));
@@ -243,13 +253,10 @@ impl Node {
         let pause = self.silence();
         self.offer_at = Some(self.now + pause);
         let is_free = self.role == Role::Replica && self.canvass.is_none();
-        if !is_free || !self.is_full() || self.epoch.number >= NUMBER_MAX {
-            return;
+        let agrees = self.group.settings.mismatch(&self.config).is_none();
+        if is_free && agrees && self.can_lead() && self.epoch.number < NUMBER_MAX {
+            self.begin_canvass(None, self.now + 2 * pause);
         }
-        // Alone, a node can't know that there is no leader.
-        let others = self.config.others();
-        let needed = self.config.acknowledge.fenced(others).max(1).min(others);
-        self.begin_canvass(None, self.now + 2 * pause, needed);
     }
 
     /// Tells everybody whose epoch it is who hasn't been heard in it for a while. Who doesn't lead yet tells all, so that
@@ -269,7 +276,7 @@ impl Node {
         }
     }
 
-    fn others(&self) -> Vec<NodeId> {
+    pub(crate) fn others(&self) -> Vec<NodeId> {
         self.config.members.iter().copied().filter(|node| *node != self.config.node).collect()
     }
 

@@ -8,7 +8,8 @@ use quorate_core::Time;
 
 use super::entry::{Epoch, Mark};
 use super::error::Error;
-use super::io::{Freshness, RECORDS, Reply, RequestId};
+use super::format::is_intact;
+use super::io::{CHECKSUMS, Freshness, RECORDS, Reply, RequestId};
 use super::node::{Node, Purpose, Role};
 use super::serve::Peer;
 use super::standing::Standing;
@@ -215,19 +216,30 @@ impl Node {
 
     fn begin(&mut self, id: RequestId) {
         let Some(query) = self.queries.queries.get(&id) else { return };
-        let keys = query.keys.iter().map(|key| Key::new(RECORDS, key.clone())).collect();
+        let both = |key: &Bytes| [RECORDS, CHECKSUMS].map(|keyspace| Key::new(keyspace, key.clone()));
+        let keys = query.keys.iter().flat_map(both).collect();
         let sight = self.sight(&query.keys, query.after, query.is_strict);
         let read = self.read(Purpose::Query(id), |id| Work::Read { id, keys, bytes_max: usize::MAX });
         self.queries.queries.entry(id).and_modify(|query| query.stage = Stage::Reading(read, sight));
     }
 
-    pub(crate) fn query_read(&mut self, id: RequestId, read: ReadId, values: Vec<Option<Bytes>>) {
+    pub(crate) fn query_read(&mut self, id: RequestId, read: ReadId, mut values: Vec<Option<Bytes>>) {
         let sequence = self.stage.newest();
         let Some(query) = self.queries.queries.get_mut(&id) else { return };
         let Stage::Reading(expected, sight) = query.stage else { return };
         if expected != read {
             return;
         }
+        // Records and checksums alternate.
+        let pairs = query.keys.iter().zip(values.chunks_exact(2));
+        let corrupt = pairs.filter(|(key, pair)| !is_intact(key, pair[0].as_ref(), pair[1].as_ref()));
+        let corrupt: Vec<Bytes> = corrupt.map(|(key, _)| key.clone()).collect();
+        if !corrupt.is_empty() {
+            corrupt.into_iter().for_each(|key| self.corrupt(key));
+            return self.answer_query(id, Err(Error::Corrupt));
+        }
+        let mut is_record = [true, false].into_iter().cycle();
+        values.retain(|_| is_record.next() == Some(true));
         query.stage = Stage::Read { values, sight, sequence };
         match sight.need {
             Some(Need { replicas, index }) => {

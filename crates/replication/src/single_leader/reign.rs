@@ -4,12 +4,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
 
 use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark};
+use super::handshake::Contact;
 use super::io::{Event, STATE_BASE, STATE_REIGN, STATE_STANDING};
 use super::log::put_base;
 use super::node::{Node, Promise, Role};
+use super::repair::Repairs;
 use super::standing::Standing;
 use super::tentative::Tentative;
-use crate::storage::{StateName, Write};
 use crate::wire::{Reader, WireError};
 
 /// What a node remembers of its epoch.
@@ -35,6 +36,14 @@ pub(crate) fn read_reign(bytes: &Bytes) -> Result<Reign, WireError> {
 }
 
 impl Node {
+    /// Starts a new log, with this node as its leader.
+    pub(crate) fn bootstrap(&mut self) {
+        (self.history, self.group.is_unfollowed) = (self.store, true);
+        self.reign(Epoch { number: 1, store: self.store }, Some(self.config.node));
+        self.offer_at = None;
+        self.lead();
+    }
+
     /// Takes an epoch over, without a word in it before it is durable.
     pub(crate) fn reign(&mut self, epoch: Epoch, leader: Option<NodeId>) {
         self.give_up_requests();
@@ -42,6 +51,9 @@ impl Node {
         (self.epoch, self.leader, self.has_led) = (epoch, leader, false);
         self.role = Role::Replica;
         self.peers.clear();
+        self.contacts.values_mut().for_each(Contact::new_epoch);
+        self.restart.new_epoch();
+        self.repairs = Repairs::default();
         self.pulling.reset();
         self.standing = match std::mem::replace(&mut self.standing, Standing::Full) {
             // What was fetched may be of entries that the new leader hasn't got.
@@ -59,8 +71,12 @@ impl Node {
     /// Leads from here on.
     pub(crate) fn lead(&mut self) {
         self.role = Role::Leader;
-        self.has_led = true;
+        (self.has_led, self.is_trusted, self.standing, self.group.restore) =
+            (true, true, Standing::Full, None);
+        self.end_probation();
         self.write_reign();
+        self.write_standing();
+        self.write_group();
         self.pulling.reset();
         self.queries.begin_again();
         // An entry of its own marks the beginning of the epoch in the log. Nobody is told to take anything back before
@@ -75,12 +91,12 @@ impl Node {
     pub(crate) fn write_base(&mut self) {
         let mut value = BytesMut::new();
         put_base(&mut value, &self.log.base_at(self.log.base().index));
-        self.write_state(STATE_BASE, value.freeze());
+        self.write_state(STATE_BASE, &value);
     }
 
     pub(crate) fn write_standing(&mut self) {
         let value = self.standing.to_bytes();
-        self.write_state(STATE_STANDING, value);
+        self.write_state(STATE_STANDING, &value);
     }
 
     pub(crate) fn write_reign(&mut self) {
@@ -92,10 +108,6 @@ impl Node {
         value.put_u8(u8::from(self.leader.is_some()));
         value.put_u64_le(self.leader.map_or(0, NodeId::get));
         put_mark(&mut value, self.floor);
-        self.write_state(STATE_REIGN, value.freeze());
-    }
-
-    fn write_state(&mut self, name: StateName, value: Bytes) {
-        self.stage.write(Write::State { name, value });
+        self.write_state(STATE_REIGN, &value);
     }
 }

@@ -1,4 +1,5 @@
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,9 @@ use quorate_transport::{ProtocolId, Transport};
 use super::config::{Acknowledge, Config};
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
-use super::io::{Event, Freshness, Input, Output, Promotion, Recovered, Reply, Request, RequestId};
+use super::io::{
+    CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request, RequestId,
+};
 use super::message::Message;
 use super::node::Node;
 use super::status::Status;
@@ -21,7 +24,7 @@ use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover
 use crate::store::StartError;
 use crate::wire::WireError;
 use crate::work::Finished;
-use crate::{ConfigError, Storage};
+use crate::{BackupError, ConfigError, Storage};
 
 /// The default transport protocol ID of a [`Replica`].
 pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
@@ -65,8 +68,9 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, or the system's random number generator fails. Nothing is left running.
+    /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the
+    /// system's random number generator fails. Also fails if the storage cannot be read, has a corrupt log or metadata,
+    /// is another node's or is an unfinished restore. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -92,10 +96,14 @@ impl Replica {
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         fit(transport.as_ref(), &limits)?;
-        let (storage, recovered) = recover(Box::new(storage), Recovered::read).await?;
+        let node = config.node;
+        let log = |error: &dyn fmt::Display| tracing::error!(%node, "node cannot start: {error}");
+        let (storage, recovered) =
+            recover(Box::new(storage), Recovered::read).await.inspect_err(|error| log(error))?;
         let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
         let requests_max = config.writes_max.saturating_add(config.reads_max);
-        let core = Node::new(config, &recovered, BootId::new(boot), Time::ZERO)?;
+        let core =
+            Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| log(error))?;
         let (wall, observer) = (Box::new(WallSource::new()), Box::new(observer));
         let around = Around { transport, protocol, wall, observer, requests_max };
         let host = Arc::new(Host::start(core, storage, around).map_err(StartError::Transport)?);
@@ -159,7 +167,7 @@ impl Replica {
     /// # Errors
     ///
     /// [`Error::Stale`] if the required [freshness](Self::fresh) is not reached in time. See also
-    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`] and [`Error::Lost`].
+    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`], [`Error::Lost`] and [`Error::Corrupt`].
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let (mut values, _) = self.read([key]).await?;
         Ok(values.pop().flatten())
@@ -188,8 +196,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// After [`Error::Unfenced`], [`Error::Missing`] or [`Error::Filling`], the leader is unchanged. After
-    /// [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
+    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`] or [`Error::Filling`], the leader is
+    /// unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
     /// leader.
     #[doc(alias = "failover")]
     pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
@@ -197,6 +205,27 @@ impl Replica {
             Reply::Leads(epoch) => Ok(epoch),
             Reply::Written(_) | Reply::Read { .. } => Err(Error::Stopped),
         }
+    }
+
+    /// Writes a consistent backup of this node to a new file, while the node keeps running. Back up a node that has
+    /// [caught up](Status::is_full).
+    ///
+    /// To use it, [`restore`](crate::restore) it into empty storage and start the same node ID on that:
+    ///
+    /// - In a live group, the node catches up before it serves reads or counts. If it was the leader, it fetches the
+    ///   later writes from its followers and leads again.
+    /// - If the whole group is lost, call [`promote`](Self::promote) with [`Promotion::Forced`]. Start the other nodes
+    ///   with empty storage or their own backups.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is in progress, or the node stops.
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        crate::backup::backup(&self.host.storage, vec![RECORDS, CHECKSUMS, LOG], path.as_ref()).await
     }
 
     /// Returns the node's status, which can be 100 ms old. Takes a lock.
@@ -299,17 +328,34 @@ impl Hosted for Node {
     }
 
     fn alarm(event: &Event) -> Option<Alarm> {
-        let text = match event {
-            Event::Lost { mark, .. } => {
-                format!("rolled back the write at log index {}, which was lost in a failover", mark.index)
+        Some(match event {
+            Event::Lost { mark, .. } => Alarm::Warning(format!(
+                "rolled back the write at log index {}, which was lost in a failover",
+                mark.index
+            )),
+            Event::Refused { from, reason } => {
+                Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
             }
-            Event::Damaged { index } => format!(
-                "dropped the log up to corrupt entry {index}; followers that need it get a full state transfer"
+            Event::Restored => Alarm::Warning(
+                "the storage is a backup or an older copy; this node counts again once it has caught up"
+                    .to_owned(),
             ),
-            Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
+            Event::Damaged { index } => Alarm::Error(format!(
+                "dropped the log up to corrupt entry {index}; nodes that need it get a full state transfer"
+            )),
+            Event::Corrupt { .. } => Alarm::Error(
+                "a stored record is corrupt; requesting a peer's copy, check the disk".to_owned(),
+            ),
+            Event::Diverged { from, after } => Alarm::Error(format!(
+                "not following node {from}: the logs diverge after index {} because a leader was restored from an \
+                 older copy; restart the nodes of one branch with empty storage",
+                after.index
+            )),
+            Event::Mismatch { node, field } => Alarm::Error(format!(
+                "`Config::{field}` differs on node {node}; give all nodes the same value"
+            )),
             _ => return None,
-        };
-        Some(if matches!(event, Event::Damaged { .. }) { Alarm::Error(text) } else { Alarm::Warning(text) })
+        })
     }
 
     fn status(&self) -> Status {

@@ -1,15 +1,17 @@
-//! Serves entries and records, on the leader or on the follower from which a candidate catches up.
+//! Serves log entries, on the leader or on the follower from which a candidate catches up.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
-use super::entry::{Mark, decode};
-use super::io::{Event, LOG, RECORDS, after, index_of, log_key};
-use super::message::{Body, Wanted};
-use super::node::{Node, Promise, Purpose, Role};
+use super::entry::Mark;
+use super::format::read_segment;
+use super::io::{Event, LOG, index_of, log_key};
+use super::log::batch;
+use super::message::Body;
+use super::node::{Node, Purpose, Role};
 use crate::io::Urgency;
 use crate::key::Key;
-use crate::storage::Scanned;
+use crate::storage::{Scanned, Write};
 use crate::work::{ReadId, Work};
 
 /// A node that asks for entries.
@@ -35,8 +37,15 @@ pub(crate) struct Peer {
     pub(crate) confirmed: Option<Time>,
     /// Entries are being read for it.
     reading: Option<ReadId>,
-    /// Records are being read for this question of its.
-    fetching: Option<u64>,
+    /// The request that the last batch answered, its position and the time, until the peer has had a reply since.
+    in_flight: Option<(u64, Mark, Time)>,
+}
+
+impl Peer {
+    /// The peer asks again in the new epoch.
+    pub(crate) fn forget_request(&mut self) {
+        (self.waiting, self.in_flight) = (None, None);
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +71,13 @@ impl Node {
         let (now, idle) = (self.now, self.config.idle);
         // What it has of another log is no acknowledgement of this one.
         let matched = if self.log.contains(after) { durable.min(after.index) } else { 0 };
+        if self.role == Role::Leader && matched > self.log.base().index {
+            let contact = self.contacts.entry(from).or_default();
+            contact.acknowledged = contact.acknowledged.max(self.log.mark_at(matched));
+        }
+        if std::mem::take(&mut self.group.is_unfollowed) {
+            self.write_group();
+        }
         let new = || Peer {
             boot,
             call: 0,
@@ -75,7 +91,7 @@ impl Node {
             answered: (0, now),
             confirmed: None,
             reading: None,
-            fetching: None,
+            in_flight: None,
         };
         let peer = self.peers.entry(from).or_insert_with(new);
         if peer.boot != boot {
@@ -87,6 +103,9 @@ impl Node {
         if call > peer.call {
             peer.call = call;
             peer.waiting = Some(Waiting { since: now, until: now + idle, is_urgent: !hold });
+        }
+        if let Some((.., sent)) = peer.in_flight.take_if(|(call, ..)| heard >= *call) {
+            peer.confirmed = peer.confirmed.max(Some(sent));
         }
         if heard == peer.answered.0 && heard > 0 {
             peer.confirmed = Some(peer.answered.1);
@@ -100,15 +119,18 @@ impl Node {
 
     /// Whether this node may tell others what the log of this epoch is: the leader may, and to a node that is about to
     /// lead, any replica.
-    fn may_serve(&self, to: NodeId) -> bool {
+    pub(crate) fn may_serve(&self, to: NodeId) -> bool {
         let to_candidate = self.role == Role::Replica && self.leader == Some(to) && !self.clear_pending();
-        self.speaks && (self.role == Role::Leader || to_candidate)
+        self.speaks && !self.restart.is_unverified && (self.role == Role::Leader || to_candidate)
     }
 
     /// Until when it is certain that there was no later leader whose word counts: it would have had to be known to one
     /// of those that still followed this node then. For asynchronous writes, nothing is ever certain, and so this is
     /// now.
     pub(crate) fn confirmed(&self) -> Option<Time> {
+        if self.restart.is_unverified {
+            return None;
+        }
         let others = self.config.others();
         let replicas = self.config.acknowledge.replicas(others);
         let needed = if replicas == 0 { 0 } else { others - replicas };
@@ -123,7 +145,7 @@ impl Node {
     ///
     /// One with a new storage has to get all that the lost one had acknowledged, also to a later leader, with others that
     /// came to that only afterwards. So none of the others may have been with a later one. Those that are new themselves
-    /// can't tell, and then it must hold since they came: before, they may have been it.
+    /// can't tell about the past, so it must also hold since they came: before, they may have been it.
     pub(crate) fn confirmed_for(&self, node: NodeId) -> Option<Time> {
         let is_new = self.peers.get(&node).is_none_or(|peer| peer.witness.is_none());
         if !is_new || self.config.acknowledge.replicas(self.config.others()) == 0 {
@@ -132,9 +154,9 @@ impl Node {
         let (mut confirmed, mut since) = (self.now, Time::ZERO);
         for other in self.config.members.iter().filter(|other| ![node, self.config.node].contains(other)) {
             let peer = self.peers.get(other)?;
-            match peer.witness {
-                Some(_) => confirmed = confirmed.min(peer.confirmed?),
-                None => since = since.max(peer.since),
+            confirmed = confirmed.min(peer.confirmed?);
+            if peer.witness.is_none() {
+                since = since.max(peer.since);
             }
         }
         (confirmed >= since).then_some(confirmed)
@@ -164,7 +186,8 @@ impl Node {
     }
 
     fn answer(&mut self, to: NodeId) {
-        let Some(Peer { call, after, waiting: Some(waiting), .. }) = self.peers.get(&to).cloned() else {
+        let Some(Peer { call, after, waiting: Some(waiting), in_flight, .. }) = self.peers.get(&to).cloned()
+        else {
             return;
         };
         let first = self.log.base().index;
@@ -184,6 +207,10 @@ impl Node {
             }
             return;
         }
+        if in_flight.is_some_and(|(_, position, _)| position == after) {
+            // This follows the batch on its lane. If the peer gets it and still lacks the batch, that was lost.
+            return self.send_entries(to, Vec::new());
+        }
         let bytes_max = self.config.batch_bytes_max;
         match self.log.recent(after.index + 1, self.durable, bytes_max) {
             Some(entries) => self.send_entries(to, entries),
@@ -200,14 +227,16 @@ impl Node {
         }
     }
 
-    /// Sends entries that are durable here. So a leader that loses what it hadn't synced has told nobody of it, and
-    /// goes on in the same epoch.
+    /// Sends entries that are durable here, so that a leader that crashes lacks nothing that it has sent.
     fn send_entries(&mut self, to: NodeId, entries: Vec<Bytes>) {
         let Some(Peer { call, after, waiting: Some(waiting), .. }) = self.peers.get(&to).cloned() else {
             return;
         };
         let (last, offset) = (self.durable, self.log.offset_at(self.durable));
         let age = self.confirmed_for(to).map_or(u64::MAX, |at| waiting.since.since(at).as_nanos() as u64);
+        if !entries.is_empty() {
+            self.peers.entry(to).and_modify(|peer| peer.in_flight = Some((call, after, self.now)));
+        }
         self.answered(to, Body::Entries { call, after, entries, last, offset, age });
     }
 
@@ -227,74 +256,25 @@ impl Node {
             return;
         }
         let next = after.index + 1;
-        let entries: Vec<Bytes> = (next..=self.durable)
-            .zip(&scanned.records)
-            .take_while(|(index, (key, entry))| index_of(key) == Some(*index) && decode(entry).is_ok())
-            .map(|(_, (_, entry))| entry.clone())
-            .collect();
-        if entries.is_empty() {
-            self.event(Event::Damaged { index: next });
-            return self.trim_while(|log| log.base().index < next);
+        let intact = scanned.records.iter().filter_map(|(key, segment)| read_segment(key, segment));
+        let mut intact = intact.flatten().skip_while(|(index, _)| *index < next).peekable();
+        let first = intact.peek().map(|(index, _)| *index);
+        if first != Some(next) {
+            return self.drop_damaged(next, first, scanned);
         }
-        self.send_entries(to, entries);
+        let entries =
+            (next..=self.durable).zip(intact).take_while(|(expected, (index, _))| expected == index);
+        self.send_entries(to, batch(entries.map(|(_, (_, entry))| entry), self.config.batch_bytes_max));
     }
 
-    pub(crate) fn fetch_requested(&mut self, to: NodeId, call: u64, wanted: Wanted) {
-        if !self.may_serve(to) || !self.is_full() {
-            return;
-        }
-        // It asks again while the answer is on its way.
-        let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.fetching != Some(call)) else { return };
-        peer.fetching = Some(call);
-        let (through, bytes_max) = (self.last().index, self.config.batch_bytes_max);
-        match wanted {
-            Wanted::From(from) => {
-                let purpose = Purpose::Fetch { to, call, through, keys: Vec::new() };
-                self.read(purpose, |id| Work::Scan { id, keyspace: RECORDS, from, bytes_max });
-            }
-            Wanted::Keys(keys) => {
-                let wanted = keys.iter().take(FETCH_KEYS_MAX).map(|key| Key::new(RECORDS, key.clone()));
-                let wanted = wanted.collect();
-                let purpose = Purpose::Fetch { to, call, through, keys };
-                self.read(purpose, |id| Work::Read { id, keys: wanted, bytes_max });
-            }
-        }
-    }
-
-    pub(crate) fn records_scanned(&mut self, to: NodeId, call: u64, through: u64, mut scanned: Scanned) {
-        // Short records take more on the way than in the storage.
-        let (mut bytes, bytes_max) = (0, self.config.batch_bytes_max);
-        let fits = |(key, value): &&(Bytes, Bytes)| {
-            bytes += 8 + key.len() + value.len();
-            bytes <= bytes_max
-        };
-        let count = scanned.records.iter().take_while(fits).count().max(1);
-        scanned.ended &= count >= scanned.records.len();
-        scanned.records.truncate(count);
-        let next = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| after(key));
-        let records = scanned.records.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        self.send_records(to, call, Body::Fetched { call, through, records, next });
-    }
-
-    pub(crate) fn records_read(
-        &mut self,
-        to: NodeId,
-        call: u64,
-        through: u64,
-        keys: Vec<Bytes>,
-        records: Vec<Option<Bytes>>,
-    ) {
-        // As many as fit: what is left out is asked for again.
-        let records = keys.into_iter().zip(records).collect();
-        self.send_records(to, call, Body::Fetched { call, through, records, next: None });
-    }
-
-    /// Records may hold what isn't durable yet. If it were lost here, nobody else may have it.
-    fn send_records(&mut self, to: NodeId, call: u64, body: Body) {
-        if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.fetching == Some(call)) {
-            peer.fetching = None;
-            let (epoch, body) = (self.epoch, Box::new(body));
-            self.stage.promise(Promise::Send { to, epoch, body });
+    /// Compacts the log past the corrupt segment that held `index`. The next intact entry is at `intact`, if known.
+    fn drop_damaged(&mut self, index: u64, intact: Option<u64>, scanned: &Scanned) {
+        self.event(Event::Damaged { index });
+        let corrupt = scanned.records.first().filter(|(key, segment)| read_segment(key, segment).is_none());
+        let end = intact.map(|intact| intact - 1).or_else(|| index_of(&corrupt?.0)).unwrap_or(self.durable);
+        self.trim_while(|log| log.base().index < end.max(index));
+        if let Some((key, _)) = corrupt.filter(|_| self.log.base().index >= end) {
+            self.stage.write(Write::Record { key: Key::new(LOG, key.clone()), record: None });
         }
     }
 
@@ -304,6 +284,3 @@ impl Node {
         waiting.filter(|(node, _)| self.may_serve(**node)).filter_map(|(_, peer)| Some(peer.waiting?.until))
     }
 }
-
-/// How many records one message asks for by their keys.
-pub(crate) const FETCH_KEYS_MAX: usize = 256;

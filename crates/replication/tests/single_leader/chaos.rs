@@ -1,5 +1,8 @@
 //! Writes, reads and failovers under all faults at once.
 
+mod host;
+mod operator;
+
 use std::time::Duration;
 
 use quorate_core::NodeId;

@@ -1,8 +1,23 @@
 //! A leader and its replicas in a simulated world: what failovers lose, and what they don't.
 
 mod chaos;
+#[cfg(feature = "driver")]
+mod corruption;
+mod disks;
 mod failovers;
+#[cfg(feature = "driver")]
+mod group;
+#[cfg(feature = "driver")]
+mod identity;
+#[cfg(feature = "driver")]
+mod links;
+#[cfg(feature = "driver")]
+mod migration;
 mod promotions;
+#[cfg(feature = "redb")]
+mod redb_files;
+#[cfg(feature = "driver")]
+mod restores;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,0 +1,108 @@
+//! Flipped bits in records, log entries and metadata.
+
+use quorate_core::{BootId, Time};
+use quorate_replication::single_leader::{Config, Error, Event, Node, RECORDS, Recovered};
+use quorate_replication::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
+
+use super::disks::{CHECKSUMS, LOG, contents, empty, filled, flipped, scan};
+use super::group::{Group, settle};
+use crate::leaders_driver::Warnings;
+
+/// Flips the last bit of the record of `balance`, or the first bit of its key.
+fn flip(mut disk: SimulatedStorage, keyspace: KeyspaceId, in_key: bool) {
+    let key = Key::new(keyspace, "balance");
+    let value = disk.get(&key).expect("readable").expect("stored");
+    let record = (!in_key).then(|| flipped(&value, value.len() * 8 - 8));
+    let moved = Write::Record { key: Key::new(keyspace, "calance"), record: in_key.then_some(value) };
+    disk.write(&[Write::Record { key, record }, moved]).expect("writable");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_record_is_an_error_and_is_repaired() {
+    let (log, _guard) = Warnings::capture();
+    for (node, keyspace) in [(1, RECORDS), (1, CHECKSUMS), (2, RECORDS), (2, CHECKSUMS)] {
+        for keys in [&["balance"][..], &["balance", "calance"]] {
+            let group = Group::of(2).await;
+            group.node(1).put("balance", "100").await.unwrap();
+            flip(group.disk(node), keyspace, keys.len() == 2);
+            for key in keys {
+                assert_eq!(group.node(node).get(*key).await, Err(Error::Corrupt));
+            }
+            group.assert_all(&[("balance", "100")]).await;
+            assert_eq!(
+                group.node(node).read(["balance", "calance"]).await.unwrap().0,
+                [Some("100".into()), None]
+            );
+        }
+    }
+    assert!(log.contains("a stored record is corrupt"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_transfer_copies_no_corrupt_record() {
+    for (nodes, in_key) in [(2, false), (2, true), (3, false), (3, true)] {
+        let config = move |node| Config { log_bytes_max: 0, ..Config::new(node, 1..=nodes) };
+        let mut group = Group::new(config).bootstrap(100).await;
+        group.node(1).put("balance", "100").await.unwrap();
+        settle().await;
+        flip(group.disk(1), RECORDS, in_key);
+        group.start(2, empty(7)).await;
+        settle().await;
+        if nodes == 2 {
+            // No intact copy is left, so the application has to decide.
+            assert!(group.records(2).is_empty());
+            assert!(group.saw(1, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
+            let _ = tokio::join!(group.node(1).put("balance", "100"), group.node(1).delete("calance"));
+        }
+        group.assert_all(&[("balance", "100")]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_log_entry_is_not_replicated() {
+    let config = |node| Config { tail_bytes_max: 0, ..Config::new(node, 1..=2) };
+    let mut group = Group::new(config).bootstrap(100).await;
+    group.node(1).put("balance", "100").await.unwrap();
+    let (key, segment) = scan(&group.disk(1), LOG).pop_last().unwrap();
+    let at = segment.windows(3).position(|bytes| bytes == b"100").unwrap();
+    let record = Some(flipped(&segment, (at + 2) * 8));
+    group.disk(1).write(&[Write::Record { key: Key::new(LOG, key), record }]).unwrap();
+    group.start(2, empty(7)).await;
+    group.assert_all(&[("balance", "100")]).await;
+    assert!(group.saw(1, |event| matches!(event, Event::Damaged { .. })));
+    group.start(1, group.disk(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_flipped_bit_in_the_log_or_the_metadata_stops_the_start() {
+    let (log, _guard) = Warnings::capture();
+    let mut group = Group::of(2).await;
+    group.node(1).put("balance", "100").await.unwrap();
+    let (intact, config) = (contents(&group.disk(1)), Config::new(1, 1..=2));
+    for (at, item) in intact.iter().enumerate() {
+        let bits = |bytes: &[u8]| (0..bytes.len() * 8).map(|bit| flipped(bytes, bit)).collect::<Vec<_>>();
+        let variants: Vec<Write> = match item.clone() {
+            Write::State { name, value } => {
+                let names = (0..16)
+                    .map(|bit| Write::State { name: StateName(name.0 ^ 1 << bit), value: value.clone() });
+                bits(&value).into_iter().map(|value| Write::State { name, value }).chain(names).collect()
+            }
+            Write::Record { key, record: Some(value) } if key.keyspace == LOG => {
+                let keys = bits(&key.bytes).into_iter().map(|key| (key, value.clone()));
+                let pairs = bits(&value).into_iter().map(|value| (key.bytes.clone(), value)).chain(keys);
+                pairs
+                    .map(|(key, value)| Write::Record { key: Key::new(LOG, key), record: Some(value) })
+                    .collect()
+            }
+            Write::Record { .. } => Vec::new(),
+        };
+        for variant in variants {
+            let disk =
+                filled(101, &[&intact[..at], &intact[at + 1..], std::slice::from_ref(&variant)].concat());
+            let start = |state| Node::new(config.clone(), &state, BootId::new(1), Time::ZERO).is_ok();
+            assert!(!Recovered::read(&disk).is_ok_and(start), "{variant:?}");
+        }
+    }
+    assert!(group.try_start(config, filled(101, &intact[1..])).await.is_err());
+    assert!(log.contains("the metadata is corrupt"));
+}
