@@ -7,7 +7,6 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::io::{CHECKSUMS, LOG, RECORDS, STATE_FORMAT, after, index_of, log_key};
 use super::node::{Node, Purpose};
@@ -25,19 +24,13 @@ pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
 
 /// Whether a record, or its absence, matches the stored checksum.
 pub(crate) fn is_intact(key: &[u8], record: Option<&Bytes>, checksum: Option<&Bytes>) -> bool {
-    match (record, checksum) {
-        (Some(record), Some(checksum)) => verifies(RECORDS, key, record, checksum),
-        (record, checksum) => record.is_none() && checksum.is_none(),
-    }
+    let expected = record.map(|record| Location::record(RECORDS, key).trailer(record));
+    expected.as_ref().map(|trailer| &trailer[..]) == checksum.map(|checksum| &checksum[..])
 }
 
 /// Returns the entries of a segment with their indexes, or `None` if it is corrupt.
 pub(crate) fn read_segment(key: &Bytes, stored: &Bytes) -> Option<Vec<(u64, Bytes)>> {
-    let mut body = stored.clone();
-    let checksum = body.split_off(stored.len().checked_sub(CHECKSUM_BYTES)?);
-    if !verifies(LOG, key, &body, &checksum) {
-        return None;
-    }
+    let body = Location::record(LOG, key).verify(stored)?;
     let (mut reader, mut entries) = (Reader::new(body), Vec::new());
     while !reader.is_empty() {
         entries.push(reader.length().and_then(|length| reader.bytes(length)).ok()?);
@@ -146,29 +139,20 @@ impl Node {
     }
 }
 
-/// A hash of the value, with the trailer that gives the format version and binds it to its key.
-fn checksum(keyspace: KeyspaceId, key: &[u8], value: &[u8]) -> Bytes {
-    Location::record(keyspace, key).protect(&xxh3_64(value).to_le_bytes())
-}
-
-fn verifies(keyspace: KeyspaceId, key: &[u8], value: &[u8], checksum: &Bytes) -> bool {
-    Location::record(keyspace, key).verify(checksum).is_some_and(|hash| *hash == xxh3_64(value).to_le_bytes())
-}
-
 fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
-    let record = value.map(|value| checksum(RECORDS, &key, value));
+    let record = value.map(|value| Bytes::copy_from_slice(&Location::record(RECORDS, &key).trailer(value)));
     Write::Record { key: Key::new(CHECKSUMS, key), record }
 }
 
 /// Each entry follows its length (4 bytes), and the checksum comes last.
 fn segment_write(last: u64, entries: &[Bytes]) -> Write {
     let bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
-    let (key, mut segment) = (log_key(last), BytesMut::with_capacity(bytes + CHECKSUM_BYTES));
+    let (key, mut segment) = (log_key(last), BytesMut::with_capacity(bytes + TRAILER_BYTES));
     for entry in entries {
         segment.put_u32_le(entry.len() as u32);
         segment.put_slice(entry);
     }
-    segment.put(checksum(LOG, &key, &segment));
+    segment.put_slice(&Location::record(LOG, &key).trailer(&segment));
     Write::Record { key: Key::new(LOG, key), record: Some(segment.freeze()) }
 }
 
@@ -176,7 +160,6 @@ fn removal(index: u64) -> Write {
     Write::Record { key: Key::new(LOG, log_key(index)), record: None }
 }
 
-const CHECKSUM_BYTES: usize = 8 + TRAILER_BYTES;
 /// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
 const SEGMENT_BYTES: usize = 14 << 10;
 const PAGE_BYTES: usize = 1 << 20;
