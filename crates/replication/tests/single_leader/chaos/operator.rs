@@ -132,8 +132,31 @@ impl Operator {
         self.mount(node, self.disk(node), false)?;
         self.converge()?;
         let keys = [keys, vec!["key".into()]].concat();
-        self.ask(node, Request::Read { keys, freshness: Freshness::ANY });
-        self.run(1_000)
+        let other = node % self.nodes + 1;
+        for _ in 0..20 {
+            self.ask(node, Request::Read { keys: keys.clone(), freshness: Freshness::ANY });
+            self.run(500)?;
+            if disks::scan(&self.disk(node), RECORDS) == disks::scan(&self.disk(other), RECORDS) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rewrites the corrupt keys of a leader that has the only copy, which a state transfer waits for.
+    fn rewrite_corrupt_keys(&mut self) {
+        let full: Vec<Status> = self.statuses().into_iter().filter(|status| status.is_full).collect();
+        let [Status { node, leads: true, .. }] = full[..] else { return };
+        let corrupt = |(at, event): &(NodeId, Event)| match event {
+            Event::Corrupt { key, .. } if *at == node => Some(key.clone()),
+            _ => None,
+        };
+        let keys: BTreeSet<Bytes> = self.book.borrow().events.iter().filter_map(corrupt).collect();
+        let known = acknowledged(&self.book);
+        for key in keys {
+            let value = known.contains_key(&key).then(|| key.clone());
+            self.ask(node.get(), Request::Write { changes: vec![Change { key, value }], acknowledge: None });
+        }
     }
 
     /// Writes, reads that build on them, and promotions.
@@ -179,6 +202,7 @@ impl Operator {
                     return Ok(());
                 }
             }
+            self.rewrite_corrupt_keys();
             let node = 1 + attempt % self.nodes;
             let diverged =
                 |(at, event): &(NodeId, Event)| at.get() == node && matches!(event, Event::Diverged { .. });
@@ -210,7 +234,7 @@ impl Operator {
         for (node, request, reply, _) in &self.book.borrow().replies {
             let broken = match (request, reply) {
                 (Request::Write { changes, .. }, Ok(Reply::Written(mark))) => {
-                    written.insert(changes[0].key.clone());
+                    written.extend(changes[0].value.clone());
                     marks.insert(*mark, ()).map(|()| "a log position is used once")
                 }
                 (Request::Read { keys, freshness }, Ok(Reply::Read { values, .. })) => {
