@@ -43,7 +43,8 @@ fn scenario(run: &mut Run) -> Outcome {
     let replicas = swarm.pick("replicas", &[1usize, 1, 2]).min(nodes as usize - 1);
     let (log, tail) = (swarm.pick("log", &[64 << 20, 1024]), swarm.pick("tail", &[4 << 20, 0]));
     let (mend, rate) = (swarm.pick("mend", &[16_384, 0]), swarm.pick("bandwidth", &[0, 100_000, 10_000]));
-    let kinds = ["copy", "reckless copy", "backup", "wipe", "founded", "unmounted", "stranger", "flip"];
+    let kinds =
+        ["copy", "reckless copy", "fork", "backup", "wipe", "founded", "unmounted", "stranger", "flip"];
     let mistake = swarm.pick("mistake", &kinds);
     let promise = Promise { down_max: Some(1), disks: Server::disk_faults(), ..Promise::default() };
     let (faults, rng) = (Faults::draw_within(swarm, &promise), swarm.rng().fork());
@@ -83,10 +84,11 @@ impl Operator {
         (0..3).for_each(|_| self.write());
         self.run(20)?;
         let (own, store) = (self.disk(node), self.rng.next_u64().into());
-        self.is_reckless = mistake == "reckless copy";
+        self.is_reckless = ["reckless copy", "fork"].contains(&mistake);
         self.foreign = ["founded", "stranger"].contains(&mistake).then_some(node);
         match mistake {
             "copy" | "reckless copy" => self.mount(node, old, false)?,
+            "fork" => self.fork()?,
             "backup" => self.mount(node, disks::filled(store, &disks::contents(&old)), false)?,
             "wipe" => self.mount(node, disks::empty(store), false)?,
             "founded" | "unmounted" => {
@@ -121,6 +123,20 @@ impl Operator {
             self.ask(node, Request::Promote(Promotion::Lossless));
         }
         self.load(14)
+    }
+
+    /// Puts the leader on an older copy while only a follower that lacks the later writes is up.
+    fn fork(&mut self) -> Outcome {
+        self.converge()?;
+        let leader = self.statuses().iter().find(|status| status.leads).map_or(1, |status| status.node.get());
+        let (old, lagging) = (disks::copy(&self.disk(leader)), NodeId::new(leader % self.nodes + 1));
+        self.world.crash(lagging)?;
+        self.write();
+        self.run(200)?;
+        (1..=self.nodes).try_for_each(|node| self.world.crash(NodeId::new(node)))?;
+        self.world.start(lagging)?;
+        self.mount(leader, old, false)?;
+        self.run(1_600)
     }
 
     /// Flips a bit anywhere on the disk, then reads the affected keys until they are repaired.
