@@ -91,8 +91,15 @@ impl Engine {
         if self.leader.is_some() || current.is_format_1() {
             return;
         }
+        // A new disk may have copied the log from the last leader. Only a newer configuration can have given
+        // it a vote.
+        let is_newer = |hello: &Hello| hello.version > current.version;
+        let is_informed = !current.members.keys().any(|node| self.recent_hello(*node).is_some_and(is_newer));
         let is_wiped = |node: &NodeId| {
-            self.recent_hello(*node).is_some_and(|hello| hello.version == 0)
+            if *node == self.config.node {
+                return is_informed && !current.has_vote(*node, self.store());
+            }
+            self.recent_hello(*node).is_some_and(|hello| is_informed || hello.version == 0)
                 && self.contacts.get(*node).is_some_and(|contact| !current.has_vote(*node, contact.store))
         };
         let wiped: Vec<_> = current.voters.keys().copied().filter(is_wiped).collect();

@@ -42,12 +42,12 @@ pub enum Misconfiguration {
     },
     /// So many voters have lost their storage that no leader can be elected.
     #[error(
-        "no majority is left because these voters have empty storage: {}; mount their volumes, or use forced \
-         recovery", list(.wiped, ", ")
+        "no majority is left because these voters have lost their storage: {}; mount their volumes, or use \
+         forced recovery", list(.wiped, ", ")
     )]
     #[non_exhaustive]
     MajorityLost {
-        /// The voters that run on empty storage.
+        /// The voters that run on an empty or replaced storage, which has no vote.
         wiped: Vec<NodeId>,
     },
     /// A cluster exists and this node was never added, or was removed.

@@ -123,6 +123,24 @@ async fn two_unmounted_volumes_lose_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_majority_is_reported_after_the_new_disks_have_copied_the_log() {
+    let mut fleet = Fleet::formed(0, listed).await;
+    let [leader, a, b] = fleet.roles();
+    let volumes = [a, b].map(|id| (id, fleet.wipe(id)));
+    fleet.start([a, b]).await;
+    pass(3).await;
+    assert!(fleet.has_no_leader() && fleet[a].status().last.index > 0);
+    for id in [leader, a, b] {
+        let Misconfiguration::MajorityLost { wiped, .. } = problem(&fleet, id).await else { panic!("{id}") };
+        assert_eq!(wiped, [a.min(b).into(), a.max(b).into()]);
+    }
+    [a, b].into_iter().for_each(|id| fleet.kill(id));
+    fleet.disks.extend(volumes);
+    fleet.start([a, b]).await;
+    fleet.all_hold(1).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn every_disk_is_replaced_in_turn() {
     let mut fleet = Fleet::formed(0, three).await;
     for id in [1, 2, 3, 1, 2, 3] {
