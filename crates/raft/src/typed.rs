@@ -1,8 +1,11 @@
+mod skipped;
+
 use bytes::Bytes;
 use quorate_transport::{Bincode, Codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::skipped::skipped_field;
 use crate::state_machine::{Command, CommandError};
 
 /// A [`Command`] for a serde type, encoded with bincode.
@@ -11,7 +14,7 @@ use crate::state_machine::{Command, CommandError};
 /// the end of an enum instead, or implement [`Command`] with a version prefix.
 ///
 /// Avoid serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`. `Node::propose` refuses a value that
-/// does not decode from its own encoding.
+/// skips a named field, or that does not decode from its own encoding.
 ///
 /// ```
 /// use quorate_raft::{Command, Typed};
@@ -30,7 +33,13 @@ pub struct Typed<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {
-        Bincode::default().encode(&self.0).map_err(|error| CommandError(error.to_string()))
+        let bytes = Bincode::default().encode(&self.0).map_err(|error| CommandError(error.to_string()))?;
+        match skipped_field(&self.0) {
+            Some(field) => Err(CommandError(format!(
+                "field `{field}` is skipped, which bincode cannot represent; remove its skip_serializing_if"
+            ))),
+            None => Ok(bytes),
+        }
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {

@@ -109,6 +109,12 @@ async fn a_command_that_would_not_decode_is_refused() {
     struct Put {
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<u8>,
+        value: Option<Untagged>,
+    }
+    #[derive(serde::Serialize, serde::Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Number(u8),
     }
     struct Echo;
     impl StateMachine for Echo {
@@ -126,8 +132,52 @@ async fn a_command_that_would_not_decode_is_refused() {
     }
     let transport = std::sync::Arc::new(Fleet::new(0, three).network.join(1.into()));
     let node = Node::start(Config::new(1).bootstrap([1]), Memory::new(1), Echo, transport).await.unwrap();
-    assert!(matches!(node.propose(Put { ttl: None }).await, Err(ProposeError::Encode(_))));
-    assert_eq!(node.propose(Put { ttl: Some(3) }).await, Ok(Some(3)));
+    for put in [Put { ttl: None, value: None }, Put { ttl: Some(3), value: Some(Untagged::Number(1)) }] {
+        assert!(matches!(node.propose(put).await, Err(ProposeError::Encode(_))));
+    }
+    assert_eq!(node.propose(Put { ttl: Some(3), value: None }).await, Ok(Some(3)));
+}
+
+#[cfg(feature = "typed")]
+#[test]
+fn a_skipped_field_is_refused_even_if_the_rest_would_decode() {
+    use quorate_raft::{Command, Typed};
+    use serde::{Deserialize, Serialize};
+
+    #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+    struct Put {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        ttl: Option<u8>,
+        key: u8,
+        value: Vec<u8>,
+    }
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    enum Op {
+        Batch(Vec<(u8, Option<Put>)>),
+        Named(std::collections::BTreeMap<u128, Put>),
+        Inline {
+            #[serde(skip_serializing_if = "Option::is_none")]
+            ttl: Option<u8>,
+            key: u8,
+            value: Vec<u8>,
+        },
+    }
+    // Without `ttl`, these fields decode as key 1 and an empty value.
+    let operations = |ttl| {
+        let put = Put { ttl, key: 0, value: vec![0] };
+        [
+            Op::Batch(vec![(1, Some(put.clone()))]),
+            Op::Named([(1, put.clone())].into()),
+            Op::Inline { ttl, key: put.key, value: put.value },
+        ]
+    };
+    for operation in operations(None) {
+        let decoded = Typed(operation).encode().and_then(Typed::<Op>::decode);
+        assert!(decoded.as_ref().is_err_and(|error| error.0.contains("`ttl`")), "{decoded:?}");
+    }
+    for operation in operations(Some(3)).map(Typed) {
+        assert_eq!(operation.encode().and_then(Typed::decode), Ok(operation));
+    }
 }
 
 #[tokio::test(start_paused = true)]
