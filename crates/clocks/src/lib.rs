@@ -64,12 +64,20 @@ mod tree;
 mod vector;
 mod wire;
 
-pub use bounded::{BoundedClock, BoundedConfig, Interval};
-pub use causal::{CausalBuffer, CausalConfig, CausalMessage, Missing, Received, Refused};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("TrueTime", "clock uncertainty"))]
+pub use bounded::BoundedClock;
+pub use bounded::{BoundedConfig, Interval};
+#[doc(alias("causal broadcast", "causal delivery", "CBCAST"))]
+pub use causal::CausalBuffer;
+pub use causal::{CausalConfig, CausalMessage, Missing, Received, Refused};
 pub use dot::Dot;
+#[doc(alias("DVV", "DVVSet", "dotted version vector", "siblings", "multi-value register"))]
 pub use dotted::DottedSet;
 pub use error::Error;
-pub use hybrid::{BoundProposal, HybridClock, HybridConfig, HybridStamp};
+#[doc(alias("HLC", "hybrid logical clock"))]
+pub use hybrid::HybridClock;
+pub use hybrid::{BoundProposal, HybridConfig, HybridStamp};
 pub use lamport::{LamportClock, LamportStamp, SharedLamportClock};
 pub use quorate_core::{NodeId, Outcome, StoreId, Time};
 pub use source::{CachedSource, ManualSource, TimeSource};

@@ -34,13 +34,15 @@ mod time;
 
 pub use backoff::{Backoff, Jitter};
 pub use fingerprint::Fingerprint;
-pub use identity::{BootId, ClusterId, NodeId, StoreId};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("incarnation"))]
+pub use identity::BootId;
+pub use identity::{ClusterId, NodeId, StoreId};
 pub use liveness::{Liveness, Trusting};
 pub use outcome::Outcome;
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 pub use placement::Placement;
-// Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("sans-IO"))]
 pub use protocol::Core;
 pub use rng::Rng;

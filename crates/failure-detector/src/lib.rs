@@ -67,7 +67,10 @@ pub use event::{Event, Input, Output, Status, Trust};
 pub use heartbeat::{Heartbeat, Place};
 pub use method::{AnyDetector, Method};
 pub use monitor::{Heard, Monitor};
-pub use phi::{Model, Phi, PhiConfig};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("phi accrual", "PhiAccrualFailureDetector"))]
+pub use phi::Phi;
+pub use phi::{Model, PhiConfig};
 pub use quality::{Estimate, Quality};
 pub use quorate_core::{BootId, Core, Fingerprint, Liveness, NodeId, Outcome, Rng, Time};
 pub use watcher::Watcher;

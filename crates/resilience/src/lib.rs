@@ -89,18 +89,21 @@ mod timeout;
 mod tower;
 mod turns;
 
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("limit algorithm"))]
+pub use adaptive::LimitLaw;
 pub use adaptive::{
-    AdaptiveLimiter, AdaptivePermit, Aimd, AimdConfig, Gradient, GradientConfig, LimitLaw, LimitSample,
-    MinRtt, MinRttConfig, Vegas, VegasConfig,
+    AdaptiveLimiter, AdaptivePermit, Aimd, AimdConfig, Gradient, GradientConfig, LimitSample, MinRtt,
+    MinRttConfig, Vegas, VegasConfig,
 };
 pub use admission::{Admission, AdmissionConfig, AdmissionRule};
-// Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("circuit breaker", "CircuitBreaker"))]
 pub use breaker::Breaker;
 pub use breaker::{BreakerConfig, BreakerEvent, BreakerPermit, BreakerState, Counts, Window};
+#[doc(alias("retry budget", "retry storm"))]
+pub use budget::RetryBudget;
 pub use budget::{
-    Budget, BudgetConfig, Charge, CubicLimiter, CubicRate, Paid, RetryBudget, ThrottleBudget, TokenBudget,
-    TokenConfig,
+    Budget, BudgetConfig, Charge, CubicLimiter, CubicRate, Paid, ThrottleBudget, TokenBudget, TokenConfig,
 };
 pub use bulkhead::{Bulkhead, BulkheadConfig, BulkheadLine, BulkheadPermit, Entering};
 pub use caller::Caller;
@@ -118,18 +121,24 @@ pub use health::{
     CheckConfig, EndpointView, Health, HealthConfig, HealthDriver, HealthQuestion, HealthView, OutlierConfig,
     SharedHealth,
 };
-pub use hedge::{HedgeConfig, HedgePolicy};
-#[doc(alias("rate limit"))]
+pub use hedge::HedgeConfig;
+#[doc(alias("hedged request", "hedging", "backup request"))]
+pub use hedge::HedgePolicy;
+#[doc(alias("rate limit", "rate limiter", "rate limiting"))]
+pub use limit::KeyedLimiter;
+#[doc(alias("rate limit", "rate limiter", "rate limiting", "GCRA", "token bucket"))]
 pub use limit::RateLimiter;
-pub use limit::{
-    IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota, Reservation, SlidingCounter, SlidingLog,
-};
+pub use limit::{IpPrefix, KeysFull, LimiterKey, Quota, Reservation, SlidingCounter, SlidingLog};
 #[cfg(feature = "metrics")]
 pub use metrics::MetricsObserver;
+#[doc(alias("admission policy"))]
+pub use pipeline::Gate;
+#[doc(alias("classifier", "retry predicate"))]
+pub use pipeline::Judge;
 pub use pipeline::{
     AtOnce, ByCallError, ByResult, Call, CallContext, CallError, CallErrorKind, Ended, Fallback,
-    FallbackCall, Gate, GateKind, Judge, Operation, PacedLimiter, Pass, Pipeline, Registry, RegistryError,
-    StageError, StageWarning, Stages, Turn, Verdict, WithFallback,
+    FallbackCall, GateKind, Operation, PacedLimiter, Pass, Pipeline, Registry, RegistryError, StageError,
+    StageWarning, Stages, Turn, Verdict, WithFallback,
 };
 pub use priority::{Dagor, DagorConfig, Priority};
 pub use quantile::Quantile;

@@ -70,7 +70,10 @@ pub use quorate_core::Placement;
 pub use quorate_core::{NodeId, Outcome};
 pub use rendezvous::Rendezvous;
 pub use replicas::Replicas;
-pub use ring::{Diff, Moved, ReplicaMove, Ring, RingConfig, Walk, diff, diff_owners};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("consistent hashing", "hash ring", "HashRing"))]
+pub use ring::Ring;
+pub use ring::{Diff, Moved, ReplicaMove, RingConfig, Walk, diff, diff_owners};
 pub use slots::{SlotMove, SlotPlan, Slots};
 pub use topology::Location;
 

@@ -46,14 +46,21 @@ mod world;
 pub use clients::{Answers, Asked, Clients, RequestId};
 pub use clock::WallClock;
 pub use explore::{CounterExample, Explored, Explorer, Level, Scene};
-pub use faults::{Clocks, Coup, Disks, Faults, Rhythm, Victim};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("leader crash"))]
+pub use faults::Coup;
+pub use faults::{Clocks, Disks, Faults, Rhythm, Victim};
 pub use network::{Link, Network};
 pub use node::{Action, Event, NO_FINGERPRINT, Node, Start};
 pub use partition::{Partition, PartitionKind};
-pub use promise::{ClockPromise, DiskPromise, Promise};
+#[doc(alias("fault model", "failure model"))]
+pub use promise::Promise;
+pub use promise::{ClockPromise, DiskPromise};
 pub use quorate_core::{Core, Fingerprint, NodeId, Rng, Time};
 pub use recorder::{Recorder, Ticket};
-pub use reduction::{Reduction, ReductionError, Strike, StrikeKind};
+#[doc(alias("injected fault"))]
+pub use reduction::Strike;
+pub use reduction::{Reduction, ReductionError, StrikeKind};
 pub use seeds::{Failure, Run, Seeds, SeedsError, Shrunk, Summary};
 pub use swarm::{Draw, Swarm};
 pub use trace::{Loss, Record, Trace, What};

@@ -34,7 +34,10 @@ mod registry;
 mod transport;
 
 pub use body::Body;
-pub use error::{CallError, Mistrust, Reason, Refusal, RegisterError, SendError, Status, StatusCode};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("authentication", "certificate error"))]
+pub use error::Mistrust;
+pub use error::{CallError, Reason, Refusal, RegisterError, SendError, Status, StatusCode};
 pub use events::{PeerEvent, PeerEventSender, PeerEvents};
 pub use handler::{Handler, Incoming};
 pub use message::{Lane, Message, NodeIdentity, ProtocolId};
@@ -61,7 +64,11 @@ pub use codec::Postcard;
 mod letter;
 #[cfg(feature = "letter")]
 #[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
-pub use letter::{Answered, Letter, Reply};
+#[doc(alias("envelope"))]
+pub use letter::Letter;
+#[cfg(feature = "letter")]
+#[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
+pub use letter::{Answered, Reply};
 
 #[cfg(feature = "memory")]
 #[cfg_attr(docsrs, doc(cfg(feature = "memory")))]
