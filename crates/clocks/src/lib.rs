@@ -1,5 +1,11 @@
 //! Logical clocks for ordering events and detecting concurrent writes.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-clocks --path "$QUORATE/crates/clocks"
+//! ```
+//!
 //! ```
 //! use quorate_clocks::{Causality, HybridClock, HybridConfig, StoreId, VectorClock, WallSource};
 //!

@@ -1,6 +1,12 @@
 //! Types shared by the quorate crates: node IDs, time, a seeded RNG and the sans-IO [`Core`] trait.
 //! The crate is `no_std`, has no dependencies, and needs no allocator by default.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-core --path "$QUORATE/crates/core"
+//! ```
+//!
 //! | Task | Type |
 //! |---|---|
 //! | Write a protocol as a sans-IO state machine | [`Core`] |

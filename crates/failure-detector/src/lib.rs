@@ -1,5 +1,11 @@
 //! Heartbeat failure detectors: phi accrual, Chen, Bertier, fixed timeouts and a self-tuning default.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-failure-detector --path "$QUORATE/crates/failure-detector"
+//! ```
+//!
 //! ```
 //! use std::time::Duration;
 //! use quorate_failure_detector::{BootId, Config, Monitor, Time};

@@ -1,5 +1,14 @@
 //! Node-to-node messaging and RPC over TCP, mutual TLS, QUIC and Unix sockets.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-net --path "$QUORATE/crates/net"
+//! cargo add quorate-transport --path "$QUORATE/crates/transport"
+//! cargo add async-trait
+//! cargo add tokio --features macros,rt-multi-thread
+//! ```
+//!
 //! [`Endpoint`] implements [`Transport`](quorate_transport::Transport) with multiplexing, priorities, backpressure and
 //! automatic reconnection. [`EndpointConfig`] sets its limits, and [`Endpoint::open_bulk`] sends large transfers.
 //! [`Names`] adds DNS failover. Implement [`Connector`] and [`Acceptor`] for another connection type.
@@ -22,7 +31,7 @@
 //! | `dns` | `DnsResolver`, with SRV records |
 //! | `metrics` | Connection metrics through the `metrics` crate |
 //!
-//! The crate's `README.md` covers installation and limits. `docs/operations.md` covers certificates, troubleshooting
+//! The crate's `README.md` lists the limits. `docs/operations.md` covers certificates, troubleshooting
 //! and metrics, `docs/design.md` the design, and `FORMAT.md` the wire format.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

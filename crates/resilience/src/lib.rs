@@ -1,6 +1,13 @@
 //! Circuit breakers, retries, timeouts, hedged requests, rate limiting, bulkheads, load shedding and health checks.
 //! Use each policy alone, or combine them in a [`Pipeline`] for async code, blocking code or tower services.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-resilience --path "$QUORATE/crates/resilience" --features tokio
+//! cargo add tokio --features macros,rt
+//! ```
+//!
 //! ```
 //! use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
 //!

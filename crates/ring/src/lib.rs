@@ -1,5 +1,11 @@
 //! Consistent hashing for sharding, replica placement and load balancing.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-ring --path "$QUORATE/crates/ring"
+//! ```
+//!
 //! ```
 //! use quorate_ring::{NodeId, Ring, diff};
 //!

@@ -1,6 +1,12 @@
 //! Deterministic simulation testing for distributed systems: run a cluster in one thread with seeded fault injection,
 //! then shrink and replay any failure.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-sim --path "$QUORATE/crates/sim"
+//! ```
+//!
 //! | Task | Use |
 //! |---|---|
 //! | Simulate a sans-IO protocol | [`Node`] and [`World`]; [`Wiring`] adapts a [`Core`] |
@@ -12,7 +18,7 @@
 //! | Model-check a small cluster | [`Explorer`] |
 //! | Check linearizability, weaker models or transaction isolation | [`check`], or the `quorate-check` binary |
 //!
-//! The crate's `README.md` covers installation, limits and guarantees. See also `docs/simulation.md`,
+//! The crate's `README.md` lists limits and guarantees. See also `docs/simulation.md`,
 //! `docs/checker.md` and `docs/design.md`.
 //!
 //! # Example

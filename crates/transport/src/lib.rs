@@ -1,5 +1,13 @@
 //! One-way messages and request/response (RPC) between cluster nodes, with deadlines, priorities and backpressure.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-transport --path "$QUORATE/crates/transport"
+//! cargo add async-trait
+//! cargo add tokio --features macros,rt-multi-thread
+//! ```
+//!
 //! Send a [`Message`] through a [`Transport`] and receive it in a [`Handler`]. Delivery is at most once, and a
 //! [`CallError`] says whether a retry is safe. [`Transport`] documents the full contract. For TCP, TLS and QUIC, use
 //! the `quorate-net` crate.
@@ -20,7 +28,7 @@
 //! | `letter` | `Letter`, the envelope for in-process transports |
 //! | `conformance` | The test kit for transport implementations |
 //!
-//! The crate's `README.md` covers installation and limits, `docs/tutorial.md` shows how to write a transport, and
+//! The crate's `README.md` lists the limits, `docs/tutorial.md` shows how to write a transport, and
 //! `docs/design.md` explains the design.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
