@@ -101,7 +101,11 @@ fn draw(svg: &mut String, left: f64, panel: &Panel) {
     }
     line(
         svg,
-        &format!("<text x=\"{}\" y=\"{}\">detection, ms; mistakes an hour</text>", left, bottom + 30.0),
+        &format!(
+            "<text x=\"{}\" y=\"{}\">x: detection (ms), y: false positives/h</text>",
+            left,
+            bottom + 30.0
+        ),
     );
     for curve in &panel.curves {
         let mut path = String::new();
