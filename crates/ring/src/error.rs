@@ -6,7 +6,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum Error {
     /// A node ID appears twice in the input, or is already a member.
-    #[error("node {0} was given twice")]
+    #[error("duplicate node {0}: nothing changed; list or add each node ID once")]
     DuplicateNode(NodeId),
     /// A node to remove is not a member, or a node to receive a slot is not a member with a positive weight.
     #[error(

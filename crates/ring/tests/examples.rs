@@ -34,7 +34,10 @@ fn the_report_counts_shares_and_moves() {
 #[test]
 fn the_report_names_what_it_can_not_read() {
     assert_eq!(report(&["one"]).unwrap_err(), "one: not a node number, or one with :weight");
-    assert_eq!(report(&["1", "1"]).unwrap_err(), "node 1 was given twice");
+    assert_eq!(
+        report(&["1", "1"]).unwrap_err(),
+        "duplicate node 1: nothing changed; list or add each node ID once"
+    );
     assert_eq!(report(&[]).unwrap_err(), "no nodes");
 }
 
