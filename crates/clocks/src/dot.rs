@@ -55,7 +55,7 @@ impl Dot {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut reader = Reader::new("a dot", bytes);
         let (actor, counter) = (reader.store()?, reader.u64()?);
-        let dot = Self::new(actor, counter).ok_or(reader.malformed("no such counter"))?;
+        let dot = Self::new(actor, counter).ok_or(reader.malformed("counter out of range"))?;
         reader.finish()?;
         Ok(dot)
     }

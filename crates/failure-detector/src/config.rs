@@ -143,12 +143,18 @@ impl Config {
                 check(
                     mistakes > 0.0 && mistakes <= self.beats_per_hour(),
                     "aim",
-                    "must be a number of mistakes above zero, and no more than heartbeats in an hour",
+                    "must be above zero false positives per hour, and at most one per heartbeat",
                 )?;
             }
-            Aim::DetectWithin(time) => check(time > interval, "aim", "must be a time above the interval")?,
+            Aim::DetectWithin(time) => {
+                check(time > interval, "aim", "must be a detection time above the heartbeat interval")?
+            }
             Aim::Level(_, level) | Aim::Phi(_, level) | Aim::Custom(_, level) => {
-                check(level > 0.0 && level.is_finite(), "aim", "must be a level above zero")?;
+                check(
+                    level > 0.0 && level.is_finite(),
+                    "aim",
+                    "must be a finite suspicion threshold above zero",
+                )?;
             }
         }
         check(self.first_wait >= interval, "first_wait", "must be at least the interval")?;

@@ -268,7 +268,7 @@ impl Anchor {
             let bucket = reader.number_u32()?;
             match gone.get_mut(bucket as usize) {
                 Some(gone) if !*gone => *gone = true,
-                _ => return Err(reader.error("a bucket that can't be removed")),
+                _ => return Err(reader.error("a removed bucket is out of range or listed twice")),
             }
             anchor.vacate(bucket, left);
         }

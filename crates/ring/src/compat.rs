@@ -103,7 +103,7 @@ fn servers(servers: impl IntoIterator<Item = Server>) -> Result<Vec<Server>, Err
     if servers.iter().any(|server| server.weight == 0) {
         return Err(Error::Config {
             field: "weight",
-            reason: "must be above 0: the original has no such server",
+            reason: "must be above 0, as in the original implementation",
         });
     }
     Ok(servers)

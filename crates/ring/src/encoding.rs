@@ -73,7 +73,7 @@ impl<'a> Reader<'a> {
             return error(body.len(), "too short");
         };
         if (*magic, *is) != (b'Q', kind as u8) {
-            return error(0, "it holds something else");
+            return error(0, "not an encoding of this type");
         }
         if *version != VERSION {
             return error(2, "a later version of the format");
@@ -117,12 +117,12 @@ impl<'a> Reader<'a> {
         let rest = (self.bytes.len() - self.at) / bytes;
         match usize::try_from(count) {
             Ok(count) if count <= rest && count <= max => Ok(count),
-            _ => Err(self.error("more items than bytes")),
+            _ => Err(self.error("an item count exceeds the limit or the input")),
         }
     }
 
     pub(crate) fn finish(&self) -> Result<(), Error> {
-        if self.at == self.bytes.len() { Ok(()) } else { Err(self.error("bytes behind the end")) }
+        if self.at == self.bytes.len() { Ok(()) } else { Err(self.error("trailing bytes")) }
     }
 }
 

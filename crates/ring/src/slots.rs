@@ -356,7 +356,7 @@ impl Slots {
     fn hand_over(&mut self, step: &SlotMove) -> Result<(), Error> {
         let slot = step.slot as usize;
         if slot >= self.owners.len() {
-            return Err(Error::Config { field: "slot", reason: "must be one of the table's" });
+            return Err(Error::Config { field: "slot", reason: "must be below the table's slot count" });
         }
         if !self.holders(step.slot).eq(step.before.iter().copied()) {
             return Err(Error::SlotElsewhere { slot: step.slot, holders: self.holders(step.slot).collect() });
@@ -366,7 +366,7 @@ impl Slots {
         if step.after.len() != live.count() || (1..step.after.len()).any(twice) {
             return Err(Error::Config {
                 field: "after",
-                reason: "must be distinct nodes, as many as copies or as have a weight",
+                reason: "must list one distinct node per copy, or all nodes with a positive weight if fewer",
             });
         }
         let number = |id: &NodeId| match self.nodes.binary_search_by_key(id, |node| node.id) {

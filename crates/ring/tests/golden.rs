@@ -193,5 +193,8 @@ fn damage_and_later_versions_are_told_apart() {
         reseal(3, 9).unwrap_err(),
         "cannot read the encoding at byte 3: a placement that this version does not know"
     );
-    assert_eq!(reseal(1, b'S').unwrap_err(), "cannot read the encoding at byte 0: it holds something else");
+    assert_eq!(
+        reseal(1, b'S').unwrap_err(),
+        "cannot read the encoding at byte 0: not an encoding of this type"
+    );
 }

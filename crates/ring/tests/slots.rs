@@ -281,12 +281,12 @@ fn tables_have_one_encoding() {
     };
     // Epoch 0, nodes 1 and 2 of weights 1 and 0, nobody who leaves, four slots of one copy: one run of node 1.
     assert!(reseal(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1]).is_ok());
-    refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 2, 1, 2, 1], "a run of slots that is cut in two");
-    refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 3], "a slot of a node that there isn't");
+    refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 2, 1, 2, 1], "adjacent runs of slots have the same node");
+    refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 3], "a slot's node index is out of range");
     // Node 3 leaves, and holds two slots; or none; or is a member.
     let leaving = reseal(&[0, 1, 1, 1, 1, 3, 4, 1, 2, 1, 2, 2]).unwrap();
     assert_eq!(leaving.leaving(), [NodeId::new(3)]);
-    let idle = "a node that leaves and is a member, or holds nothing";
+    let idle = "a leaving node is also a member or holds no slot";
     refused(&[0, 1, 1, 1, 1, 3, 4, 1, 4, 1], idle);
     refused(&[0, 1, 1, 1, 1, 1, 4, 1, 2, 1, 2, 2], idle);
     // Nodes 1 and 2 in zones 0 and 1; or only one of them; or nobody in zone 0; or no zones, which nothing stands for.
@@ -297,7 +297,7 @@ fn tables_have_one_encoding() {
     refused(&zones(&[2, 1, 1, 1, 2]), "zones that are not numbered from 0 on");
     refused(&zones(&[0]), "zones that are not numbered from 0 on");
     // Two slots of two copies.
-    let twice = "a slot whose holders are not distinct, or not the first ones";
+    let twice = "a slot's replica list has a duplicate or a gap";
     assert!(reseal(&[0, 2, 1, 1, 1, 1, 0, 2, 2, 1, 1, 1, 2, 2, 1]).is_ok());
     refused(&[0, 2, 1, 1, 1, 1, 0, 2, 2, 1, 1, 1, 2, 2, 2], twice);
     refused(&[0, 2, 1, 1, 1, 1, 0, 2, 2, 1, 1, 1, 0, 2, 2], twice);

@@ -81,7 +81,7 @@ impl Missing {
         let mut reader = Reader::new("a range of missing messages", bytes);
         let (actor, first, last) = (reader.store()?, reader.u64()?, reader.u64()?);
         if first == 0 || first > last || last > VersionVector::COUNT_MAX {
-            return Err(reader.malformed("no such range"));
+            return Err(reader.malformed("sequence number range is empty or out of bounds"));
         }
         reader.finish()?;
         Ok(Self { actor, first, last })

@@ -138,7 +138,7 @@ impl FromStr for HybridStamp {
         for (offset, byte) in bytes.iter().enumerate() {
             match (offset, byte) {
                 (MILLIS_DIGITS, b'.') => {}
-                (MILLIS_DIGITS, _) => return Err(malformed(offset, "a point is missing")),
+                (MILLIS_DIGITS, _) => return Err(malformed(offset, "expected `.`")),
                 (_, b'0'..=b'9') => {
                     let part = &mut parts[usize::from(offset > MILLIS_DIGITS)];
                     *part = *part * 10 + u64::from(byte - b'0');

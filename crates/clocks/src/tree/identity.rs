@@ -166,7 +166,7 @@ fn read(bits: &mut BitReader<'_>, out: &mut Vec<u32>, depth: usize) -> Result<()
     read(bits, out, depth + 1)?;
     read(bits, out, depth + 1)?;
     close(out, at);
-    if out.len() == at + 1 { Err(bits.malformed("two leaves that are one")) } else { Ok(()) }
+    if out.len() == at + 1 { Err(bits.malformed("identity not in normal form")) } else { Ok(()) }
 }
 
 fn show(node: &[u32], f: &mut fmt::Formatter<'_>) -> fmt::Result {

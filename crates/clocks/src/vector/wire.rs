@@ -47,7 +47,7 @@ impl VersionVector {
             let number = reader.varint()?;
             let count = number >> 1;
             if number == 0 || count > COUNT_MAX {
-                return Err(reader.malformed("no such count"));
+                return Err(reader.malformed("count out of range"));
             }
             entries.push(actor, if number & 1 == 0 { count } else { count | RETIRED });
         }

@@ -89,7 +89,7 @@ impl CassandraRing {
         }
         tokens.sort_unstable();
         if tokens.windows(2).any(|pair| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1) {
-            return Err(Error::Config { field: "tokens", reason: "must each be one node's" });
+            return Err(Error::Config { field: "tokens", reason: "must not be shared between nodes" });
         }
         Ok(Self(Points::new(tokens, ids, cassandra_token)))
     }

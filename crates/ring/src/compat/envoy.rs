@@ -66,7 +66,7 @@ impl EnvoyRing {
         if size_min == 0 || size_min > size_max || size_max > 8 << 20 {
             return Err(Error::Config {
                 field: "size_min",
-                reason: "must be 1 to size_max, and that 2^23 at most",
+                reason: "must be 1 to `size_max`, which must be at most 2^23",
             });
         }
         let list = servers(list)?;

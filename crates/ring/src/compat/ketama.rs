@@ -62,7 +62,7 @@ impl KetamaRing {
     ) -> Result<Self, Error> {
         let list = servers(list)?;
         if list.iter().any(|server| server.weight != 1) {
-            return Err(Error::Config { field: "weight", reason: "must be 1 without weights" });
+            return Err(Error::Config { field: "weight", reason: "must be 1 in an unweighted ring" });
         }
         check_points(list.len() as u64 * 100)?;
         let hash: fn(&[u8]) -> u32 = match hash {

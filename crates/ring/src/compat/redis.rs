@@ -50,7 +50,8 @@ impl RedisCluster {
             nodes.push(node);
             for slot in range {
                 let place = owners.get_mut(usize::from(slot));
-                let place = place.ok_or(Error::Config { field: "ranges", reason: "must end at 16,383" })?;
+                let place =
+                    place.ok_or(Error::Config { field: "ranges", reason: "must not exceed slot 16,383" })?;
                 if place.replace(node).is_some() {
                     return Err(Error::Config { field: "ranges", reason: "must not overlap" });
                 }

@@ -118,7 +118,7 @@ impl Reader<'_> {
         for _ in 0..count {
             let distance = self.number()?;
             if before.is_some() && distance == 0 {
-                return Err(self.error("a node that stands twice"));
+                return Err(self.error("duplicate node ID"));
             }
             let id = before.unwrap_or(0u64).checked_add(distance);
             let id = id.ok_or_else(|| self.error("a node id beyond 64 bits"))?;

@@ -65,7 +65,7 @@ impl Slots {
                 let before = *replicas[from..].last().unwrap_or(owner);
                 let twice = *owner == holder || replicas[from..].contains(&holder);
                 if holder != NOBODY && (twice || before == NOBODY) {
-                    return Err(reader.error("a slot whose holders are not distinct, or not the first ones"));
+                    return Err(reader.error("a slot's replica list has a duplicate or a gap"));
                 }
                 replicas.push(holder);
             }
@@ -75,7 +75,7 @@ impl Slots {
         let mut slots = Self { nodes, ids, owners, replicas, copies, zones, live: 0, epoch };
         slots.renumber();
         if slots.leaving() != leaving {
-            return Err(reader.error("a node that leaves and is a member, or holds nothing"));
+            return Err(reader.error("a leaving node is also a member or holds no slot"));
         }
         if slots.nodes.iter().any(|node| slots.zone(node.id).is_err()) {
             return Err(reader.error("a member without a zone"));
@@ -104,7 +104,7 @@ fn owners(reader: &mut Reader<'_>, count: usize, nodes: usize) -> Result<Vec<u32
             return Err(reader.error("a run of slots that doesn't fit"));
         }
         if owners.last() == Some(&owner) {
-            return Err(reader.error("a run of slots that is cut in two"));
+            return Err(reader.error("adjacent runs of slots have the same node"));
         }
         owners.resize(owners.len() + run, owner);
     }
@@ -115,6 +115,6 @@ fn owners(reader: &mut Reader<'_>, count: usize, nodes: usize) -> Result<Vec<u32
 fn number(reader: &mut Reader<'_>, nodes: usize) -> Result<u32, Error> {
     match reader.number_u32()? {
         number if number as usize <= nodes => Ok(number.wrapping_sub(1)),
-        _ => Err(reader.error("a slot of a node that there isn't")),
+        _ => Err(reader.error("a slot's node index is out of range")),
     }
 }

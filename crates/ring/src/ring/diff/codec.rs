@@ -62,7 +62,7 @@ impl Diff {
             let mut node = || match reader.number()? {
                 0 => Ok(None),
                 number if number <= ids.len() as u64 => Ok(Some(ids[number as usize - 1])),
-                _ => Err(reader.error("a node that there isn't")),
+                _ => Err(reader.error("node index out of range")),
             };
             let (from, to) = (node()?, node()?);
             moves.push(Moved { start: KeyHash::new(start), end: KeyHash::new(end), from, to });
