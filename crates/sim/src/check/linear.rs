@@ -31,6 +31,8 @@ pub(super) use prepare::Item;
 /// section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its invocation, or
 /// never. A history with no successful operation holds trivially.
 ///
+/// To explain a [`Verdict::Violated`], reduce it with [`minimal()`] and print [`Minimal::lines`].
+///
 /// ```
 /// use quorate_sim::check::{Budget, Call, History, Register, Value, linearizable};
 ///
