@@ -1,6 +1,12 @@
 //! Types shared by the quorate crates: node IDs, time, a seeded RNG and the sans-IO [`Core`] trait.
 //! The crate is `no_std`, has no dependencies, and needs no allocator by default.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-core --path "$QUORATE/crates/core"
+//! ```
+//!
 //! | Task | Type |
 //! |---|---|
 //! | Write a protocol as a sans-IO state machine | [`Core`] |
@@ -34,13 +40,15 @@ mod time;
 
 pub use backoff::{Backoff, Jitter};
 pub use fingerprint::Fingerprint;
-pub use identity::{BootId, ClusterId, NodeId, StoreId};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("incarnation"))]
+pub use identity::BootId;
+pub use identity::{ClusterId, NodeId, StoreId};
 pub use liveness::{Liveness, Trusting};
 pub use outcome::Outcome;
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 pub use placement::Placement;
-// Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("sans-IO"))]
 pub use protocol::Core;
 pub use rng::Rng;

@@ -1,5 +1,11 @@
 //! Heartbeat failure detectors: phi accrual, Chen, Bertier, fixed timeouts and a self-tuning default.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-failure-detector --path "$QUORATE/crates/failure-detector"
+//! ```
+//!
 //! ```
 //! use std::time::Duration;
 //! use quorate_failure_detector::{BootId, Config, Monitor, Time};
@@ -67,7 +73,10 @@ pub use event::{Event, Input, Output, Status, Trust};
 pub use heartbeat::{Heartbeat, Place};
 pub use method::{AnyDetector, Method};
 pub use monitor::{Heard, Monitor};
-pub use phi::{Model, Phi, PhiConfig};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("phi accrual", "PhiAccrualFailureDetector"))]
+pub use phi::Phi;
+pub use phi::{Model, PhiConfig};
 pub use quality::{Estimate, Quality};
 pub use quorate_core::{BootId, Core, Fingerprint, Liveness, NodeId, Outcome, Rng, Time};
 pub use watcher::Watcher;

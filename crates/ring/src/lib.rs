@@ -1,5 +1,11 @@
 //! Consistent hashing for sharding, replica placement and load balancing.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-ring --path "$QUORATE/crates/ring"
+//! ```
+//!
 //! ```
 //! use quorate_ring::{NodeId, Ring, diff};
 //!
@@ -70,7 +76,10 @@ pub use quorate_core::Placement;
 pub use quorate_core::{NodeId, Outcome};
 pub use rendezvous::Rendezvous;
 pub use replicas::Replicas;
-pub use ring::{Diff, Moved, ReplicaMove, Ring, RingConfig, Walk, diff, diff_owners};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("consistent hashing", "hash ring", "HashRing"))]
+pub use ring::Ring;
+pub use ring::{Diff, Moved, ReplicaMove, RingConfig, Walk, diff, diff_owners};
 pub use slots::{SlotMove, SlotPlan, Slots};
 pub use topology::Location;
 

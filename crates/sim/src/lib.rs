@@ -1,6 +1,12 @@
 //! Deterministic simulation testing for distributed systems: run a cluster in one thread with seeded fault injection,
 //! then shrink and replay any failure.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-sim --path "$QUORATE/crates/sim"
+//! ```
+//!
 //! | Task | Use |
 //! |---|---|
 //! | Simulate a sans-IO protocol | [`Node`] and [`World`]; [`Wiring`] adapts a [`Core`] |
@@ -12,7 +18,7 @@
 //! | Model-check a small cluster | [`Explorer`] |
 //! | Check linearizability, weaker models or transaction isolation | [`check`], or the `quorate-check` binary |
 //!
-//! The crate's `README.md` covers installation, limits and guarantees. See also `docs/simulation.md`,
+//! The crate's `README.md` lists limits and guarantees. See also `docs/simulation.md`,
 //! `docs/checker.md` and `docs/design.md`.
 //!
 //! # Example
@@ -46,14 +52,21 @@ mod world;
 pub use clients::{Answers, Asked, Clients, RequestId};
 pub use clock::WallClock;
 pub use explore::{CounterExample, Explored, Explorer, Level, Scene};
-pub use faults::{Clocks, Coup, Disks, Faults, Rhythm, Victim};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias("leader crash"))]
+pub use faults::Coup;
+pub use faults::{Clocks, Disks, Faults, Rhythm, Victim};
 pub use network::{Link, Network};
 pub use node::{Action, Event, NO_FINGERPRINT, Node, Start};
 pub use partition::{Partition, PartitionKind};
-pub use promise::{ClockPromise, DiskPromise, Promise};
+#[doc(alias("fault model", "failure model"))]
+pub use promise::Promise;
+pub use promise::{ClockPromise, DiskPromise};
 pub use quorate_core::{Core, Fingerprint, NodeId, Rng, Time};
 pub use recorder::{Recorder, Ticket};
-pub use reduction::{Reduction, ReductionError, Strike, StrikeKind};
+#[doc(alias("injected fault"))]
+pub use reduction::Strike;
+pub use reduction::{Reduction, ReductionError, StrikeKind};
 pub use seeds::{Failure, Run, Seeds, SeedsError, Shrunk, Summary};
 pub use swarm::{Draw, Swarm};
 pub use trace::{Loss, Record, Trace, What};
