@@ -24,22 +24,34 @@
 //!   after a partition.
 //! - A write replaces the versions that it has seen. [`Conflicts`] resolves concurrent writes, by default with
 //!   last-writer-wins.
-//! - Clocks only decide conflicts. A site whose clock is ahead wins them and causes [`Event::Ahead`], but blocks no
-//!   link. Timestamps recover when the clock is corrected.
-//! - A late copy of a deleted version does not restore it.
-//! - A record that cannot be decoded is repaired once all linked sites have answered. Until then, this site forwards
-//!   neither that key nor later changes.
-//! - A site that restarts with empty storage gets its replicated writes back. Its new store ID keeps new writes
-//!   distinct from them.
+//! - Under last-writer-wins, a delete beats an earlier put however late that arrives. A late copy of a deleted version
+//!   does not restore it under any policy.
+//! - Clocks only decide conflicts, and a wrong one blocks no link. One that is ahead causes [`Event::Ahead`]. Under
+//!   last-writer-wins, sites correct for errors above a minute (or [`Config::drift_max`], if greater), and a timestamp
+//!   that far in the future on both ends of a link loses its conflicts.
+//! - A site that restarts on empty storage, a [backup](Site::backup) or an older copy of its file gets back the writes
+//!   that other sites hold. Its new writes are distinct from them, and deleted keys stay deleted.
+//! - A site refuses the storage of another node or conflict policy. It replicates nothing with a site of another
+//!   cluster unless the operator [merges](Site::merge_with) them.
+//! - Records, index entries and metadata have checksums. A corrupt record is repaired once all linked sites have
+//!   answered. Until then, reads of it fail, and this site forwards neither that key nor later changes.
+//! - A slow link does not cause data in flight to be sent again.
 //!
 //! # Limits
 //!
-//! - There is no order across keys, and a client that switches sites can read older values.
-//! - Do not restore a site from a backup or reuse its store ID. Peers would take its first new writes for ones they
-//!   already hold ([`Event::Rewound`]).
-//! - After a tombstone is evicted ([`Config::removed_max`]), a concurrent put can win over the delete despite an
-//!   earlier timestamp.
-//! - Records have no checksum, so corruption within a value goes undetected unless the storage reports it.
+//! - There is no order across keys, and a client that switches sites can read older values. A restored site serves
+//!   old values until it has caught up.
+//! - Under last-writer-wins, no tombstone is evicted while a site within 16 links is unreachable, whatever
+//!   [`Config::removed_max`] is. An evicted delete cannot beat a put from further away, from a site that is linked
+//!   later, or from a restored disk that was its only copy.
+//! - Clock errors below a minute decide conflicts. So does a future timestamp that real time has passed before the
+//!   conflict is seen. With siblings, a wrong clock loses no value but changes their order.
+//! - Sites recognize another cluster only if both have met a site with the other's node ID. A site that has met none
+//!   joins the first cluster that it hears.
+//! - Sites of version 0.1.0 interoperate, but are not checked and give none of the guarantees for restores, evicted
+//!   tombstones, wrong clocks or checksums.
+//!
+//! `docs/multi-leader.md` in the crate's source has the operating procedures.
 //!
 //! # Topologies
 //!
@@ -55,26 +67,42 @@
 //!
 //! # Costs
 //!
-//! A write takes one sync at each site. A site indexes its keys by latest change, at about 30 bytes plus the key. A
-//! peer's position in that index survives restarts of both sites.
+//! A write takes one sync at each site. A site indexes its keys by latest change, at about 35 bytes plus the key on
+//! disk and 20 to 40 bytes in memory. It reads that index at startup, before it serves requests. A peer's position in
+//! the index survives restarts of both sites.
 //!
-//! A peer that misses more than [`Config::removed_max`] deletes does one full resynchronization, even while writes and
-//! deletes continue. Each store ID that ever wrote a record adds about 25 bytes to it.
+//! A peer that misses an evicted tombstone does one full resynchronization, even while writes and deletes continue. The
+//! sender holds its keys in memory meanwhile.
+//!
+//! Each start of a site that is followed by a write adds about 20 bytes to the version vector in pulls and replies, and
+//! to the records that it writes. A vector holds 65,535 such entries.
 
+mod apply;
+mod audit;
 mod config;
 mod conflicts;
+mod epochs;
 mod error;
+mod evict;
+mod header;
+mod horizon;
+mod index;
 mod io;
 mod knowledge;
 mod mend;
 mod message;
+mod metadata;
 mod node;
 mod pull;
 mod record;
+mod recovery;
+mod resend;
+mod roster;
 mod scope;
 mod serve;
 #[cfg(feature = "driver")]
 mod site;
+mod stamp;
 mod turn;
 pub mod wire;
 
@@ -83,6 +111,7 @@ pub use conflicts::{Conflicts, ResolveFn};
 pub use error::Error;
 pub use io::{Context, Event, Input, Output, Recovered, Reply, Request, RequestId, Seen};
 pub use message::{Message, Place};
+pub use metadata::change_conflicts;
 pub use node::{Lag, Node, Status};
 pub use record::{Record, Version};
 pub use scope::Scope;

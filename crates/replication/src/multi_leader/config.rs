@@ -24,7 +24,9 @@ pub struct Config {
     /// resynchronization is enough. A peer is active if it pulled within twice the sum of [`idle`](Self::idle) and
     /// [`resend_after`](Self::resend_after).
     ///
-    /// A tombstone for writes that have not arrived here is kept until they arrive.
+    /// A tombstone for writes that have not arrived here is kept until they arrive. Under last-writer-wins, a tombstone
+    /// is also kept until all earlier writes of all sites have arrived, so none is evicted while a site is unreachable.
+    /// Remove the links to a site that is gone for good.
     pub removed_max: u64,
     /// Maximum clock skew. A timestamp further in the future causes [`Event::Ahead`](super::Event::Ahead) and does not
     /// advance the local clock. Default: 500 ms.
@@ -36,7 +38,8 @@ pub struct Config {
     /// ms.
     pub idle: Duration,
     /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
-    /// Default: 1 s; minimum: 1 ms.
+    /// It doubles with each resend, until the whole wait has doubled. Data in flight is not sent again, so a slow link
+    /// needs no larger value. Default: 1 s; minimum: 1 ms.
     pub resend_after: Duration,
     /// Maximum value size in bytes, up to 64 MiB. Default: 1 MiB.
     pub value_bytes_max: usize,
@@ -91,6 +94,12 @@ impl Config {
     pub fn conflicts(mut self, conflicts: Conflicts) -> Self {
         self.conflicts = conflicts;
         self
+    }
+
+    /// Returns how long a pull that was resent `resends` times waits for its reply.
+    pub(crate) fn pull_wait(&self, resends: u32) -> Duration {
+        let backoff = self.resend_after.saturating_mul(1 << resends.min(16));
+        self.idle.saturating_add(backoff).min(self.idle.saturating_add(self.resend_after).saturating_mul(2))
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {

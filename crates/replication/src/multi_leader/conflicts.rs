@@ -15,7 +15,8 @@ pub type ResolveFn = fn(key: &[u8], values: &[Bytes]) -> Bytes;
 /// The conflict resolution policy for concurrent writes.
 ///
 /// Sites with different variants do not replicate to each other and emit [`Event::Refused`](super::Event::Refused).
-/// They cannot check that their functions agree.
+/// They cannot check that their functions agree. Changing a site with records to or from `LastWriter` needs
+/// [`change_conflicts`](super::change_conflicts).
 ///
 /// ```
 /// use quorate_replication::multi_leader::{Config, Conflicts};
@@ -58,6 +59,10 @@ impl Conflicts {
             Self::Merge(_) => 2,
             Self::Resolve(_) => 3,
         }
+    }
+
+    pub(crate) const fn keeps_siblings(self) -> bool {
+        !matches!(self, Self::LastWriter)
     }
 
     /// Drops the versions that have lost, and hands them out.

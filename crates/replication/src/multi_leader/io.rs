@@ -11,7 +11,7 @@ use super::message::Message;
 use super::record::Version;
 use crate::io::Urgency;
 use crate::key::KeyspaceId;
-use crate::storage::{StateName, Storage, StorageError, Tenant};
+use crate::storage::{StateName, Storage, StorageError, Tenant, restored};
 use crate::work::{Finished, Work};
 
 /// An input to the sans-IO [`Node`](super::Node).
@@ -130,11 +130,11 @@ pub enum Event {
         lost: Vec<Version>,
     },
     /// A change's timestamp is more than [`drift_max`](super::Config::drift_max) in the future, so a clock is or was
-    /// wrong. The change is accepted and wins over concurrent writes.
+    /// wrong. The change is accepted; see the [module docs](super) for how it fares in conflicts.
     Ahead {
         /// The site that sent the change.
         from: NodeId,
-        /// The store ID of the site that timestamped it.
+        /// The [origin](super::Version::dot) that timestamped it.
         store: StoreId,
         /// How far it is ahead of the local clock.
         by: Duration,
@@ -158,13 +158,20 @@ pub enum Event {
         /// Whether the repair is known to be complete. If not, this site's latest unreplicated write may be lost.
         is_whole: bool,
     },
-    /// A peer holds writes from this site that are missing here: the storage was restored from a backup or reuses a
-    /// store ID. The site advances its counter, but writes made since startup may not replicate.
+    /// An index entry, a link's checkpoint or a record's key is corrupt. The site rebuilds the first two from its records
+    /// and its peers. The record of a corrupt key is also reported as [`Damaged`](Self::Damaged) when it is needed.
+    #[non_exhaustive]
+    MetadataDamaged {
+        /// The corrupt item.
+        what: &'static str,
+    },
+    /// A peer holds writes from this site that are missing here, because the storage is an older copy. They replicate
+    /// back.
     Rewound {
         /// The peer.
         by: NodeId,
     },
-    /// A message was dropped because it is invalid or the sender's configuration differs.
+    /// A message was dropped because it is invalid, or the sender's configuration or cluster differs.
     Refused {
         /// The sender.
         from: NodeId,
@@ -189,10 +196,11 @@ impl Recovered {
     ///
     /// # Errors
     ///
-    /// Fails if the storage cannot be read or belongs to another replication style.
+    /// Fails if the storage cannot be read, belongs to another replication style, or holds an unfinished restore.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let crate::Recovered { store, states } = storage.recover()?;
         Tenant::MultiLeader.check(&states)?;
+        restored::source(&states)?;
         // There are 64 links at the most, of some kilobytes each.
         let links = storage.scan(LINKS, &[], usize::MAX)?.records;
         Ok(Self { store, states, links })
@@ -216,5 +224,9 @@ pub(crate) const LINKS: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const STATE_COUNTS: StateName = StateName(0x200);
 /// Of each other site, how many writes are reflected here.
 pub(crate) const STATE_KNOWLEDGE: StateName = StateName(0x201);
-/// The node that the storage belongs to.
+/// The node, cluster and conflict policy that the storage is bound to, and its epochs.
+pub(crate) const STATE_IDENTITY: StateName = StateName(0x202);
+/// The deletes that have no tombstone.
+pub(crate) const STATE_EVICTED: StateName = StateName(0x203);
+/// In storage format 1, the node that the storage belongs to.
 pub(crate) const STATE_OWNER: StateName = StateName(0x2ff);

@@ -1,5 +1,5 @@
 use bytes::{Bytes, BytesMut};
-use quorate_clocks::VersionVector;
+use quorate_clocks::{Dot, VersionVector};
 
 use super::record::{put_vector, read_vector};
 use super::scope::Scope;
@@ -23,6 +23,16 @@ impl Knowledge {
         self.joined(|scope| scope.includes(wanted))
     }
 
+    /// An upper bound on what is reflected on any key.
+    pub(crate) fn of_any_key(&self) -> VersionVector {
+        self.joined(|_| true)
+    }
+
+    /// Whether a write is reflected on a key.
+    pub(crate) fn contains(&self, key: &[u8], dot: Dot) -> bool {
+        self.0.iter().any(|(scope, known)| known.contains(dot) && scope.contains(key))
+    }
+
     /// Takes over what another site reflects, once all its changes on these keys are here. Whether that is new.
     pub(crate) fn learn(&mut self, scope: &Scope, known: &VersionVector) -> bool {
         if self.of_scope(scope).descends(known) {
@@ -33,7 +43,8 @@ impl Knowledge {
             Some((_, mine)) => drop(mine.merge(known)),
             None => {
                 if self.0.len() >= SCOPES_MAX {
-                    self.0.remove(0);
+                    // The vector for all keys holds this site's earlier epochs.
+                    self.0.remove(usize::from(self.0[0].0 == Scope::everything()));
                 }
                 self.0.push((scope.clone(), known.clone()));
             }

@@ -7,11 +7,14 @@ use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, NodeId, Time};
 
+use super::epochs::store_tag;
+use super::index::Stored;
 use super::io::{Event, RECORDS};
 use super::message::Message;
 use super::node::{Node, Promise, Purpose};
 use super::record::Record;
-use super::turn::{Entry, Fate, Stored};
+use super::recovery::Recovery;
+use super::turn::{Entry, Fate, Job};
 use crate::io::Urgency;
 use crate::key::Key;
 use crate::work::Work;
@@ -22,7 +25,18 @@ pub(crate) struct Mending {
     keys: BTreeMap<Bytes, Wanted>,
     /// The last question; each boot begins elsewhere.
     call: u64,
-    asked: Option<Time>,
+    /// When each peer was last asked, and whether it has answered since.
+    asked: BTreeMap<NodeId, (Time, bool)>,
+}
+
+/// A reply to a peer's fetch, while its records are read.
+#[derive(Clone, Debug)]
+pub(crate) struct Fetch {
+    to: NodeId,
+    call: u64,
+    /// Each key, what is reflected on it, and whether it must have a record.
+    wanted: Vec<(Bytes, VersionVector, bool)>,
+    records: Vec<(Bytes, Record)>,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +51,7 @@ struct Wanted {
 
 impl Mending {
     pub(crate) fn new(boot: BootId) -> Self {
-        Self { keys: BTreeMap::new(), call: boot.get() >> 1, asked: None }
+        Self { keys: BTreeMap::new(), call: boot.get() >> 1, asked: BTreeMap::new() }
     }
 }
 
@@ -48,65 +62,78 @@ impl Node {
         if self.mending.keys.contains_key(key) || self.mending.keys.len() >= KEYS_MAX {
             return;
         }
-        let known = self.with_own(self.knowledge.of_key(key));
+        let known = self.known_of_key(key);
         let wanted = Wanted { known, since: self.mending.call + 1, answers: BTreeMap::new() };
+        if self.mending.keys.is_empty() {
+            self.mending.asked.clear();
+        }
         self.mending.keys.insert(key.clone(), wanted);
-        self.mending.asked = None;
     }
 
     /// Asks the other sites for the records that can't be read, unless that was done.
     pub(crate) fn fetch(&mut self) {
-        if self.fetch_deadline().is_some_and(|deadline| self.now < deadline) || self.mending.keys.is_empty() {
+        if self.mending.keys.is_empty() {
             return;
         }
-        self.mending.call += 1;
-        self.mending.asked = Some(self.now);
-        let call = self.mending.call;
-        for node in self.upstreams.keys().copied().collect::<Vec<_>>() {
+        let due = self.upstreams.keys().filter(|node| self.fetch_deadline(**node) <= self.now);
+        for node in due.copied().collect::<Vec<_>>() {
             let lacking = self.mending.keys.iter().filter(|(_, wanted)| !wanted.answers.contains_key(&node));
             let keys: Vec<Bytes> = lacking.map(|(key, _)| key.clone()).collect();
+            self.mending.asked.insert(node, (self.now, keys.is_empty()));
             if !keys.is_empty() {
-                self.send(node, Message::Fetch { call, keys }, Urgency::Normal);
+                self.mending.call += 1;
+                self.send(node, Message::Fetch { call: self.mending.call, keys }, Urgency::Normal);
             }
         }
     }
 
     /// When to ask again.
-    pub(crate) fn fetch_deadline(&self) -> Option<Time> {
-        let asked = self.mending.asked.filter(|_| !self.mending.keys.is_empty());
-        asked.map(|at| at + self.config.idle + self.config.resend_after)
+    pub(crate) fn fetch_deadlines(&self) -> impl Iterator<Item = Time> + '_ {
+        let nodes = self.upstreams.keys().filter(|_| !self.mending.keys.is_empty());
+        nodes.map(|node| self.fetch_deadline(*node))
+    }
+
+    fn fetch_deadline(&self, node: NodeId) -> Time {
+        let Some((at, is_answered)) = self.mending.asked.get(&node) else { return self.now };
+        // The reply may be in flight until that to a later pull has arrived.
+        let is_over = *is_answered || self.upstreams.get(&node).is_some_and(|link| link.answered > Some(*at));
+        *at + self.config.pull_wait(0).saturating_mul(if is_over { 1 } else { FETCH_BACKOFF })
+    }
+
+    pub(crate) fn fetched(&mut self, from: NodeId, call: u64, records: Vec<(Bytes, Record)>) {
+        // A later call is from another process incarnation.
+        if call <= self.mending.call {
+            self.mending.asked.entry(from).and_modify(|(_, is_answered)| *is_answered = true);
+            let mend = |(key, record)| Job::Mend { from, call, key, record };
+            self.jobs.extend(records.into_iter().take(KEYS_MAX).map(mend));
+        }
     }
 
     /// Another site can't read these records.
-    pub(crate) fn fetched(&mut self, to: NodeId, call: u64, mut keys: Vec<Bytes>) {
-        let Some(scope) = self.config.links.get(&to) else { return };
+    pub(crate) fn answer_fetch(&mut self, to: NodeId, call: u64, mut keys: Vec<Bytes>) {
+        let Some(scope) = self.config.links.get(&to).filter(|_| self.recovery == Recovery::Done) else {
+            return;
+        };
         keys.truncate(KEYS_MAX);
         let (carried, others): (Vec<Bytes>, Vec<Bytes>) =
             keys.into_iter().partition(|key| scope.contains(key));
         // Of keys that aren't sent there, nothing has come from here.
         let records = others.into_iter().map(|key| (key, Record::default())).collect();
-        let reflected = |key: Bytes| {
-            let known = self.with_own(self.knowledge.of_key(&key));
-            (key, known)
-        };
-        let wanted: Vec<_> = carried.into_iter().map(reflected).collect();
-        let keys = wanted.iter().map(|(key, _)| Key::new(RECORDS, key.clone())).collect();
+        let describe = |key: &Bytes| (key.clone(), self.known_of_key(key), self.index.get(key).is_some());
+        let fetch = Fetch { to, call, wanted: carried.iter().map(describe).collect(), records };
+        let keys = carried.into_iter().map(|key| Key::new(RECORDS, key)).collect();
         let bytes_max = self.config.batch_bytes_max;
-        self.read(Purpose::Fetch { to, call, wanted, records }, |id| Work::Read { id, keys, bytes_max });
+        self.read(Purpose::Fetch(fetch), |id| Work::Read { id, keys, bytes_max });
     }
 
-    pub(crate) fn fetch_read(
-        &mut self,
-        (to, call): (NodeId, u64),
-        wanted: Vec<(Bytes, VersionVector)>,
-        mut records: Vec<(Bytes, Record)>,
-        stored: Vec<Option<Bytes>>,
-    ) {
-        for ((key, known), stored) in wanted.into_iter().zip(stored) {
-            let Ok(stored) = stored.map(Stored::from_bytes).transpose() else {
+    pub(crate) fn fetch_read(&mut self, fetch: Fetch, stored: Vec<Option<Bytes>>) {
+        let Fetch { to, call, wanted, mut records } = fetch;
+        for ((key, known, is_listed), stored) in wanted.into_iter().zip(stored) {
+            let stored = stored.and_then(|stored| Stored::decode(&key, &stored));
+            if is_listed && stored.is_none() {
                 self.damaged(&key);
                 continue;
-            };
+            }
             let mut record = stored.unwrap_or_default().record;
             // To claim less is safe.
             let _ = record.context.merge(&known);
@@ -147,7 +174,8 @@ impl Node {
         let is_whole = record.context.descends(&wanted.known);
         // Writes of this site that nobody else has are lost. Those of others will be there again.
         let mut reflected = record.context.clone();
-        let _ = reflected.raise(self.store, wanted.known.get(self.store));
+        let own = wanted.known.iter().filter(|(origin, _)| store_tag(*origin) == store_tag(self.store));
+        own.for_each(|(origin, count)| _ = reflected.raise(origin, count));
         if !is_whole && (record.versions.is_empty() || !reflected.descends(&wanted.known)) {
             wanted.answers.clear();
             wanted.since = self.mending.call + 1;
@@ -155,8 +183,7 @@ impl Node {
         }
         self.mending.keys.remove(key);
         record.versions.iter().for_each(|version| self.heard(version.stamp));
-        entry.stored = Stored { change: 0, record };
-        (entry.was_removed, entry.fate) = (false, Fate::Changed);
+        (entry.stored.record, entry.fate) = (record, Fate::Changed);
         self.conflict(key, |_| lost);
         self.event(Event::Mended { key: key.clone(), is_whole });
         self.let_go();
@@ -164,4 +191,6 @@ impl Node {
 }
 
 /// How many damaged records are asked for at a time. Others are found again.
-pub(crate) const KEYS_MAX: usize = 64;
+const KEYS_MAX: usize = 64;
+/// How much longer a fetch waits while its reply may be in flight.
+const FETCH_BACKOFF: u32 = 8;

@@ -6,6 +6,8 @@ use super::record::Record;
 use super::scope::Scope;
 
 /// A message between sites, encoded by [`wire`](super::wire).
+///
+/// The `known` vectors also carry link metadata in reserved entries. Deliver them unchanged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Message {
     /// Requests changes.
@@ -69,7 +71,7 @@ pub enum Message {
 #[doc(alias = "checkpoint")]
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
-    /// The peer's store ID. The position is valid only for this ID.
+    /// An opaque ID, derived from the peer's store ID, of the history in which the position is valid.
     pub store: StoreId,
     /// The link's filter. Replication starts over if it changes.
     pub scope: Scope,

@@ -2,30 +2,32 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::VersionVector;
+use bytes::{Bytes, BytesMut};
+use quorate_clocks::{HybridStamp, VersionVector};
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 
+use super::audit::Audit;
 use super::config::Config;
 use super::error::Error;
-use super::io::{
-    Event, Input, LINKS, Output, Recovered, Reply, Request, RequestId, STATE_COUNTS, STATE_KNOWLEDGE,
-    STATE_OWNER,
-};
+use super::evict::Evicted;
+use super::header::Header;
+use super::horizon::Stability;
+use super::index::Index;
+use super::io::{Event, Input, Output, Recovered, Reply, Request, RequestId};
 use super::knowledge::Knowledge;
-use super::mend::{KEYS_MAX, Mending};
-use super::message::{Message, Place};
+use super::mend::{Fetch, Mending};
+use super::message::Message;
+use super::metadata::{Counts, Identity, Metadata};
 use super::pull::Upstream;
-use super::record::Record;
+use super::recovery::{Pass, Recovery};
 use super::scope::Scope;
-use super::serve::{Downstream, Listed};
+use super::serve::{Downstream, Listed, Page};
+use super::stamp::{time_of, tolerance};
 use super::turn::Job;
 use crate::clock::StampClock;
 use crate::error::ConfigError;
 use crate::io::Urgency;
 use crate::key::Key;
-use crate::storage::{StateName, Write, owner};
-use crate::wire::{Reader, WireError};
 use crate::work::{Finished, ReadId, Stage, Work};
 
 /// One site as a sans-IO state machine. Most applications use [`Site`](super::Site), which runs it on Tokio.
@@ -35,12 +37,23 @@ use crate::work::{Finished, ReadId, Stage, Work};
 pub struct Node {
     pub(crate) config: Config,
     pub(crate) store: StoreId,
+    pub(crate) boot: BootId,
+    pub(crate) identity: Identity,
     pub(crate) now: Time,
+    /// The last wall clock reading, and when it was taken.
+    wall: Option<(Time, Time)>,
     pub(crate) clock: StampClock,
     pub(crate) counts: Counts,
     /// As written last.
     written: Counts,
     pub(crate) knowledge: Knowledge,
+    pub(crate) evicted: Evicted,
+    pub(crate) stability: Stability,
+    pub(crate) index: Index,
+    pub(crate) audit: Option<Audit>,
+    pub(crate) recovery: Recovery,
+    /// Scratch space for encoding records.
+    pub(crate) buffer: BytesMut,
     pub(crate) stage: Stage<Promise>,
     pub(crate) out: VecDeque<Output>,
     reading: BTreeMap<ReadId, Purpose>,
@@ -62,23 +75,6 @@ pub struct Node {
     dirty: bool,
 }
 
-/// What a site counts, durable with each write.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Counts {
-    /// Its own writes.
-    pub(crate) writes: u64,
-    /// The changes of its records, whoever wrote them.
-    pub(crate) changes: u64,
-    /// Up to which change removed keys have been forgotten.
-    pub(crate) forgotten: u64,
-    /// The removed keys that are remembered.
-    pub(crate) removed: u64,
-    /// The latest stamp of all that was written here or has come.
-    pub(crate) latest: u64,
-    /// The latest stamp among what was forgotten.
-    pub(crate) buried: u64,
-}
-
 /// What may happen only once a write is durable.
 #[derive(Clone, Debug)]
 pub(crate) enum Promise {
@@ -98,49 +94,51 @@ pub(crate) enum Purpose {
     /// The records of these keys, for another site.
     Changed(Listed, Vec<(u64, Bytes)>),
     /// A part of all records, for another site.
-    Part { to: NodeId, call: u64, place: Place, known: VersionVector },
-    /// The records of these keys, with what is reflected on each, for another site that can't read its own.
-    Fetch { to: NodeId, call: u64, wanted: Vec<(Bytes, VersionVector)>, records: Vec<(Bytes, Record)> },
+    Part(Page),
+    /// Records for a peer whose copies are corrupt.
+    Fetch(Fetch),
+    /// The change index from this change, to check a part against.
+    Audit(Page, u64),
+    /// A page of an index or of the records, to load or rebuild the indexes.
+    Recover(Pass),
 }
 
 impl Node {
-    /// Creates a site from its recovered state. `boot` must be new on each start.
+    /// Creates a site from its recovered state. `boot` must be random on each start, also after a restore: it keeps
+    /// version numbers from being reused.
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
+    /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written under
+    /// another conflict policy.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate()?;
+        let Metadata { counts, identity, knowledge, evicted, upstreams, lost_checkpoint, writes } =
+            Metadata::open(&config, recovered, boot)?;
         let mut stage = Stage::new(boot);
-        if let Some(write) = owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)? {
-            stage.write(write);
-        }
-        let damaged = |_| ConfigError {
-            field: "recovered",
-            reason: "stored metadata is corrupt or from a newer version",
-        };
-        let counts = recovered.state(STATE_COUNTS).map(read_counts).transpose().map_err(damaged)?;
-        let counts = counts.unwrap_or_default();
-        let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
-        let mut upstreams = BTreeMap::new();
-        for node in config.links.keys() {
-            let key = link_key(*node);
-            let link = recovered.links.iter().find(|(other, _)| *other == key);
-            let upstream = Upstream::recover(link.map(|(_, value)| value), boot).map_err(damaged)?;
-            upstreams.insert(*node, upstream);
-        }
+        writes.into_iter().for_each(|write| stage.write(write));
+        let damage = lost_checkpoint.then_some(Event::MetadataDamaged { what: "a link's checkpoint" });
         // What earlier runs have given is of no account: a write is later than what it replaces, whatever the clock says.
         let mut clock = StampClock::new(0, config.drift_max);
         clock.reserved(UNRESERVED);
         Ok(Self {
             store: recovered.store,
+            boot,
+            identity,
             now,
+            wall: None,
             clock,
             counts,
             written: counts,
-            knowledge: knowledge.map_err(damaged)?.unwrap_or_default(),
+            knowledge,
+            evicted,
+            stability: Stability::default(),
+            index: Index::new(boot.get()),
+            audit: None,
+            recovery: if counts.keys == 0 { Recovery::Done } else { Recovery::Due },
+            buffer: BytesMut::new(),
             stage,
-            out: VecDeque::new(),
+            out: damage.into_iter().map(Output::Event).collect(),
             reading: BTreeMap::new(),
             reads: 0,
             jobs: VecDeque::new(),
@@ -174,10 +172,38 @@ impl Node {
         self.with_own(self.knowledge.of_scope(scope))
     }
 
-    pub(crate) fn with_own(&self, mut known: VersionVector) -> VersionVector {
-        // A vector without room for this site claims less than is true, which is safe.
-        let _ = known.raise(self.store, self.counts.writes);
+    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and
+    /// their records merge. This cannot be undone. The permission ends when the site stops.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `peer` is not in [`Config::links`].
+    pub fn merge_with(&mut self, peer: NodeId) -> Result<(), Error> {
+        let unlinked = Error::Invalid { field: "peer", reason: "is not in `Config::links`" };
+        self.upstreams.get_mut(&peer).ok_or(unlinked)?.peer.may_merge = true;
+        Ok(())
+    }
+
+    pub(crate) fn known_of_key(&self, key: &[u8]) -> VersionVector {
+        self.with_own(self.knowledge.of_key(key))
+    }
+
+    /// Adds the writes of the current epoch. Those of earlier epochs are in `knowledge`.
+    fn with_own(&self, mut known: VersionVector) -> VersionVector {
+        if self.counts.writes > self.identity.writes_before {
+            // A vector without room for this site claims less than is true, which is safe.
+            let _ = known.raise(self.identity.epochs.current, self.counts.writes);
+        }
         known
+    }
+
+    /// Returns the wall clock in milliseconds, if it is known.
+    pub(crate) fn wall(&self) -> Option<u64> {
+        self.wall.map(|(wall, at)| time_of(HybridStamp::at(wall + self.now.since(at))).millis())
+    }
+
+    pub(crate) fn is_far_ahead(&self, stamp: HybridStamp) -> bool {
+        self.wall().is_some_and(|wall| stamp.millis().saturating_sub(wall) > tolerance(self.config.drift_max))
     }
 
     /// Has the storage read something, as of everything that was written before.
@@ -202,12 +228,10 @@ impl Node {
             (Purpose::Forget, Some(scanned)) => self.removed_read(scanned),
             (Purpose::List(listed), Some(scanned)) => self.changes_listed(listed, scanned),
             (Purpose::Changed(listed, keys), None) => self.changes_read(listed, keys, records),
-            (Purpose::Fetch { to, call, wanted, records: others }, None) => {
-                self.fetch_read((to, call), wanted, others, records);
-            }
-            (Purpose::Part { to, call, place, known }, Some(scanned)) => {
-                self.part_scanned(to, call, place, known, scanned);
-            }
+            (Purpose::Fetch(fetch), None) => self.fetch_read(fetch, records),
+            (Purpose::Audit(page, first), Some(scanned)) => self.audit_scanned(page, first, scanned),
+            (Purpose::Recover(pass), Some(scanned)) => self.recovery_scanned(pass, scanned),
+            (Purpose::Part(page), Some(scanned)) => self.part_scanned(page, scanned),
             _ => {}
         }
     }
@@ -216,30 +240,23 @@ impl Node {
     fn seal(&mut self) {
         if self.written != self.counts {
             self.written = self.counts;
-            let Counts { writes, changes, forgotten, removed, latest, buried } = self.counts;
-            let mut value = BytesMut::with_capacity(48);
-            [writes, changes, forgotten, removed, latest, buried]
-                .iter()
-                .for_each(|count| value.put_u64_le(*count));
-            self.write_state(STATE_COUNTS, value.freeze());
+            self.stage.write(self.counts.write());
+        }
+        if std::mem::take(&mut self.evicted.is_dirty) {
+            self.stage.write(self.evicted.write());
         }
         self.out.extend(self.stage.seal().map(Output::Work));
     }
 
-    pub(crate) fn write_state(&mut self, name: StateName, value: Bytes) {
-        self.stage.write(Write::State { name, value });
+    pub(crate) fn write_identity(&mut self) {
+        self.stage.write(self.identity.write());
     }
 
     pub(crate) fn write_knowledge(&mut self) {
         if std::mem::take(&mut self.unforgettable) > 0 {
             self.oldest_removed = 0;
         }
-        let value = self.knowledge.to_bytes();
-        self.write_state(STATE_KNOWLEDGE, value);
-    }
-
-    pub(crate) fn write_link(&mut self, node: NodeId, value: Bytes) {
-        self.stage.write(Write::Record { key: Key::new(LINKS, link_key(node)), record: Some(value) });
+        self.stage.write(self.knowledge.write());
     }
 
     pub(crate) fn send(&mut self, to: NodeId, message: Message, urgency: Urgency) {
@@ -257,16 +274,47 @@ impl Node {
         }
     }
 
+    fn receive(&mut self, from: NodeId, message: Message) {
+        let Some(link) = self.upstreams.get(&from) else {
+            return self.refuse(from, "the sender is not in `Config::links`");
+        };
+        match message {
+            Message::Pull { settles, .. } if settles != self.config.conflicts.number() => {
+                self.refuse(from, "the sender uses a different `Config::conflicts`");
+            }
+            Message::Pull { call, place, mut known, hold, .. } => {
+                let header = Header::detach(&mut known);
+                if self.admit(from, header.as_ref()) {
+                    self.upstreams.entry(from).and_modify(Upstream::reset_backoff);
+                    self.pulled(from, (call, hold), place, known, header);
+                }
+            }
+            Message::Changes { call, place, behind, records, known } => {
+                self.changes(from, call, (place, behind), records, known);
+            }
+            Message::Part { call, place, from: first, records, known } => {
+                self.part(from, call, place, first, records, known);
+            }
+            // These have no header, so the last pull or reply decides.
+            Message::Fetch { .. } | Message::Fetched { .. } if !link.peer.is_admitted => {}
+            Message::Fetch { call, keys } => self.answer_fetch(from, call, keys),
+            Message::Fetched { call, records } => self.fetched(from, call, records),
+        }
+    }
+
     /// Does whatever can be done now.
     fn wake(&mut self) {
         loop {
             while let Some(promise) = self.stage.kept() {
                 self.keep(promise);
             }
-            self.begin_turn();
-            self.pull();
-            self.fetch();
-            self.serve();
+            self.recover();
+            if self.recovery == Recovery::Done {
+                self.begin_turn();
+                self.pull();
+                self.fetch();
+                self.serve();
+            }
             if !self.stage.has_kept() {
                 break;
             }
@@ -283,36 +331,10 @@ impl Core for Node {
         self.now = self.now.max(now);
         self.dirty = true;
         match input {
-            Input::Message { from, message } => {
-                if !self.config.links.contains_key(&from) {
-                    return self
-                        .event(Event::Refused { from, reason: "the sender is not in `Config::links`" });
-                }
-                match message {
-                    Message::Pull { settles, .. } if settles != self.config.conflicts.number() => {
-                        self.event(Event::Refused {
-                            from,
-                            reason: "the sender uses a different `Config::conflicts`",
-                        });
-                    }
-                    Message::Pull { call, place, known, hold, .. } => {
-                        self.pulled(from, call, place, known, hold)
-                    }
-                    Message::Changes { call, place, behind, records, known } => {
-                        self.changes(from, call, (place, behind), records, known);
-                    }
-                    Message::Part { call, place, from: first, records, known } => {
-                        self.part(from, call, place, first, records, known);
-                    }
-                    Message::Fetch { call, keys } => self.fetched(from, call, keys),
-                    Message::Fetched { call, records } => {
-                        let mend = |(key, record)| Job::Mend { from, call, key, record };
-                        self.jobs.extend(records.into_iter().take(KEYS_MAX).map(mend));
-                    }
-                }
-            }
+            Input::Message { from, message } => self.receive(from, message),
             Input::Deadline => {}
             Input::Wall(wall) => {
+                self.wall = Some((wall, self.now));
                 self.clock.tell(self.now, wall);
                 // If it was set back, it was wrong before, or is now. Stamps follow it either way.
                 self.clock.doubt();
@@ -345,7 +367,8 @@ impl Core for Node {
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.pull_deadlines().chain(self.holds()).chain(self.fetch_deadline()).min()
+        let deadlines = self.pull_deadlines().chain(self.holds()).chain(self.fetch_deadlines());
+        deadlines.min().filter(|_| self.recovery == Recovery::Done)
     }
 
     fn fingerprint(&self) -> u64 {
@@ -363,7 +386,7 @@ impl Core for Node {
 pub struct Status {
     /// The node ID.
     pub node: NodeId,
-    /// The store ID, which identifies the origin of this site's writes.
+    /// The store ID, from which the origins of this site's writes are derived.
     pub store: StoreId,
     /// The number of local writes accepted.
     pub writes: u64,
@@ -390,22 +413,3 @@ pub struct Lag {
 
 /// Stamps are durable before anybody else sees them, so that none need be reserved.
 const UNRESERVED: u64 = u64::MAX - 1;
-
-fn link_key(node: NodeId) -> Bytes {
-    Bytes::copy_from_slice(&node.get().to_be_bytes())
-}
-
-fn read_counts(bytes: &Bytes) -> Result<Counts, WireError> {
-    let mut reader = Reader::new(bytes.clone());
-    let mut next = || reader.u64();
-    let counts = Counts {
-        writes: next()?,
-        changes: next()?,
-        forgotten: next()?,
-        removed: next()?,
-        latest: next()?,
-        buried: next()?,
-    };
-    reader.finish()?;
-    Ok(counts)
-}

@@ -1,4 +1,7 @@
+mod driven;
+
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,19 +10,15 @@ use quorate_clocks::WallSource;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_transport::{ProtocolId, Transport};
 
+use self::driven::{Call, Driven};
 use super::config::Config;
 use super::error::Error;
-use super::io::{Context, Event, Input, Output, Recovered, Reply, Request, RequestId, Seen};
-use super::message::Message;
+use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
 use super::node::{Node, Status};
-use super::wire;
 use crate::driver::StopReason;
-use crate::driver::alarms::Alarm;
-use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover};
+use crate::driver::host::{Around, Host, Unanswered, fit, recover};
 use crate::store::StartError;
-use crate::wire::WireError;
-use crate::work::Finished;
-use crate::{ConfigError, Storage};
+use crate::{BackupError, ConfigError, Storage, StorageError};
 
 /// The default transport protocol ID of a [`Site`].
 pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
@@ -44,7 +43,7 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 /// ```
 #[doc(alias("active-active", "multi-master"))]
 #[derive(Clone)]
-pub struct Site(Arc<Host<Node>>);
+pub struct Site(Arc<Host<Driven>>);
 
 impl Site {
     /// Starts a site. The transport's node ID must equal [`Config::node`].
@@ -56,8 +55,9 @@ impl Site {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, or the system's random number generator fails. Nothing is left running.
+    /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the system's
+    /// random number generator fails. Also fails if the storage cannot be read, has corrupt metadata, or belongs to
+    /// another node or conflict policy. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -83,10 +83,22 @@ impl Site {
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         fit(transport.as_ref(), &limits)?;
-        let (storage, recovered) = recover(Box::new(storage), Recovered::read).await?;
+        let node = config.node;
+        let log = |error: &dyn fmt::Display| tracing::error!(%node, %error, "cannot start on this storage");
+        let (storage, recovered) =
+            recover(Box::new(storage), Recovered::read).await.inspect_err(|error| {
+                if matches!(error, StorageError::Damaged { .. }) {
+                    log(error);
+                }
+            })?;
         let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
         let requests_max = config.requests_max;
-        let core = Node::new(config, &recovered, BootId::new(boot), Time::ZERO)?;
+        let core = Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| {
+            if error.field == "recovered" {
+                log(error);
+            }
+        })?;
+        let core = Driven(core);
         let (wall, observer) = (Box::new(WallSource::new()), Box::new(observer));
         let around = Around { transport, protocol, wall, observer, requests_max };
         Ok(Self(Arc::new(Host::start(core, storage, around).map_err(StartError::Transport)?)))
@@ -126,7 +138,8 @@ impl Site {
         self.write(key.into(), Some(value.into()), seen).await
     }
 
-    /// Deletes the versions of a key that this site holds.
+    /// Deletes the versions of a key that this site holds. Under last-writer-wins, earlier puts that arrive later lose
+    /// to the delete too.
     ///
     /// # Cancel safety
     ///
@@ -163,10 +176,44 @@ impl Site {
     /// Fails if the key is too long, the record is corrupt, the conflict function panics, or the site is overloaded or
     /// stopped.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Seen, Error> {
-        match self.ask(Request::Read { key: key.into() }).await? {
+        match self.ask(Call::Client(Request::Read { key: key.into() })).await? {
             Reply::Read(seen) => Ok(*seen),
             Reply::Written => Err(Error::Stopped),
         }
+    }
+
+    /// Writes a consistent backup of this site to a new file, while the site keeps serving.
+    ///
+    /// [`restore`](crate::restore) loads the file into empty storage for the same node ID. The restored site serves at
+    /// once, with the backup's values until it has caught up. It gets back the later writes and deletes that any other
+    /// site holds, however old the backup is.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is running, or the site stops.
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        crate::backup::backup(&self.0.storage, vec![RECORDS, CHANGES, REMOVED, LINKS], path.as_ref()).await
+    }
+
+    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and
+    /// their records merge. This cannot be undone.
+    ///
+    /// Call it at one end of a link that is [refused](Event::Refused). It returns before the sites meet, and the
+    /// permission ends when this site stops.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the permission is given even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `peer` is not in [`Config::links`], or the site is overloaded or stopped.
+    pub async fn merge_with(&self, peer: impl Into<NodeId>) -> Result<(), Error> {
+        self.ask(Call::Merge(peer.into())).await.map(drop)
     }
 
     /// Returns the site's status, which can be 100 ms old. Takes a lock.
@@ -202,11 +249,11 @@ impl Site {
     }
 
     async fn write(&self, key: Bytes, value: Option<Bytes>, seen: Option<Box<Context>>) -> Result<(), Error> {
-        self.ask(Request::Write { key, value, seen }).await.map(drop)
+        self.ask(Call::Client(Request::Write { key, value, seen })).await.map(drop)
     }
 
-    async fn ask(&self, request: Request) -> Result<Reply, Error> {
-        self.0.ask(request, Duration::MAX).await.map_err(|unanswered| match unanswered {
+    async fn ask(&self, call: Call) -> Result<Reply, Error> {
+        self.0.ask(call, Duration::MAX).await.map_err(|unanswered| match unanswered {
             Unanswered::Full { limit } => Error::Overloaded { limit },
             Unanswered::NotRunning => Error::NotRunning,
             Unanswered::Stopped => Error::Stopped,
@@ -217,79 +264,5 @@ impl Site {
 impl fmt::Debug for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Site({})", self.status().node)
-    }
-}
-
-impl Hosted for Node {
-    type Message = Message;
-    type Request = Request;
-    type Reply = Result<Reply, Error>;
-    type Event = Event;
-    type Status = Status;
-
-    fn decode(body: Bytes) -> Result<Message, WireError> {
-        wire::decode(body)
-    }
-
-    fn message(from: NodeId, message: Message) -> Input {
-        Input::Message { from, message }
-    }
-
-    fn finished(finished: Finished) -> Input {
-        Input::Finished(finished)
-    }
-
-    fn request(id: u64, request: Request, _: Time) -> Input {
-        Input::Request { id: RequestId(id), request }
-    }
-
-    fn passed() -> Input {
-        Input::Deadline
-    }
-
-    fn wall(wall: Time) -> Option<Input> {
-        Some(Input::Wall(wall))
-    }
-
-    fn effect(output: Output) -> Effect<Self::Reply, Event> {
-        match output {
-            Output::Send { to, message, urgency } => {
-                Effect::Send { to, head: wire::encode(&message), slices: Vec::new(), urgency }
-            }
-            Output::Work(work) => Effect::Work(work),
-            Output::Reply { id, result } => Effect::Reply { id: id.0, reply: result },
-            Output::Event(event) => Effect::Event(event),
-        }
-    }
-
-    fn alarm(event: &Event) -> Option<Alarm> {
-        let text = match event {
-            Event::Conflict { lost, .. } => {
-                format!("last-writer-wins discarded {} concurrent versions of a key", lost.len())
-            }
-            Event::Ahead { from, store, by } => {
-                format!(
-                    "accepted a change from node {from} that store {store} timestamped {by:?} in the future; \
-                     synchronize the sites' clocks"
-                )
-            }
-            Event::Damaged { .. } => {
-                "a corrupt record blocks replication from this site until it is repaired or overwritten"
-                    .to_owned()
-            }
-            Event::Rewound { by } => {
-                format!(
-                    "node {by} has writes from this site that are missing here, as after a restore from backup; \
-                     writes made since startup may not replicate, so repeat them"
-                )
-            }
-            Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
-            _ => return None,
-        };
-        Some(if matches!(event, Event::Damaged { .. }) { Alarm::Error(text) } else { Alarm::Warning(text) })
-    }
-
-    fn status(&self) -> Status {
-        self.status()
     }
 }

@@ -8,8 +8,9 @@ use quorate_core::NodeId;
 use quorate_replication::multi_leader::{Config, Conflicts, Error, Event, Request};
 use quorate_replication::{KeyspaceId, Storage};
 
+use super::host::{ask, run_for};
 use super::{Sites, Topology, converge, delete, put, rot, seeds, sites, view};
-use crate::world::{ask, book, run_for};
+use crate::world::book;
 
 /// What can't be read isn't there for the others. They must not take it for removed, and compare notes without it.
 #[test]

@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_replication::multi_leader::{Config, Conflicts, Event, Message, Node, Scope, Seen, wire};
+use quorate_replication::multi_leader::{
+    Config, Conflicts, Event, Message, Node, Scope, Seen, change_conflicts, wire,
+};
 
+use super::host::{ask, run_for, site};
 use super::{Sites, Topology, converge, delete, put, seeds, sites, stored, view};
-use crate::world::{Book, ask, book, run_for};
+use crate::world::{Book, book};
 
 /// Each change crosses each link once, and none goes round for ever.
 #[test]
@@ -108,7 +111,8 @@ fn removed_keys_are_forgotten_and_stay_removed() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
-            let mut config = Topology::Line.links(2, site);
+            // Last-writer-wins keeps tombstones while a site is away.
+            let mut config = Topology::Line.links(2, site).conflicts(Conflicts::Keep);
             config.removed_max = 4;
             config
         })?;
@@ -190,6 +194,8 @@ fn sites_that_settle_conflicts_in_different_ways_refuse_each_other() {
             assert_eq!(world.node(site).expect("it is up").core.status().links[0].1.time, Duration::MAX);
         }
         world.crash(NodeId::new(2))?;
+        change_conflicts(&mut site(&world, 2).storage.clone(), Conflicts::LastWriter)
+            .expect("it can be written");
         world.start(NodeId::new(2))?;
         assert_eq!(converge(&mut world, &book, 2)?.len(), 1);
         Ok(())
@@ -256,7 +262,7 @@ fn a_comparison_ends_though_keys_are_removed_all_the_time() {
         seeds(0..20).check(|run| {
             let book = book();
             let mut world = sites(run, 2, &book, move |site| {
-                let mut config = Topology::Line.links(2, site);
+                let mut config = Topology::Line.links(2, site).conflicts(Conflicts::Keep);
                 (config.removed_max, config.batch_bytes_max) = (removed_max, 1024);
                 config
             })?;

@@ -1,11 +1,20 @@
 //! Sites that all take writes, in a simulated world: rings, stars, meshes and lines converge, whatever happens on the
 //! way.
 
+#[cfg(feature = "driver")]
+mod backups;
+mod bandwidth;
 mod chaos;
+mod corruption;
+mod disks;
 mod faults;
+mod host;
 mod links;
+mod operator;
+mod ordering;
 mod questions;
 mod removals;
+mod restores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -17,9 +26,10 @@ use quorate_replication::multi_leader::{
     Config, Error, Event, Input, Message, Node, Output, Recovered, Reply, Request, RequestId, Seen, wire,
 };
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
-use quorate_sim::{Run, Seeds, Violation, World};
+use quorate_sim::{Partition, PartitionKind, Run, Seeds, Violation, World};
 
-use crate::world::{Book, Effect, Happening, Host, Machine, ask, run_for};
+use self::host::{SiteHost, ask, run_for};
+use crate::world::{Book, Effect, Happening, Machine};
 
 impl Machine for Node {
     crate::world::alike_in_both_cores!();
@@ -39,7 +49,7 @@ impl Machine for Node {
     }
 }
 
-type Sites = World<Host<Node>>;
+type Sites = World<SiteHost>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Topology {
@@ -78,10 +88,10 @@ fn sites(
     book: &Book<Node>,
     config: impl Fn(u64) -> Config + 'static,
 ) -> Result<Sites, Violation> {
-    let book = Rc::clone(book);
+    let (book, hardware) = (Rc::clone(book), Rc::default());
     let mut world = World::new(&mut run.swarm, &run.trace, move |start| {
         let config = config(start.node.get());
-        Ok(Host::start(start, &config, &book))
+        Ok(SiteHost::start(start, &config, &book, &hardware))
     });
     (1..=count).try_for_each(|site| world.add(site))?;
     Ok(world)
@@ -165,6 +175,30 @@ fn converge(world: &mut Sites, book: &Book<Node>, count: u64) -> Result<BTreeMap
         }
     }
     Err(Violation::new("sites converge", apart))
+}
+
+/// Runs until all sites agree, and returns their values as `key=value` words.
+fn values(world: &mut Sites, book: &Book<Node>, count: u64) -> Result<String, Violation> {
+    run_for(world, Duration::from_secs(5))?;
+    let word =
+        |(key, seen): (Bytes, Seen)| format!("{}={}", key.escape_ascii(), seen.values[0].escape_ascii());
+    Ok(converge(world, book, count)?.into_iter().map(word).collect::<Vec<_>>().join(" "))
+}
+
+fn has_event(book: &Book<Node>, matches: impl Fn(&Event) -> bool) -> bool {
+    book.borrow().events.iter().any(|(_, event)| matches(event))
+}
+
+/// Cuts links in both directions, and returns the fault's number.
+fn cut(world: &mut Sites, links: &[(u64, u64)]) -> u64 {
+    let both = links.iter().flat_map(|(one, other)| [(*one, *other), (*other, *one)]);
+    let cuts = both.map(|(from, to)| (NodeId::new(from), NodeId::new(to))).collect();
+    world.cut(Partition { kind: PartitionKind::ALL[0], cuts })
+}
+
+fn isolate(world: &mut Sites, site: u64) -> u64 {
+    let links: Vec<_> = world.nodes().map(|other| (site, other.get())).collect();
+    cut(world, &links)
 }
 
 fn seeds(default: std::ops::Range<u64>) -> Seeds {

@@ -28,9 +28,10 @@ fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
                     node.handle(now, Input::Finished(finished));
                 }
                 Output::Send {
-                    message: Message::Changes { call, .. } | Message::Part { call, .. }, ..
+                    message: Message::Changes { call, place, .. } | Message::Part { call, place, .. },
+                    ..
                 } => {
-                    answers.push(call);
+                    answers.push((call, place.store));
                 }
                 _ => {}
             }
@@ -41,7 +42,9 @@ fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
     node.handle(Time::from_millis(1), Input::Wall(Time::from_millis(1_700_000_000_000)));
     node.handle(Time::from_millis(1), Input::Request { id: RequestId(1), request: put("key", "value") });
     run(&mut node);
-    let store = node.status().store;
+    let message = Message::Pull { call: 0, place: None, known: VersionVector::new(), hold: true, settles: 0 };
+    node.handle(Time::from_millis(1), Input::Message { from: NodeId::new(2), message });
+    let (_, store) = run(&mut node)[0];
     let pull = |call, position, cursor| {
         let place = Some(Place { store, scope: Scope::everything(), position, cursor });
         let message = Message::Pull { call, place, known: VersionVector::new(), hold: true, settles: 0 };
@@ -55,6 +58,6 @@ fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
     let finished = work.carry_out(&mut MemoryStorage::drawn().expect("randomness")).expect("it doesn't fail");
     node.handle(Time::from_millis(2), Input::Finished(finished));
     run(&mut node);
-    node.handle(Time::from_millis(3) + idle, Input::Deadline);
-    assert_eq!(run(&mut node), [2]);
+    node.handle(Time::from_millis(4) + idle, Input::Deadline);
+    assert_eq!(run(&mut node), [(2, store)]);
 }

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_replication::multi_leader::Request;
+use quorate_replication::multi_leader::{Conflicts, Request};
 
+use super::host::{ask, run_for};
 use super::{Topology, converge, delete, put, seeds, sites, stored, written};
-use crate::world::{ask, book, run_for};
+use crate::world::book;
 
 const PAUSE: Duration = Duration::from_secs(6);
 
-/// It loses against the removal where that is remembered, and the others hear of it.
 #[test]
-fn an_earlier_write_that_comes_after_a_removal_was_forgotten_goes_everywhere() {
+fn a_tombstone_is_kept_for_an_earlier_write_at_a_site_that_is_down() {
     seeds(0..10).check(|run| {
         let book = book();
         let mut world = sites(run, 3, &book, |site| {
@@ -34,7 +34,7 @@ fn an_earlier_write_that_comes_after_a_removal_was_forgotten_goes_everywhere() {
         run_for(&mut world, PAUSE)?;
         ask(&mut world, 1, put("other", "value"));
         run_for(&mut world, PAUSE)?;
-        assert_eq!((stored(&world, 1), stored(&world, 2)), (1, 2), "one has forgotten the key");
+        assert_eq!((stored(&world, 1), stored(&world, 2)), (2, 2));
         world.crash(remembers)?;
         world.start(writes)?;
         run_for(&mut world, PAUSE)?;
@@ -51,7 +51,7 @@ fn a_removal_is_remembered_until_what_it_replaces_has_come() {
     seeds(0..10).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
-            let mut config = Topology::Line.links(2, site);
+            let mut config = Topology::Line.links(2, site).conflicts(Conflicts::Keep);
             config.removed_max = 0;
             config
         })?;
