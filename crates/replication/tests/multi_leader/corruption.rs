@@ -1,4 +1,5 @@
 //! Checksums, and the migration from storage format 1.
+#![expect(clippy::unwrap_used, reason = "a failure in a helper fails the test")]
 
 use bytes::{BufMut, Bytes};
 use quorate_clocks::VersionVector;

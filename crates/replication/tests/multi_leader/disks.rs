@@ -1,4 +1,5 @@
 //! Copies, restores and corrupts disks, and runs sites without a simulated world.
+#![expect(clippy::unwrap_used, reason = "a failure in a helper fails the test")]
 
 use std::collections::VecDeque;
 

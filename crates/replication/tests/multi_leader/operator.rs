@@ -1,4 +1,5 @@
 //! An operator who restores, wipes and swaps disks, and disks that flip bits.
+#![expect(clippy::unwrap_used, reason = "a failure in a helper fails the test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
