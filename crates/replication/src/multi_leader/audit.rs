@@ -1,7 +1,7 @@
 //! Checks the pages of a resynchronization for records that corruption has moved away. The peer deletes the keys that a
 //! page lacks, so such a record must be repaired first.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
@@ -15,7 +15,8 @@ use crate::work::Work;
 /// The keys of the change index, in order. It exists only while a peer resynchronizes.
 #[derive(Clone, Debug)]
 pub(crate) struct Audit {
-    keys: BTreeSet<Bytes>,
+    /// Each with a change from which on it has had a record.
+    keys: BTreeMap<Bytes, u64>,
     /// The last change that was loaded.
     loaded: u64,
     /// Later changes are added as they are made.
@@ -23,13 +24,18 @@ pub(crate) struct Audit {
 }
 
 impl Audit {
-    pub(crate) fn set(&mut self, key: &Bytes, has_record: bool) {
-        if !has_record {
+    /// Notes a key's latest change; zero if it was evicted.
+    pub(crate) fn set(&mut self, key: &Bytes, change: u64) {
+        if change == 0 {
             self.keys.remove(key);
-        } else if !self.keys.contains(key) {
+        } else if !self.keys.contains_key(key) {
             // A slice would keep a whole message alive.
-            self.keys.insert(Bytes::copy_from_slice(key));
+            self.keys.insert(Bytes::copy_from_slice(key), change);
         }
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.loaded >= self.last
     }
 }
 
@@ -37,8 +43,8 @@ impl Node {
     /// Loads more of the keys before `page` is read. Returns the page if all are loaded.
     pub(crate) fn load_audit(&mut self, page: Page) -> Option<Page> {
         let last = self.counts.changes;
-        let audit = self.audit.get_or_insert_with(|| Audit { keys: BTreeSet::new(), loaded: 0, last });
-        if audit.loaded >= audit.last {
+        let audit = self.audit.get_or_insert_with(|| Audit { keys: BTreeMap::new(), loaded: 0, last });
+        if audit.is_loaded() {
             return Some(page);
         }
         let (first, bytes_max) = (audit.loaded + 1, PAGE_BYTES);
@@ -59,7 +65,9 @@ impl Node {
         };
         let reached = changes.last().filter(|_| !scanned.ended).map_or(audit.last, |(change, _)| *change);
         audit.loaded = audit.loaded.max(reached);
-        audit.keys.extend(changes.into_iter().map(|(_, key)| key));
+        for (change, key) in changes.into_iter().filter(|(_, key)| self.index.get(key).is_some()) {
+            audit.keys.entry(key).or_insert(change);
+        }
         self.read_part(page.to, page.call, page.place);
     }
 
@@ -68,12 +76,14 @@ impl Node {
         let from = page.place.cursor.clone().unwrap_or_default();
         let last = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| key);
         let expected = self.audit.as_ref()?.keys.range(from..);
-        let is_missing = |key: &&Bytes| {
-            scanned.records.binary_search_by(|(found, _)| found.cmp(key)).is_err()
+        // A key that was repaired during the read is still missing from the page.
+        let is_missing = |(key, since): &(&Bytes, &u64)| {
+            **since <= page.last
                 && page.place.scope.contains(key)
-                && self.index.get(key).is_some_and(|slot| slot.change <= page.last)
+                && scanned.records.binary_search_by(|(found, _)| found.cmp(key)).is_err()
         };
-        expected.take_while(|key| last.is_none_or(|last| *key <= last)).find(is_missing).cloned()
+        let mut expected = expected.take_while(|(key, _)| last.is_none_or(|last| *key <= last));
+        expected.find(is_missing).map(|(key, _)| key.clone())
     }
 }
 

@@ -316,6 +316,9 @@ impl Node {
         if !self.is_wanted(page.to, page.call) {
             return;
         }
+        if !self.audit.as_ref().is_some_and(|audit| audit.is_loaded()) {
+            return self.read_part(page.to, page.call, page.place);
+        }
         let mut damaged = self.first_missing(&page, &scanned);
         let Page { to, call, mut place, mut known, .. } = page;
         let from = place.cursor.take().unwrap_or_default();

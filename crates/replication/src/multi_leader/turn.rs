@@ -248,7 +248,7 @@ impl Node {
                 self.counts.removed = self.counts.removed.saturating_sub(1);
             }
         }
-        self.audit.iter_mut().for_each(|audit| audit.set(key, stored.change > 0));
+        self.audit.iter_mut().for_each(|audit| audit.set(key, stored.change));
         self.counts.keys = self.index.len();
         *fate = Fate::Unchanged;
     }

@@ -25,6 +25,11 @@ fn sites_converge_whatever_happens() {
 }
 
 #[test]
+fn a_record_that_is_repaired_while_its_page_is_read_is_not_deleted() {
+    Seeds::exactly(1965..1966, "cargo test").check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }
