@@ -1,11 +1,8 @@
-mod skipped;
-
 use bytes::Bytes;
 use quorate_transport::{Bincode, Codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use self::skipped::skipped_field;
 use crate::state_machine::{Command, CommandError};
 
 /// A [`Command`] for a serde type, encoded with bincode.
@@ -33,13 +30,7 @@ pub struct Typed<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {
-        let bytes = Bincode::default().encode(&self.0).map_err(|error| CommandError(error.to_string()))?;
-        match skipped_field(&self.0) {
-            Some(field) => Err(CommandError(format!(
-                "field `{field}` is skipped, which bincode cannot represent; remove its skip_serializing_if"
-            ))),
-            None => Ok(bytes),
-        }
+        Bincode::default().encode_complete(&self.0).map_err(|error| CommandError(error.to_string()))
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {

@@ -25,6 +25,14 @@
 //!
 //! # Example
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-replication --path "$QUORATE/crates/replication"
+//! cargo add quorate-transport --path "$QUORATE/crates/transport"
+//! cargo add tokio --features macros,rt-multi-thread
+//! ```
+//!
 #![doc = concat!("```\n", include_str!("../examples/hello_replication.rs"), "```")]
 //!
 //! # Before deploying
@@ -91,16 +99,27 @@ mod view;
 pub mod wire;
 mod work;
 
-pub use config::{AntiEntropy, AskFirst, Config, HandOff, Hedge, HintLimits, Repair, Start};
+// Some rustdoc versions index the aliases of a re-export only, not those of its item.
+#[doc(alias = "hinted handoff")]
+pub use config::HandOff;
+#[doc(alias = "read repair")]
+pub use config::Repair;
+pub use config::{AntiEntropy, AskFirst, Config, Hedge, HintLimits, Start};
 pub use error::{ConfigError, Error, Refusal};
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use hints::HintsOnDisk;
-pub use hints::{Delivery, Due, HintLog, HintsInMemory, KeptHint, Shelf};
+#[doc(alias = "hint queue")]
+pub use hints::Shelf;
+pub use hints::{Delivery, Due, HintLog, HintsInMemory, KeptHint};
 pub use io::{Event, HintId, Input, Output, Recovered, ScanId, Urgency, WriteId};
 pub use key::{Key, KeyspaceId};
-pub use level::{Demand, Level, Levels, Shape, Sloppy};
-pub use manner::{Keyspace, Manner, MergeFn};
+#[doc(alias = "consistency level")]
+pub use level::Level;
+pub use level::{Demand, Levels, Shape, Sloppy};
+#[doc(alias = "consistency mode")]
+pub use manner::Manner;
+pub use manner::{Keyspace, MergeFn};
 pub use message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
 pub use node::{Node, Status};
 pub use operation::{Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success};

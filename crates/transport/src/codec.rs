@@ -6,6 +6,8 @@ mod bincode;
 mod guard;
 #[cfg(feature = "postcard")]
 mod postcard;
+#[cfg(feature = "bincode")]
+mod skipped;
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -17,7 +17,7 @@ use crate::Context;
 /// with [`StoreError::Codec`].
 ///
 /// The format has no field names, so adding or moving a field makes stored values unreadable. Add variants at the end of
-/// an enum instead. A value that does not decode from its own encoding, such as one with `skip_serializing_if`, is
+/// an enum instead. A value that skips a named field, or does not decode from its own encoding, is
 /// rejected before it is written.
 ///
 /// ```
@@ -168,7 +168,7 @@ impl<H: fmt::Debug, T> fmt::Debug for Typed<H, T> {
 }
 
 fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, StoreError> {
-    let bytes = CODEC.encode(value).map_err(failed)?;
+    let bytes = CODEC.encode_complete(value).map_err(failed)?;
     decode::<T>(bytes.clone()).map(|_| bytes)
 }
 

@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::guard::{Guard, Watch};
+use super::skipped::skipped_field;
 use super::{Codec, CodecError};
 
 /// The default [`Codec`]: bincode 2 with fixed-width little-endian integers.
@@ -27,6 +28,22 @@ pub struct Bincode {
 impl Bincode {
     /// The upper bound on [`limit`](Self::limit): 256 MiB.
     pub const LIMIT_MAX: usize = 256 << 20;
+
+    /// Encodes a value that is to be stored. It is traversed twice, to make sure that no field is left out.
+    ///
+    /// # Errors
+    ///
+    /// As for [`encode`](Codec::encode), and if `skip_serializing_if` omits a named field. The remaining bytes could
+    /// decode as a different value.
+    pub fn encode_complete<T: Serialize>(&self, value: &T) -> Result<Bytes, CodecError> {
+        let bytes = self.encode(value)?;
+        match skipped_field(value) {
+            Some(field) => Err(CodecError::Encode(format!(
+                "field `{field}` is skipped, which bincode cannot represent; remove its skip_serializing_if"
+            ))),
+            None => Ok(bytes),
+        }
+    }
 
     fn check(self, len: usize) -> Result<(), CodecError> {
         let max = self.limit.min(Self::LIMIT_MAX);

@@ -1,7 +1,7 @@
 //! Finds a field that `skip_serializing_if` leaves out.
 //!
 //! Bincode ignores the omission, so the following bytes are decoded as that field. That usually fails, but it
-//! can also yield a different, valid command.
+//! can also yield a different, valid value.
 
 use std::fmt::Display;
 
