@@ -5,6 +5,20 @@ use crate::Rng;
 /// How backoff delays are randomized, so that clients that failed together do not retry together.
 ///
 /// The strategies are from "Exponential Backoff and Jitter" (Brooker, 2015).
+///
+/// ```
+/// use core::time::Duration;
+/// use quorate_core::{Backoff, Jitter, Rng};
+///
+/// let (first, longest) = (Duration::from_millis(100), Duration::from_secs(1));
+/// let third_delay = |jitter| {
+///     let mut backoff = Backoff::new(first, longest, jitter, Rng::from_seed(7));
+///     [(); 3].map(|()| backoff.next_pause().as_millis())[2]
+/// };
+/// assert_eq!(third_delay(Jitter::None), 400);
+/// assert!((200..=400).contains(&third_delay(Jitter::Equal)));
+/// assert!((0..=400).contains(&third_delay(Jitter::Full)));
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Jitter {

@@ -56,12 +56,30 @@ identity! {
     /// The operator-assigned ID of a cluster. The network handshake rejects peers with a different ID.
     ///
     /// Give each deployment, such as staging and production, its own ID.
+    ///
+    /// ```
+    /// use quorate_core::ClusterId;
+    ///
+    /// let (staging, production) = (ClusterId::new(0x51), ClusterId::new(0xc1));
+    /// assert_ne!(staging, production);
+    /// assert_eq!(production.to_string(), "00000000000000c1");
+    /// ```
     ClusterId(u64), "{:016x}"
 }
 identity! {
     /// A process incarnation ID, new at each start. It fences stale connections, calls and completions.
     ///
     /// Generate it with the operating system's RNG. To identify a node's durable state, use [`StoreId`].
+    ///
+    /// ```
+    /// use quorate_core::BootId;
+    ///
+    /// // A write that completes after a restart carries the previous incarnation.
+    /// let (previous, current) = (BootId::new(0x9f3a), BootId::new(0x41c7));
+    /// let mut completions = vec![(previous, "write 8"), (current, "write 1")];
+    /// completions.retain(|(boot, _)| *boot == current);
+    /// assert_eq!(completions, [(current, "write 1")]);
+    /// ```
     #[doc(alias("incarnation"))]
     BootId(u64), "{:016x}"
 }
@@ -70,6 +88,16 @@ identity! {
     ///
     /// Votes, replica acknowledgements and logical-clock actors are bound to it. A restarted node is therefore the same
     /// voter, and a node with a wiped disk is not.
+    ///
+    /// ```
+    /// use quorate_core::StoreId;
+    ///
+    /// let created = StoreId::new(0x5eed); // Use 128 random bits in production.
+    /// let on_disk = created.get().to_le_bytes();
+    ///
+    /// // A restart reads the ID back with the rest of the state.
+    /// assert_eq!(StoreId::new(u128::from_le_bytes(on_disk)), created);
+    /// ```
     #[doc(alias("disk id", "storage id"))]
     StoreId(u128), "{:032x}"
 }
