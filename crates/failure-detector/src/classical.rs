@@ -9,6 +9,15 @@ use crate::schedule::Schedule;
 /// A fixed-timeout detector. Suspicion is the time since the last heartbeat, in seconds.
 ///
 /// Use it when the detection time is prescribed. It does not adapt to the network or the load.
+///
+/// ```
+/// use quorate_failure_detector::{Beat, Detector, Fixed, Time};
+///
+/// let mut detector = Fixed::new();
+/// detector.heartbeat(Beat::new(Time::from_millis(1_000), 1));
+/// assert_eq!(detector.suspicion(Time::from_millis(3_500)), 2.5);
+/// assert_eq!(detector.deadline(5.0), Some(Time::from_millis(6_000))); // a 5 s timeout
+/// ```
 #[doc(alias("timeout"))]
 #[derive(Clone, Debug, Default)]
 pub struct Fixed {
@@ -44,6 +53,18 @@ impl Detector for Fixed {
 ///
 /// Suspicion is the number of seconds by which the next heartbeat is overdue. The threshold is the paper's safety
 /// margin α. The sender must keep a fixed schedule, so that one late heartbeat does not delay the next.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_failure_detector::{Beat, Chen, Detector, Time};
+///
+/// let mut detector = Chen::new(Duration::from_secs(1), 1_000);
+/// for seq in 1..=10 {
+///     detector.heartbeat(Beat::new(Time::from_millis(seq * 1_000), seq));
+/// }
+/// // The next heartbeat is due at 11 s, and the safety margin is 0.5 s.
+/// assert_eq!(detector.deadline(0.5), Some(Time::from_millis(11_500)));
+/// ```
 #[doc(alias("NFD-E"))]
 #[derive(Clone, Debug)]
 pub struct Chen {
@@ -118,6 +139,21 @@ impl Detector for Chen {
 ///
 /// The margin tracks the estimation error as TCP's retransmission timer does. Suspicion is measured in multiples of the
 /// error's variation. The threshold is the paper's φ, which it sets to 4.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_failure_detector::{Beat, Bertier, Detector, Time};
+///
+/// // Every second heartbeat is `late` milliseconds late.
+/// let deadline = |late: u64| {
+///     let mut detector = Bertier::new(Duration::from_secs(1), 1_000);
+///     for seq in 1..=100 {
+///         detector.heartbeat(Beat::new(Time::from_millis(seq * 1_000 + seq % 2 * late), seq));
+///     }
+///     detector.deadline(4.0).expect("a heartbeat has arrived")
+/// };
+/// assert!(deadline(200) > deadline(0) + Duration::from_millis(200), "jitter widens the margin");
+/// ```
 #[derive(Clone, Debug)]
 pub struct Bertier {
     schedule: Schedule,
@@ -173,6 +209,18 @@ impl Detector for Bertier {
 }
 
 /// A detector whose timeout is a multiple of the longest recent interval. The threshold is that multiple.
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_failure_detector::{Beat, Detector, Longest, Time};
+///
+/// let mut detector = Longest::new(Duration::from_secs(1), 100);
+/// for (seq, millis) in [(1, 1_000), (2, 2_500), (3, 3_000)] {
+///     detector.heartbeat(Beat::new(Time::from_millis(millis), seq));
+/// }
+/// // The longest interval is 1.5 s, so a threshold of 2 waits 3 s.
+/// assert_eq!(detector.deadline(2.0), Some(Time::from_millis(6_000)));
+/// ```
 #[derive(Clone, Debug)]
 pub struct Longest {
     extreme: Extreme,

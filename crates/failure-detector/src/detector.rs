@@ -28,6 +28,19 @@ impl Beat {
 /// Use a detector through a [`Monitor`](crate::Monitor), which handles duplicates, restarts, backward clock steps and
 /// local pauses. See [`Custom`] to plug in your own. An implementation may assume increasing times and sequence
 /// numbers, but must not panic on other input.
+///
+/// ```
+/// use quorate_failure_detector::{Beat, Detector, Fixed, Time};
+///
+/// let mut detector = Fixed::new();
+/// assert_eq!(detector.deadline(3.0), None);
+/// detector.heartbeat(Beat::new(Time::from_millis(1_000), 1));
+///
+/// // Set one timer for the threshold. Suspicion reaches the threshold when the timer fires.
+/// let deadline = detector.deadline(3.0).expect("a heartbeat has arrived");
+/// assert!(detector.suspicion(Time::from_millis(2_000)) < 3.0);
+/// assert!(detector.suspicion(deadline) >= 3.0);
+/// ```
 pub trait Detector {
     /// Records a heartbeat in amortised O(1).
     fn heartbeat(&mut self, beat: Beat);
