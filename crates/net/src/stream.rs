@@ -69,6 +69,33 @@ pub trait Connector: Send + Sync + 'static {
 }
 
 /// Accepts byte streams from peers. The counterpart of [`Connector`].
+///
+/// Pass it to [`Builder::start`](crate::Builder::start).
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::io;
+/// use quorate_net::{Accepted, Acceptor, Stream};
+/// use tokio::sync::{Mutex, mpsc};
+///
+/// /// Accepts in-memory pipes from a channel.
+/// struct Pipes(Mutex<mpsc::Receiver<tokio::io::DuplexStream>>);
+///
+/// #[async_trait::async_trait]
+/// impl Acceptor for Pipes {
+///     async fn accept(&self) -> io::Result<Accepted> {
+///         let pipe = self.0.lock().await.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
+///         Ok(Accepted::ready("a pipe", Stream::new(pipe)))
+///     }
+///     fn address(&self) -> String { "pipes".to_owned() }
+/// }
+///
+/// let ((dial, incoming), (_client, server)) = (mpsc::channel(8), tokio::io::duplex(4096));
+/// dial.send(server).await?;
+/// assert!(Pipes(Mutex::new(incoming)).accept().await.is_ok());
+/// # Ok(()) }
+/// ```
 #[doc(alias = "listener")]
 #[async_trait]
 pub trait Acceptor: Send + Sync + 'static {

@@ -14,7 +14,10 @@ use tokio::task::AbortHandle;
 use super::{BulkError, BulkOpen, BulkRegistry};
 use crate::frame::{Header, Violation};
 
-/// Receives bulk streams. See [`Endpoint::open_bulk`](crate::Endpoint::open_bulk) for an example.
+/// Receives bulk streams.
+///
+/// The example on [`Endpoint::open_bulk`](crate::Endpoint::open_bulk) implements a handler, registers it and resumes a
+/// transfer between two endpoints.
 #[async_trait]
 pub trait BulkHandler: Send + Sync + 'static {
     /// Handles one stream: [accept](BulkOffer::accept) the offer, read to the end and return a response.

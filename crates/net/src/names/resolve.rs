@@ -109,6 +109,18 @@ impl Answer {
 ///
 /// It supports neither TTLs nor SRV records. Lookups block a thread and cannot be cancelled, so at most 32 run at once
 /// per process.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_net::{Resolve, SystemResolver};
+///
+/// // A numeric address needs no lookup. A name such as "db1:7000" goes to the operating system.
+/// let answer = SystemResolver.resolve("192.0.2.1:7000").await?;
+/// assert_eq!(answer.targets[0].addresses[0].to_string(), "192.0.2.1:7000");
+/// assert_eq!(answer.ttl, None);
+/// # Ok(()) }
+/// ```
 #[doc(alias = "getaddrinfo")]
 #[derive(Clone, Copy, Default, Debug)]
 pub struct SystemResolver;

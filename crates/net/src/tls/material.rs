@@ -13,6 +13,24 @@ use super::{TlsError, TlsPart};
 /// A node's certificate chain, private key and trusted roots.
 ///
 /// Clones share the key. `Debug` does not print it.
+///
+/// ```
+/// use quorate_net::{ClusterId, ClusterNames, Tls, TlsConfig, TlsError, TlsMaterial};
+/// # use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+/// # let mut authority = CertificateParams::default();
+/// # authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+/// # let (authority, pair) = (CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?, KeyPair::generate()?);
+/// # let chain = CertificateParams::new(["node.example".to_owned()])?.signed_by(&pair, &authority)?.pem();
+/// # let (key, roots) = (pair.serialize_pem(), authority.pem());
+///
+/// // `chain`, `key` and `roots` are PEM strings, for example from a secret store.
+/// let material = TlsMaterial::from_pem(&chain, &key, &roots)?;
+/// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
+///
+/// // At least one trusted root is required.
+/// assert!(matches!(TlsMaterial::from_pem(&chain, &key, ""), Err(TlsError::Missing { .. })));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[doc(alias = "certificate", alias = "credentials")]
 #[derive(Clone)]
 pub struct TlsMaterial {
