@@ -58,6 +58,29 @@ use crate::storage::{HardState, Recovered, Standing};
 ///   order.
 ///
 /// The engine never waits for the storage or the state machine.
+///
+/// A single voter elects itself. This loop simulates five seconds and carries out only the writes. A real
+/// driver carries out each output.
+///
+/// ```
+/// use quorate_raft::engine::{Engine, EngineOutput};
+/// use quorate_raft::{BootId, Config, Core, Input, Memory, Output, RoleKind, Storage, Time};
+///
+/// let (config, mut storage) = (Config::new(1).bootstrap([1]), Memory::new(1));
+/// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;
+/// while let Some(now) = engine.deadline().filter(|at| *at < Time::from_millis(5_000)) {
+///     engine.handle(now, Input::Deadline.into());
+///     while let Some(output) = engine.poll() {
+///         if let EngineOutput::Raft(Output::Persist(write)) = output {
+///             storage.write(&write)?;
+///             storage.sync()?;
+///             engine.handle(now, Input::Persisted(write.id).into());
+///         }
+///     }
+/// }
+/// assert_eq!(engine.status().role, RoleKind::Leader);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Engine {
     config: Config,

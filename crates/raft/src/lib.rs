@@ -4,8 +4,15 @@
 //! accepts writes, reads and administrative calls. [`engine::Engine`] is the same protocol as a sans-IO state
 //! machine.
 //!
-//! This is one node of a durable three-node TCP service. It also needs `quorate-net`, and `tokio` with the
-//! features `macros`, `rt-multi-thread` and `time`.
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-raft --path "$QUORATE/crates/raft"
+//! cargo add quorate-net --path "$QUORATE/crates/net"
+//! cargo add tokio --features macros,rt-multi-thread,time
+//! ```
+//!
+//! This is one node of a durable three-node TCP service:
 //!
 #![cfg_attr(
     all(feature = "driver", feature = "wal", feature = "typed"),

@@ -27,6 +27,44 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 /// A delivered message must be unchanged, reach the right node and name its true sender. Messages may be
 /// lost, delayed, duplicated or reordered. However, a proposal's outcome can become unknown if an append
 /// overtakes the reply to its forward, so keep those in order.
+///
+/// ```
+/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # #[derive(Default)]
+/// # struct Register(Bytes);
+/// # impl StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::sync::Arc;
+/// use quorate_raft::{Inbox, Links, MemoryLinks, Message, NodeId, StartError};
+/// # use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
+///
+/// /// Drops messages to node 3.
+/// struct Filter(MemoryLinks);
+///
+/// impl Links for Filter {
+///     fn start(&self, inbox: Inbox) -> Result<(), StartError> { self.0.start(inbox) }
+///     fn send(&self, to: NodeId, message: Message) {
+///         if to != NodeId::new(3) { self.0.send(to, message) }
+///     }
+///     fn stop(&self) { self.0.stop() }
+/// }
+/// # let (config, storage) = (Config::new(1).bootstrap([1]), Memory::new(1));
+/// # let (hub, machine) = (MemoryHub::new(), Register::default());
+///
+/// let links = Arc::new(Filter(hub.links(1)));
+/// let node = Node::start_with(config, storage, machine, links, Draws::random()?).await?;
+/// assert!(node.propose("new").await.is_ok());
+/// # Ok(()) }
+/// ```
 #[doc(alias("network", "RaftNetwork"))]
 pub trait Links: Send + Sync + 'static {
     /// Starts delivering this node's messages to `inbox`, until [`stop`](Links::stop).

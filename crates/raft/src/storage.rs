@@ -36,6 +36,21 @@ use crate::entry::{Entry, EntryId, Index, Membership, Term};
 ///
 /// Preserve the values of [`Membership::voters`] and all of [`HardState::stores`] exactly. They hold the
 /// configuration and the node's identity in binary form.
+///
+/// ```
+/// use quorate_raft::{Entry, EntryId, EntryPayload, Memory, Storage, Write};
+///
+/// let mut storage = Memory::new(1);
+/// assert_eq!(storage.recover()?.last, 0);
+///
+/// let entry = Entry { id: EntryId { term: 1, index: 1 }, payload: EntryPayload::Command("set x".into()) };
+/// storage.write(&Write { entries: vec![entry.clone()], ..Write::default() })?;
+/// assert_eq!(storage.entries(1, 2, usize::MAX)?, [entry]); // Rule 3: visible before the sync.
+///
+/// storage.sync()?;
+/// assert_eq!(storage.crash().recover()?.last, 1); // Rule 2: durable after it.
+/// # Ok::<(), quorate_raft::StorageError>(())
+/// ```
 #[doc(alias("log store", "RaftLogStorage"))]
 pub trait Storage: Send + 'static {
     /// Returns the stored state, after making it durable. Called once, before any read or write.

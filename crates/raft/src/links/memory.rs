@@ -12,6 +12,40 @@ use crate::message::Message;
 /// An in-process network for tests and benchmarks. Clones share the network.
 ///
 /// Messages arrive immediately, in order and without encoding. See the example on [`Node`](crate::Node).
+///
+/// `Register` is from the example on [`StateMachine`](crate::StateMachine).
+///
+/// ```
+/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # #[derive(Default)]
+/// # struct Register(Bytes);
+/// # impl StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::sync::Arc;
+/// use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
+///
+/// let hub = MemoryHub::new();
+/// let start = async |id: u64| {
+///     let (config, storage) = (Config::new(id).bootstrap([1, 2]), Memory::new(u128::from(id)));
+///     let links = Arc::new(hub.links(id));
+///     Node::start_with(config, storage, Register::default(), links, Draws::random()?).await
+/// };
+/// let (one, _two) = (start(1).await?, start(2).await?);
+/// one.propose("first").await?;
+///
+/// hub.isolate(2);
+/// assert!(one.propose("second").await.is_err(), "one of two voters is no quorum");
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Default)]
 pub struct MemoryHub(Arc<Mutex<Table>>);
 

@@ -21,6 +21,41 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 ///
 /// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. For a single group,
 /// use [`Node::start`](crate::Node::start).
+///
+/// `Register` is from the example on [`StateMachine`](crate::StateMachine).
+///
+/// ```
+/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # #[derive(Default)]
+/// # struct Register(Bytes);
+/// # impl StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::sync::Arc;
+/// use quorate_raft::{Config, Draws, Memory, Node, NodeId, TransportGroups};
+/// use quorate_transport::{ClusterId, MemoryNetwork};
+///
+/// let network = MemoryNetwork::new(ClusterId::new(1));
+/// let groups = TransportGroups::new(Arc::new(network.join(NodeId::new(1))))?;
+/// let start = async |group: u64| {
+///     let mut config = Config::new(1).bootstrap([1]);
+///     config.group = group;
+///     let (storage, links) = (Memory::new(u128::from(group)), Arc::new(groups.links(group)));
+///     Node::start_with(config, storage, Register::default(), links, Draws::random()?).await
+/// };
+/// let (users, orders) = (start(1).await?, start(2).await?);
+/// users.propose("Ada").await?;
+/// assert_eq!(orders.read(|register| register.0.clone()).await?, "", "each group has its own log");
+/// # Ok(()) }
+/// ```
 #[doc(alias = "multi-raft")]
 #[derive(Clone)]
 pub struct TransportGroups(Arc<Groups>);

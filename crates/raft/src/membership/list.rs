@@ -6,6 +6,41 @@ use quorate_core::{NodeId, StoreId};
 use super::{Configuration, Goal};
 
 /// The member list, with each member's role and replication lag. `Display` prints one line per member.
+///
+/// ```
+/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # #[derive(Default)]
+/// # struct Register(Bytes);
+/// # impl StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
+/// # #[cfg(not(feature = "driver"))]
+/// # fn main() {}
+/// # #[cfg(feature = "driver")]
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_raft::{Config, MemberRole, NodeId};
+/// # use quorate_raft::{Draws, Memory, MemoryHub, Node};
+///
+/// let config = Config::new(1).members([(1, "db1:7000")]);
+/// # let links = std::sync::Arc::new(MemoryHub::new().links(1));
+/// # let (storage, machine) = (Memory::new(1), Register::default());
+/// # let node = Node::start_with(config, storage, machine, links, Draws::random()?).await?;
+///
+/// // `node` is a `Node` that runs with this config.
+/// let members = node.members().await?;
+/// assert_eq!(members.leader, Some(NodeId::new(1)));
+/// assert_eq!(members.voters().count(), 1);
+/// let member = members.get(1).expect("node 1 is a member");
+/// assert_eq!((member.role, member.address.as_str()), (MemberRole::Voter, "db1:7000"));
+/// # Ok(()) }
+/// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Members {
