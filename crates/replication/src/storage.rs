@@ -34,6 +34,22 @@ pub use tenant::Tenant;
 /// 5. The [`StoreId`](quorate_core::StoreId) is generated randomly at creation and survives restarts. Wiped storage
 ///    gets a new one.
 /// 6. A failed `write` changes nothing or reports an unknown outcome. After a failed `sync`, later calls fail.
+///
+/// ```
+/// use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, StoreId, Write};
+///
+/// let key = Key::new(KeyspaceId::new(1), "user:42");
+/// let put = |record: &'static str| Write::Record { key: key.clone(), record: Some(record.into()) };
+/// let mut storage = SimulatedStorage::new(StoreId::new(1));
+/// storage.write(&[put("synced")])?;
+/// storage.sync()?;
+/// storage.write(&[put("unsynced")])?;
+/// assert_eq!(storage.get(&key)?, Some("unsynced".into())); // Rule 1.
+///
+/// storage.crash(0); // No unsynced batch survives this crash.
+/// assert_eq!(storage.get(&key)?, Some("synced".into())); // Rule 3.
+/// # Ok::<(), quorate_replication::StorageError>(())
+/// ```
 pub trait Storage: Send + 'static {
     /// Returns the store ID and all metadata entries. Acknowledgements and versions are bound to the ID.
     ///
