@@ -109,6 +109,20 @@ pub struct CallContext {
 }
 
 /// The classification of a result by a [`Judge`].
+///
+/// Pass a classifier such as this one to [`Call::judged`].
+///
+/// ```
+/// use quorate_resilience::{Failure, Judge, Outcome, Verdict};
+///
+/// let by_status = |result: &Result<(), u16>| match result {
+///     Ok(()) => Verdict::Success,
+///     Err(400..=499) => Verdict::Neither,
+///     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
+/// };
+/// assert_eq!(by_status.judge(&Err(404)), Verdict::Neither);
+/// assert!(matches!(by_status.judge(&Err(500)), Verdict::Failure(_)));
+/// ```
 #[doc(alias("classification"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {

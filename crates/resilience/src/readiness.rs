@@ -110,6 +110,19 @@ fn follow<T>(shared: &Arc<Mutex<State<T>>>) -> Readiness<T> {
 }
 
 /// The receiving half of a watch channel created by [`readiness`]. A clone treats the current value as seen.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_resilience::readiness;
+///
+/// let (publisher, mut ready) = readiness(false);
+/// tokio::spawn(async move { publisher.publish(true) });
+/// assert_eq!(ready.changed().await, Some(true));
+/// assert_eq!(ready.changed().await, None, "the publisher is dropped");
+/// assert!(ready.current());
+/// # Ok(()) }
+/// ```
 pub struct Readiness<T> {
     shared: Arc<Mutex<State<T>>>,
     name: u64,

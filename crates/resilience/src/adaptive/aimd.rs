@@ -8,6 +8,18 @@ use crate::{ConfigError, Rate};
 ///
 /// A success raises the limit by one and a drop scales it down. Use it when failures are the only reliable overload
 /// signal.
+///
+/// ```
+/// use quorate_resilience::{Aimd, AimdConfig, LimitLaw, LimitSample, Time};
+///
+/// let mut aimd = Aimd::new(AimdConfig { initial: 19, ..AimdConfig::default() })?;
+/// let success = LimitSample { began: Time::ZERO, now: Time::from_millis(10), in_flight: 19, dropped: false };
+/// aimd.sample(&success);
+/// assert_eq!(aimd.limit(), 20);
+/// aimd.sample(&LimitSample { dropped: true, ..success });
+/// assert_eq!(aimd.limit(), 18); // 90 % of 20
+/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Aimd {
     config: AimdConfig,

@@ -9,6 +9,20 @@ use crate::{ConfigError, Rate};
 ///
 /// Unlike the original, it treats a drop as the steepest gradient and excludes it from the average. Otherwise uniform
 /// timeouts would become the average, and the limit would keep growing.
+///
+/// ```
+/// use quorate_resilience::{Gradient, GradientConfig, LimitLaw, LimitSample, Time};
+///
+/// let mut gradient = Gradient::new(GradientConfig { initial: 100, ..GradientConfig::default() })?;
+/// let call = |millis| {
+///     LimitSample { began: Time::ZERO, now: Time::from_millis(millis), in_flight: 100, dropped: false }
+/// };
+/// (0..10).for_each(|_| gradient.sample(&call(10)));
+/// assert!(gradient.limit() > 100, "steady latency raises the limit");
+/// (0..10).for_each(|_| gradient.sample(&call(50)));
+/// assert!(gradient.limit() < 100, "rising latency lowers it");
+/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// ```
 #[doc(alias("Gradient2"))]
 #[derive(Clone, Debug)]
 pub struct Gradient {

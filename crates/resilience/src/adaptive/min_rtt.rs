@@ -17,6 +17,21 @@ use crate::{ConfigError, Rate};
 ///
 /// Unlike in Envoy, a window with drops shrinks the limit by at least 10 %, and a window that used less than half of
 /// the limit does not grow it.
+///
+/// ```
+/// use quorate_resilience::{LimitLaw, LimitSample, MinRtt, MinRttConfig, Time};
+///
+/// let mut min_rtt = MinRtt::new(MinRttConfig { probe_calls: 5, ..MinRttConfig::default() })?;
+/// let call = |n: u64| {
+///     let (began, now) = (Time::from_millis(n * 10), Time::from_millis(n * 10 + 10));
+///     LimitSample { began, now, in_flight: 3, dropped: false }
+/// };
+/// (0..5).for_each(|n| min_rtt.sample(&call(n))); // The baseline measurement.
+/// assert_eq!((min_rtt.baseline().as_millis(), min_rtt.limit()), (10, 3));
+/// (5..15).for_each(|n| min_rtt.sample(&call(n))); // One window at the baseline latency.
+/// assert_eq!(min_rtt.limit(), 5);
+/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct MinRtt {
     config: MinRttConfig,

@@ -12,6 +12,21 @@ use crate::ConfigError;
 ///
 /// The baseline is reset periodically ([`VegasConfig::probe`]), so that a permanently slower server is not mistaken for
 /// an overloaded one.
+///
+/// ```
+/// use quorate_resilience::{LimitLaw, LimitSample, Time, Vegas, VegasConfig};
+///
+/// let mut vegas = Vegas::new(VegasConfig { initial: 20, ..VegasConfig::default() })?;
+/// let call = |millis| {
+///     LimitSample { began: Time::ZERO, now: Time::from_millis(millis), in_flight: 20, dropped: false }
+/// };
+/// vegas.sample(&call(10)); // Sets the baseline.
+/// vegas.sample(&call(10)); // No queue.
+/// assert_eq!(vegas.limit(), 26);
+/// vegas.sample(&call(20)); // Twice the baseline: an estimated queue of 13 calls.
+/// assert_eq!(vegas.limit(), 25);
+/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Vegas {
     config: VegasConfig,

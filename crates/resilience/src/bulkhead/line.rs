@@ -66,6 +66,26 @@ impl Bulkhead {
 ///
 /// Calls wait in the bulkhead's queue until their deadline or an enclosing timeout. Other users of the same bulkhead
 /// can still acquire without waiting.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::{io, sync::Arc, time::Duration};
+/// use quorate_resilience::{Bulkhead, BulkheadConfig, Pipeline, Stages, TokioClock};
+///
+/// let bulkhead = Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?);
+/// let stages = Stages::new().timeout(Duration::from_secs(1)).bulkhead_line(bulkhead.clone());
+/// let database = Pipeline::new("database", TokioClock::new(), stages)?;
+/// let query = async || {
+///     tokio::task::yield_now().await;
+///     Ok::<_, io::Error>(bulkhead.queued())
+/// };
+///
+/// // The second call waits in the queue while the first holds the only permit.
+/// let (first, second) = tokio::join!(database.call(|_| query()), database.call(|_| query()));
+/// assert_eq!((first?, second?), (1, 0));
+/// # Ok(()) }
+/// ```
 #[doc(alias("wait queue"))]
 #[derive(Clone)]
 pub struct BulkheadLine(Arc<Bulkhead>);

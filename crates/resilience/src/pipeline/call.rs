@@ -52,6 +52,21 @@ where
 pin_project! {
     /// The future returned by [`Pipeline::call`]. It does nothing until polled.
     ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::{future::pending, io, time::Duration};
+    /// use quorate_resilience::{Clock, Deadline, Pipeline, Stages, TokioClock};
+    ///
+    /// let users = Pipeline::new("users", TokioClock::new(), Stages::new())?;
+    /// let deadline = Deadline::after(users.clock().now(), Duration::from_millis(200));
+    ///
+    /// // Set the options of one call before awaiting it. This operation never completes.
+    /// let call = users.call(|_| pending::<io::Result<String>>()).until(deadline);
+    /// assert!(call.await.unwrap_err().is_timeout());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// Dropping it drops the operation, then releases each admission policy without recording a result.

@@ -337,6 +337,22 @@ impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
 /// A call cancelled while later calls wait still uses its time slot. If callers give up sooner than `patience`,
 /// sustained overload can reduce throughput to almost zero. Keep `patience` below their timeout, or use
 /// [`SharedThrottle`](crate::SharedThrottle).
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::{io, sync::Arc, time::Duration};
+/// use quorate_resilience::{PacedLimiter, Pipeline, Quota, RateLimiter, Stages, TokioClock};
+///
+/// let limiter = Arc::new(RateLimiter::new(Quota::per_second(10, 1)?));
+/// let stages = Stages::new().paced(PacedLimiter::new(limiter, Duration::from_secs(1)));
+/// let api = Pipeline::new("api", TokioClock::new(), stages)?;
+///
+/// let start_time = || api.call(|ctx| async move { Ok::<_, io::Error>(ctx.now) });
+/// let (first, second) = (start_time().await?, start_time().await?);
+/// assert_eq!(second.since(first), Duration::from_millis(100)); // Delayed, not rejected.
+/// # Ok(()) }
+/// ```
 #[doc(alias("pacing", "traffic shaping"))]
 #[derive(Clone, Debug)]
 pub struct PacedLimiter {
