@@ -16,6 +16,31 @@ use crate::world::Allowance;
 ///
 /// A node must be deterministic: no system clock, threads or hash-order iteration, and no randomness except
 /// [`Start::rng`].
+///
+/// ```
+/// use std::time::Duration;
+/// use quorate_sim::{Action, Event, Node, Swarm, Time, Trace, World};
+///
+/// /// Counts one tick per second.
+/// struct Ticker { ticks: u32, next: Time }
+///
+/// impl Node for Ticker {
+///     type Message = ();
+///     type Task = ();
+///     fn handle(&mut self, now: Time, _: Event<Self>) {
+///         (self.ticks, self.next) = (self.ticks + 1, now + Duration::from_secs(1));
+///     }
+///     fn poll(&mut self) -> Option<Action<Self>> { None }
+///     fn deadline(&self) -> Option<Time> { Some(self.next) }
+/// }
+///
+/// let (mut swarm, trace) = (Swarm::from_seed(1), Trace::new(0));
+/// let mut world = World::new(&mut swarm, &trace, |start| Ok(Ticker { ticks: 0, next: start.now }));
+/// world.add(1)?;
+/// world.run_until(Time::from_millis(2_500))?;
+/// assert!(world.alive().map(|(_, node)| node.ticks).eq([3]));
+/// # Ok::<(), quorate_sim::Violation>(())
+/// ```
 #[doc(alias("sans-IO", "actor"))]
 pub trait Node {
     /// A message between nodes.

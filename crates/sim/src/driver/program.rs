@@ -8,7 +8,7 @@ use crate::promise::{ClockPromise, DiskPromise, Promise};
 
 /// The async system under test. It starts nodes and owns the state that survives their crashes.
 ///
-/// See the [module example](super).
+/// The [module example](super) implements a program and runs it under fault injection.
 pub trait Program: 'static {
     /// A handle to a running node. Clients' clones outlive a crash, as real connections do.
     type Node: Clone + 'static;
