@@ -13,6 +13,34 @@ use crate::{CallError, Incoming, Message, NodeIdentity, Reason, Registry, Status
 /// It implements deadlines, cancellation and outcome reporting over any in-process queue. The sender queues it and the
 /// receiver [opens](Self::open) it. Dropping it unopened fails the call with [`CallError::NotSent`]. It cannot be
 /// serialized. The `custom_transport` example builds a complete transport on it.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_transport::{Letter, Message, ProtocolId, Registry};
+/// # use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status};
+/// # struct Echo;
+/// # #[async_trait::async_trait]
+/// # impl Handler for Echo {
+/// #     async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+/// #         Ok(call.body.into())
+/// #     }
+/// # }
+/// # use quorate_transport::{BootId, ClusterId, NodeId};
+/// # let from = NodeIdentity::new(ClusterId::new(1), NodeId::new(1), BootId::new(1));
+/// # let registry = Registry::new(64);
+/// # let _registration = registry.register(ProtocolId::USER, std::sync::Arc::new(Echo))?;
+///
+/// // The sender queues the letter and keeps the reply.
+/// let (letter, reply) = Letter::request(Message::new(ProtocolId::USER, "ping"))?;
+///
+/// // The receiver opens it. Its `Registry` has a handler that echoes the request.
+/// if let Some(handling) = letter.open(from, &registry, 1 << 20) {
+///     tokio::spawn(async move { handling.await.send() });
+/// }
+/// assert_eq!(reply.wait().await?, "ping");
+/// # Ok(()) }
+/// ```
 #[doc(alias = "envelope")]
 #[derive(Debug)]
 pub struct Letter {

@@ -66,6 +66,15 @@ impl fmt::Debug for ProtocolId {
 }
 
 /// A message's priority class. Each lane has its own bounded queue per peer; order holds only within a lane.
+///
+/// ```
+/// use quorate_transport::{Lane, Message, ProtocolId};
+///
+/// let entry = Message::new(ProtocolId::USER, "log entry");
+/// let vote = Message::new(ProtocolId::USER, "vote").on_lane(Lane::Control);
+/// assert_eq!(entry.lane, Lane::Normal);
+/// assert!(vote.lane.index() < entry.lane.index(), "a lower index is a higher priority");
+/// ```
 #[doc(alias = "priority", alias = "QoS")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Lane {

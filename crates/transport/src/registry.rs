@@ -45,6 +45,30 @@ impl fmt::Debug for Registration {
 ///
 /// It catches handler panics and limits concurrent calls per protocol. A lookup takes a read lock, which is released
 /// before the handler runs. Clones share the table.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::sync::Arc;
+/// use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registry, Status};
+/// # use quorate_transport::{BootId, ClusterId, NodeId};
+/// # let from = NodeIdentity::new(ClusterId::new(1), NodeId::new(1), BootId::new(1));
+///
+/// struct Echo;
+///
+/// #[async_trait::async_trait]
+/// impl Handler for Echo {
+///     async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+///         Ok(call.body.into())
+///     }
+/// }
+///
+/// let registry = Registry::new(64);
+/// let _registration = registry.register(ProtocolId::USER, Arc::new(Echo))?;
+/// let call = Incoming::from(Message::new(ProtocolId::USER, "ping"));
+/// assert_eq!(registry.answer(from, call).await?.into_bytes(), "ping");
+/// # Ok(()) }
+/// ```
 #[doc(alias = "dispatcher", alias = "router")]
 #[derive(Clone)]
 pub struct Registry {

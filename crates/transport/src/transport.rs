@@ -14,6 +14,32 @@ use crate::{
 /// new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net` instead. The `conformance` feature
 /// tests an implementation against the contract and reports violations by clause number.
 ///
+/// ```
+/// # #[cfg(not(feature = "memory"))]
+/// # fn main() {}
+/// # #[cfg(feature = "memory")]
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use std::{sync::Arc, time::Duration};
+/// use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId, ProtocolId, Transport};
+/// # use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status};
+/// # struct Echo;
+/// # #[async_trait::async_trait]
+/// # impl Handler for Echo {
+/// #     async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+/// #         Ok(call.body.into())
+/// #     }
+/// # }
+///
+/// let network = MemoryNetwork::new(ClusterId::new(1));
+/// let (one, two) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
+/// let _registration = two.register(ProtocolId::USER, Arc::new(Echo))?; // A `Handler` that echoes requests.
+///
+/// let request = Message::new(ProtocolId::USER, "ping").within(Duration::from_secs(1));
+/// assert_eq!(one.call(NodeId::new(2), request).await?, "ping");
+/// # Ok(()) }
+/// ```
+///
 /// # Contract
 ///
 /// ## Identity
