@@ -5,6 +5,16 @@ use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 
 /// Sizes and limits of a [`Log`](crate::Log). The defaults suit a disk of several gigabytes and records of up to 16
 /// MiB.
+///
+/// ```
+/// use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
+///
+/// let config = Config { record_bytes_max: 8 << 10, ..Config::with_segment_bytes(64 << 10) };
+/// let mut log = Log::with_disk(SimulatedDisk::new(1), config)?;
+/// log.append(StreamId::new(1), 1, &[0; 8 << 10])?;
+/// assert!(matches!(log.append(StreamId::new(1), 2, &[0; 9 << 10]), Err(Error::TooLarge { .. })));
+/// # Ok::<(), Error>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Size of a segment file: a multiple of 512, from 4 KiB to 1 GiB. Default: 64 MiB.

@@ -12,6 +12,20 @@ use crate::Claim;
 ///    crash.
 /// 3. [`rename`](Disk::rename) is atomic: after a crash, the target is the old file or the new one.
 /// 4. A full disk is reported as [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`].
+///
+/// ```
+/// use quorate_wal::{Disk, File, Open, SimulatedDisk};
+///
+/// // Replace a file atomically and durably.
+/// let disk = SimulatedDisk::new(1);
+/// let file = disk.open("state.new", Open::Empty)?;
+/// file.write_at(b"term 7", 0)?;
+/// file.sync()?;
+/// disk.rename("state.new", "state")?;
+/// disk.sync_directory()?;
+/// assert_eq!(disk.list()?, ["state"]);
+/// # Ok::<(), std::io::Error>(())
+/// ```
 #[doc(alias("vfs", "storage backend"))]
 pub trait Disk: Clone + Send + 'static {
     /// An open file.
@@ -61,6 +75,19 @@ pub trait Disk: Clone + Send + 'static {
 }
 
 /// An open file of a [`Disk`].
+///
+/// ```
+/// use quorate_wal::{Disk, File, Open, SimulatedDisk};
+///
+/// let file = SimulatedDisk::new(1).open("data", Open::Empty)?;
+/// file.write_at(b"hello world", 0)?;
+/// file.sync()?;
+///
+/// let mut buffer = [0; 16];
+/// let count = file.read_at(&mut buffer, 6)?;
+/// assert_eq!(&buffer[..count], b"world");
+/// # Ok::<(), std::io::Error>(())
+/// ```
 pub trait File: Send + 'static {
     /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the end of the file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;

@@ -4,6 +4,12 @@
 //! - [`Sealed`] stores atomically replaced files, such as snapshots.
 //! - [`SimulatedDisk`] injects power failures and disk faults in tests.
 //!
+//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
+//!
+//! ```sh
+//! cargo add quorate-wal --path "$QUORATE/crates/wal"
+//! ```
+//!
 //! ```
 //! use quorate_wal::{Log, StreamId};
 //! # let directory = tempfile::tempdir()?;
@@ -59,6 +65,7 @@ pub use error::Error;
 #[doc(alias("write-ahead", "write-ahead log"))]
 pub use log::Log;
 pub use quorate_core::{Outcome, StoreId};
+#[doc(alias("atomic file", "snapshot", "checkpoint"))]
 pub use sealed::Sealed;
 pub use simulated::{Chances, CrashFates, SimulatedDisk, SimulatedFile, Tear};
 pub use stream::StreamId;

@@ -161,8 +161,11 @@ impl SimulatedDisk {
         self.state().used()
     }
 
-    /// Makes the next file sync fail. As on Linux, the unsynced writes stay readable but may be lost in a crash, even
-    /// after a later successful sync, unless they are written again.
+    /// Makes the next file sync fail.
+    ///
+    /// A random part of that file's pending writes becomes durable, and so survives any later crash. Each write has a
+    /// chance of one half. As on Linux, the others stay readable, but a crash loses them even after a later successful
+    /// sync, unless they are written again.
     pub fn fail_next_sync(&self) {
         self.state().fail_next_sync = true;
     }

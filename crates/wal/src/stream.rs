@@ -7,6 +7,19 @@ use bytes::Bytes;
 use crate::format::{Kind, RECORD_HEADER, Record, u64_at};
 
 /// Identifies one sequence of records in a log, such as a Raft group or a queue. The caller chooses the number.
+///
+/// ```
+/// use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
+///
+/// let (orders, payments) = (StreamId::new(1), StreamId::new(2));
+/// let mut log = Log::with_disk(SimulatedDisk::new(1), Config::with_segment_bytes(4096))?;
+/// log.append(orders, 1, b"first order")?;
+/// log.append(orders, 2, b"second order")?;
+/// log.append(payments, 1, b"first payment")?; // Each stream has its own indices.
+/// log.commit()?;
+/// assert_eq!((log.range(orders), log.range(payments)), (1..3, 1..2));
+/// # Ok::<(), quorate_wal::Error>(())
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct StreamId(u64);
 
