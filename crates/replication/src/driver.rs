@@ -73,6 +73,8 @@ struct Driver {
     times: watch::Sender<AnswerTimes>,
     /// How many messages were too long for the transport.
     too_long: u64,
+    /// The count of transferred records, when it last changed, and how long a stall must last to be logged.
+    stall: (u64, Time, Duration),
     alarms: Alarms<Event>,
 }
 
@@ -118,6 +120,7 @@ pub(crate) fn spawn(core: Node, devices: Devices, inbox: Arc<Inbox>, around: Sur
         told,
         times,
         too_long: 0,
+        stall: (0, Time::ZERO, STALL),
         alarms: Alarms::new(),
     };
     tokio::spawn(driver.run(end));
@@ -230,6 +233,7 @@ impl Driver {
         }
         if looked {
             self.progress.send_replace(progress(&self.core, &self.disk));
+            self.warn_of_stall();
         }
         self.commands.finish(&mut self.core, self.now);
         batch.stop.take().map_or(ControlFlow::Continue(()), ControlFlow::Break)
@@ -267,6 +271,21 @@ impl Driver {
             }
         }
         true
+    }
+
+    /// Logs a state transfer that makes no progress, at doubling intervals.
+    fn warn_of_stall(&mut self) {
+        let (status, transferred) = (self.status.borrow(), self.progress.borrow().transferred);
+        if status.lacks.is_empty() || transferred != self.stall.0 {
+            self.stall = (transferred, self.now, STALL);
+        } else if self.now.since(self.stall.1) >= self.stall.2 {
+            self.stall.2 = self.stall.2.saturating_mul(2);
+            tracing::warn!(
+                node = %status.node, lacks = ?status.lacks,
+                "state transfer is waiting for nodes that are down or also catching up; start them, or see \
+                 `Store::forsake`; a new or restored cluster needs `Start::Found` on its first start"
+            );
+        }
     }
 
     fn tell_shelf(&mut self, wall: Time) {
@@ -372,7 +391,8 @@ fn alarm(event: &Event) -> Option<Alarm> {
             "node {peer} has a different `Config::{field}`; use the same on all nodes"
         )),
         Event::RolledBack { peer } => Alarm::Error(format!(
-            "this node's storage is an old copy: node {peer} has seen a later state; catching up from the other replicas"
+            "this node's storage is out of date: node {peer} has seen a later state; its old records will be replaced \
+             by those of the other replicas"
         )),
         Event::Refused { from, reason } => {
             Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
@@ -398,5 +418,7 @@ impl Drop for End {
 
 /// How often the wall clock and the liveness of the others are looked at.
 const LOOK_EACH: Duration = Duration::from_millis(100);
+/// How long a state transfer may stall before that is logged.
+const STALL: Duration = Duration::from_secs(10);
 /// How long a node that stops waits for a call of the storage to come to an end.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(10);

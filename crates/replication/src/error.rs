@@ -124,7 +124,7 @@ pub enum Refusal {
     /// report this, bootstrap it with [`Start::Found`](crate::Start::Found).
     #[error(
         "the replica is waiting for state transfer; retry later, or bootstrap the cluster if it is new \
-         (`Start::Found`, first start only)"
+         (`Start::Found`, on empty storage only)"
     )]
     Filling,
     /// The node is not a replica of the key.

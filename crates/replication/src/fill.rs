@@ -166,6 +166,10 @@ impl Node {
             filling.pulling = None;
         }
         filling.wake = self.now;
+        if !self.standing.is_full && self.view.is_member(node) && !self.marks.forsaken.contains(&node) {
+            self.marks.forsaken.push(node);
+            self.write_marks();
+        }
     }
 
     /// Another node knows this one by its present store.
@@ -252,6 +256,7 @@ impl Node {
         // What is not complete here would pass for complete there.
         let is_complete = self.standing.is_full && self.view.is_member(self.config.node);
         if !is_complete
+            || self.must_keep(to)
             || !self.check_keyspaces(to, fill, Message { store, epoch, body })
             || self.scans.pending.len() >= SCANS_MAX
         {

@@ -265,8 +265,8 @@ pub enum Event {
         /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"view"` and `"strategy"`.
         is_rejected: bool,
     },
-    /// This node's storage is an old copy: a peer has seen a later state of it. The node catches up by state transfer
-    /// before it serves reads or votes again.
+    /// This node's storage is an old copy or a replaced volume: a peer has seen a later state. The node catches up by
+    /// state transfer before it serves reads or votes again.
     RolledBack {
         /// The peer.
         peer: NodeId,

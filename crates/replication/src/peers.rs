@@ -22,6 +22,7 @@ use self::message::{Extension, Hello};
 use crate::io::{Event, Urgency};
 use crate::message::{Body, Message};
 use crate::node::Node;
+use crate::survey::Leftovers;
 use crate::view::View;
 use crate::wire::put_view;
 
@@ -220,6 +221,8 @@ impl Node {
             store: self.store,
             mark: self.marks.of(peer),
             registered: self.roster.known(peer),
+            has_forsaken: self.marks.forsaken.contains(&peer),
+            is_refilling: !self.standing.is_full && self.standing.leftovers != Leftovers::Everything,
             wall: self.clock.time(self.now),
             view: xxh3_64(&view),
             // Too short to reveal the secret.
@@ -258,25 +261,44 @@ impl Node {
             self.send_extension(from, &Extension::Hello(Box::new(answer)), Urgency::Normal);
         }
         if conflict.is_none() {
-            let is_fresh = theirs.answers == Some(self.boot);
-            if is_fresh
-                && !self.has_cluster()
-                && !theirs.stores.is_empty()
-                && self.marks.cluster != theirs.stores
-            {
-                self.marks.cluster.clone_from(&theirs.stores);
-                self.write_marks();
-            }
-            self.check_mark(from, theirs.mark);
-            // New storage learns this from the roster, which also tells it the cluster.
-            if let Some(registered) = theirs.registered.filter(|_| self.has_cluster()) {
-                self.rejoin_if_replaced(registered);
-            }
+            self.compare_histories(from, theirs);
             if epoch < self.view.epoch {
                 self.send(from, Body::View(self.view.clone()), Urgency::Normal);
             }
         }
         self.release_held();
+    }
+
+    /// Learns from a compatible peer which cluster this is, and whether this node's storage is out of date.
+    fn compare_histories(&mut self, from: NodeId, theirs: &Hello) {
+        // A delayed hello may come from a process that has long gone.
+        let is_fresh = theirs.answers == Some(self.boot);
+        if is_fresh && !self.has_cluster() && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores
+        {
+            self.marks.cluster.clone_from(&theirs.stores);
+            self.write_marks();
+        }
+        self.check_mark(from, theirs.mark);
+        // New storage learns this from the roster, which also lists the cluster's stores.
+        if let Some(registered) = theirs.registered.filter(|_| self.has_cluster()) {
+            self.rejoin_if_replaced(from, registered);
+        }
+        if theirs.has_forsaken && self.standing.leftovers == Leftovers::Everything {
+            self.keep_records();
+        }
+        if is_fresh && theirs.is_refilling && self.marks.forsaken.contains(&from) {
+            self.marks.forsaken.retain(|node| *node != from);
+            self.write_marks();
+        }
+    }
+
+    /// Whether a forsaken peer has yet to learn that it must keep its records. It is sent a hello.
+    pub(crate) fn must_keep(&mut self, peer: NodeId) -> bool {
+        let must_keep = self.marks.forsaken.contains(&peer) && self.peers.state(peer) != State::Legacy;
+        if must_keep {
+            self.greet(peer);
+        }
+        must_keep
     }
 
     /// Whether a time is so far ahead that it comes from a broken clock, according to this node and most of its peers.

@@ -254,8 +254,8 @@ impl Store {
     /// Two nodes that both lost their storage wait for each other, as [`Status::lacks`] shows. This call gives up the
     /// writes that only those two held, even if a quorum acknowledged them.
     ///
-    /// If this node is back on its old storage after a start without it, it keeps those records instead. Keys whose
-    /// tombstones were purged in between can then return.
+    /// If the two nodes are on old copies or returned volumes, both keep their records instead. Keys whose tombstones
+    /// were purged in between can then return.
     #[doc(alias = "accept data loss")]
     pub fn forsake(&self, node: NodeId) {
         self.0.inbox.input(Input::Forsake(node));

@@ -181,11 +181,17 @@ impl Node {
     pub(crate) fn unblock_survey(&mut self) {
         if self.forsaken.is_empty() && self.view.replicas > 1 && self.view.members.len() > 1 {
             self.survey.erasure = Erasure::Allowed;
+            self.start_filling();
         } else {
-            self.standing.leftovers = Leftovers::Unowned;
-            self.write_standing();
-            self.start_survey();
+            self.keep_records();
         }
+    }
+
+    /// Keeps the records of outdated storage, because no replica is known to hold anything newer.
+    pub(crate) fn keep_records(&mut self) {
+        self.standing.leftovers = Leftovers::Unowned;
+        self.write_standing();
+        self.start_survey();
         self.start_filling();
     }
 

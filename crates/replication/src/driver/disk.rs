@@ -197,7 +197,7 @@ fn run(
                     let expired = shelf.expired();
                     if expired.checked_ilog2() > before.checked_ilog2() {
                         tracing::warn!(
-                            "{expired} hints have expired; sloppy writes that reached no replica are lost"
+                            "{expired} hints have expired; any sloppy writes among them that reached no replica are lost"
                         );
                     }
                     continue;

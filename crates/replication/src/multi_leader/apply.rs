@@ -83,6 +83,10 @@ impl Node {
         self.conflict(key, |conflicts| conflicts.settle(&mut versions));
         *record = Record { context, versions };
         entry.fate = Fate::Changed;
+        if is_damaged {
+            // The record may have held writes that the version vector does not cover yet.
+            self.restart_links();
+        }
         Ok(Reply::Written)
     }
 

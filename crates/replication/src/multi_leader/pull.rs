@@ -22,6 +22,8 @@ use super::stamp::{time_of, tolerance};
 use super::turn::Job;
 use super::wire::{put_place, read_place};
 use crate::io::Urgency;
+use crate::key::Key;
+use crate::storage::Write;
 use crate::wire::{Reader, WireError};
 
 /// A site whose changes come here.
@@ -246,6 +248,15 @@ impl Node {
     /// Something that came from there isn't reflected here, and must not be claimed to be.
     pub(crate) fn hold(&mut self, from: NodeId) {
         self.upstreams.entry(from).and_modify(|upstream| upstream.is_held = true);
+    }
+
+    /// Drops all checkpoints and open pulls, so that the peers resend what the version vector does not cover.
+    pub(crate) fn restart_links(&mut self) {
+        for (node, link) in &mut self.upstreams {
+            (link.place, link.starting, link.asked) = (None, None, None);
+            (link.settled, link.is_held) = (link.call, link.busy);
+            self.stage.write(Write::Record { key: Key::new(LINKS, number(node.get())), record: None });
+        }
     }
 
     /// What was held back can be joined in now.

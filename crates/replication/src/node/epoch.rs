@@ -95,7 +95,7 @@ impl Node {
             Some((generation, store)) if store == self.store && generation <= self.standing.generation => {
                 self.confirmed(from)
             }
-            Some(registered) => self.rejoin_if_replaced(registered),
+            Some(registered) => self.rejoin_if_replaced(from, registered),
             None => {}
         }
         // Two nodes that each lack what the other has would refuse each other for ever. Rosters only grow, and the answer
@@ -117,10 +117,13 @@ impl Node {
     }
 
     /// Checks the generation and store that another node knows this one by.
-    pub(crate) fn rejoin_if_replaced(&mut self, (generation, store): (u32, StoreId)) {
+    pub(crate) fn rejoin_if_replaced(&mut self, peer: NodeId, (generation, store): (u32, StoreId)) {
         // Of two stores of one generation the greater counts, except that the first founder stands.
         let wins_tie = store != self.store && (generation == 0 || store > self.store);
         if generation > self.standing.generation || (generation == self.standing.generation && wins_tie) {
+            if !self.layout.used().is_empty() {
+                self.event(Event::RolledBack { peer });
+            }
             self.rejoin(generation);
         }
     }

@@ -85,6 +85,10 @@ impl States {
             let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
             return Err(ConfigError { field: "view", reason });
         }
+        if view.is_some_and(|view| view.epoch < config.view.epoch && !config.view.may_follow(view)) {
+            let reason = "cannot follow the stored view; restore it, and change members with a joint view";
+            return Err(ConfigError { field: "view", reason });
+        }
         Ok(())
     }
 

@@ -39,6 +39,8 @@ pub(crate) struct Marks {
     peers: BTreeMap<NodeId, Mark>,
     /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no other.
     pub(super) cluster: Vec<u64>,
+    /// Nodes that this one caught up without, until they know to keep their records.
+    pub(crate) forsaken: Vec<NodeId>,
     /// When to store the peers' marks, and when to announce this node's to peers that lack it.
     store_at: Option<Time>,
     announce_at: Option<Time>,
@@ -67,7 +69,8 @@ impl Marks {
         let history = reader.list(|reader| Ok((BootId::new(reader.u64()?), reader.u64()?)))?;
         let peers = reader.list(|reader| Ok((NodeId::new(reader.u64()?), Mark::decode(reader)?)))?;
         let cluster = reader.list(Reader::u64)?;
-        Ok(Self { history, peers: peers.into_iter().collect(), cluster, ..Self::default() })
+        let forsaken = reader.list(|reader| reader.u64().map(NodeId::new))?;
+        Ok(Self { history, peers: peers.into_iter().collect(), cluster, forsaken, ..Self::default() })
     }
 
     fn encode(&self) -> Bytes {
@@ -81,6 +84,7 @@ impl Marks {
             mark.encode(out);
         });
         put_list(&mut out, &self.cluster, |store, out| out.put_u64_le(*store));
+        put_list(&mut out, &self.forsaken, |node, out| out.put_u64_le(node.get()));
         out.freeze()
     }
 

@@ -36,6 +36,10 @@ pub(crate) struct Hello {
     pub(super) mark: Option<Mark>,
     /// The recipient's generation and store ID in the sender's roster.
     pub(super) registered: Option<(u32, StoreId)>,
+    /// Whether the sender caught up without the recipient's records, which may therefore be the only copies.
+    pub(super) has_forsaken: bool,
+    /// Whether the sender is catching up and has nothing left to erase.
+    pub(super) is_refilling: bool,
     pub(super) wall: Option<Time>,
     /// Hashes of the view and of the anti-entropy secret.
     pub(super) view: u64,
@@ -113,6 +117,7 @@ impl Hello {
             out.put_u32_le(generation);
             out.put_u128_le(store.get());
         });
+        out.put_slice(&[self.has_forsaken.into(), self.is_refilling.into()]);
         put_optional(out, self.wall, |wall, out| out.put_u64_le(wall.as_nanos()));
         out.put_u64_le(self.view);
         put_optional(out, self.secret, |secret, out| out.put_u16_le(secret));
@@ -129,6 +134,8 @@ impl Hello {
             store: StoreId::new(reader.u128()?),
             mark: reader.optional(Mark::decode)?,
             registered: reader.optional(|reader| Ok((reader.u32()?, StoreId::new(reader.u128()?))))?,
+            has_forsaken: reader.flag("forsaken")?,
+            is_refilling: reader.flag("refilling")?,
             wall: reader.optional(Reader::u64)?.map(Time::from_nanos),
             view: reader.u64()?,
             secret: reader.optional(Reader::u16)?,

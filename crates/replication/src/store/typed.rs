@@ -57,7 +57,10 @@ macro_rules! typed {
                 limit: usize,
             ) -> Result<Page<$value>, StoreError> {
                 let Page { entries, next } = self.handle.scan(from, limit).await?;
-                let entries = entries.into_iter().map(|(key, value)| Ok((key, $decode(value)?)));
+                let entries = entries.into_iter().map(|(key, value)| match $decode(value) {
+                    Err(StoreError::Codec(cause)) => Err(StoreError::Codec(format!("key {key:?}: {cause}"))),
+                    decoded => decoded.map(|value| (key, value)),
+                });
                 Ok(Page { entries: entries.collect::<Result<_, StoreError>>()?, next })
             }
         }

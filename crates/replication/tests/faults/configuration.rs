@@ -66,7 +66,7 @@ async fn a_view_that_contradicts_the_current_one_is_an_error() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;
     stores[2].shutdown().await;
-    for edited in [view(4), View { replicas: 2, ..view(3) }] {
+    for edited in [view(4), View { replicas: 2, ..view(3) }, View { epoch: 2, ..view(4) }] {
         assert_eq!(invalid_field(network.try_start(&disks[2], config(3, &edited)).await), Some("view"));
     }
     for _ in 0..2 {

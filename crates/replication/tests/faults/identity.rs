@@ -169,3 +169,32 @@ async fn a_new_node_joins_only_the_first_cluster_that_it_meets() {
     assert_eq!((wiped.status().is_full, records(&foreign[2])), (false, 0));
     assert_eq!(wiped.progress().mismatches, [(NodeId::new(3), "cluster")]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_forsaken_node_keeps_records_that_are_newer_than_those_of_the_node_that_forsook_it() {
+    let (log, _guard) = crate::leaders_driver::Warnings::capture();
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let mut stores = network.bootstrap(&disks, &view(3)).await;
+    let locks = |store: &Store| store.consensus(LOCKS).unwrap();
+    locks(&stores[0]).set("lock", "old").await.unwrap();
+    let older = copy(&disks[1]);
+    stores[2].shutdown().await;
+    locks(&stores[0]).set("lock", "new").await.unwrap();
+    write_keys(&stores[0], Level::QUORUM).await;
+    tokio::time::sleep(GRACE).await;
+    stores[2] = network.start(&disks[2], Config { anti_entropy: None, ..config(3, &view(3)) }).await;
+    for volumes in [[disk(11), disk(12)], [disks[0].clone(), older]] {
+        tokio::join!(stores[0].shutdown(), stores[1].shutdown());
+        for (at, volume) in volumes.iter().enumerate() {
+            stores[at] = network.start(volume, config(at as u64 + 1, &view(3))).await;
+        }
+        settle().await;
+        settle().await;
+    }
+    assert!(log.contains("out of date") && log.contains("Store::forsake"));
+    stores[1].forsake(NodeId::new(1));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(stores.iter().all(|store| store.status().is_full));
+    assert_keys(&stores[2]).await;
+    assert_eq!(locks(&stores[2]).get("lock").await, Ok(Some("new".into())));
+}

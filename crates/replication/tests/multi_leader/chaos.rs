@@ -30,6 +30,11 @@ fn a_record_that_is_repaired_while_its_page_is_read_is_not_deleted() {
 }
 
 #[test]
+fn overwriting_a_corrupt_record_during_catch_up_does_not_split_the_sites() {
+    Seeds::exactly(10_767..10_768, "cargo test").check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }

@@ -42,8 +42,8 @@ pub(crate) const MISTAKES: [Mistake; 7] = {
 pub(crate) enum Mounted {
     Own,
     Foreign,
-    /// With a corrupt consensus record, which needs new storage.
-    Unusable,
+    /// An empty disk in place of a missing volume, or a disk with a corrupt consensus record.
+    Temporary,
 }
 
 #[derive(Clone, Debug)]
@@ -148,7 +148,8 @@ impl Notes {
         match mistake {
             // After all disks are replaced, an old one counts as another cluster's, so only the last is kept.
             Mistake::Wipe => {
-                self.replaced = BTreeMap::from([(node, std::mem::replace(disk, Disk::new(rng)))])
+                self.replaced = BTreeMap::from([(node, std::mem::replace(disk, Disk::new(rng)))]);
+                return Ok(Some(if rng.chance(500_000) { Mounted::Temporary } else { Mounted::Own }));
             }
             // Until it reaches a peer, an outdated node serves its old records at level ONE, which sessions use.
             Mistake::OldVolume | Mistake::Restore if options.sessions => return Ok(None),
@@ -196,7 +197,7 @@ impl Notes {
                 self.losses = 0;
                 if options.keyspace == CONSENSUS {
                     self.correction = Some((node, Disk::new(rng)));
-                    return Ok(Some(Mounted::Unusable));
+                    return Ok(Some(Mounted::Temporary));
                 }
             }
             Mistake::FlipMetadata => {
