@@ -218,6 +218,7 @@ impl Node for Host {
                 self.input(Input::Operate { id, operation });
             }
             Event::Task(Task::Sent(to, message)) => self.actions.push_back(Action::Send { to, message }),
+            Event::Task(Task::Stop) if self.board.notes().is_finished() => {}
             Event::Task(Task::Stop) => {
                 self.actions.push_back(Action::Crash { lasting: Duration::from_millis(10) })
             }

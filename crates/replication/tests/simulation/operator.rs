@@ -95,6 +95,11 @@ impl Notes {
         self.outdated.is_some() || self.correction.is_some()
     }
 
+    /// Whether the operator has nothing left to do or undo.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.losses == 0 && !self.is_busy()
+    }
+
     pub(crate) fn observe(&mut self, node: NodeId, is_full: bool) {
         self.full.insert(node, is_full);
         self.outdated.take_if(|outdated| *outdated == node && !is_full);
