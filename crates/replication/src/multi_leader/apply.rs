@@ -103,11 +103,19 @@ impl Node {
 
     pub(crate) fn join(&mut self, from: NodeId, key: &Bytes, entry: &mut Entry, theirs: &Record) {
         let origin = self.identity.epochs.current;
-        let is_known =
-            |version: &Version| version.dot.actor() == origin || self.knowledge.contains(key, version.dot);
+        let compared = || self.upstreams.values().filter_map(|link| link.compared(key));
+        let is_known = |Version { dot, .. }: &Version| {
+            dot.actor() == origin
+                || self.knowledge.contains(key, *dot)
+                || compared().any(|known| known.contains(*dot))
+        };
         // The vector can be long, and is not needed for a new value.
-        let is_needed = theirs.is_removed() || theirs.versions.iter().any(is_known);
-        let known = if is_needed { self.known_of_key(key) } else { VersionVector::new() };
+        let mut known = VersionVector::new();
+        if theirs.is_removed() || theirs.versions.iter().any(is_known) {
+            known = self.known_of_key(key);
+            // Otherwise a third site could bring back a deleted version behind a resynchronization's cursor.
+            compared().for_each(|more| _ = known.merge(more));
+        }
         let Entry { stored: Stored { change, record }, .. } = entry;
         if *record == Record::default() && theirs.is_removed() && known.descends(&theirs.context) {
             // It was removed here too, and is forgotten: to remember it again would send it round for ever.

@@ -96,6 +96,12 @@ impl Upstream {
         Ok(Self { place, starting, ..Self::new(boot) })
     }
 
+    /// What is reflected on a key that the resynchronization in progress has passed.
+    pub(crate) fn compared(&self, key: &Bytes) -> Option<&VersionVector> {
+        let has_passed = |place: &Place| place.cursor.as_ref() > Some(key) && place.scope.contains(key);
+        self.starting.as_ref().filter(|_| self.place.as_ref().is_some_and(has_passed))
+    }
+
     pub(crate) fn reset_backoff(&mut self) {
         self.resends = 0;
     }

@@ -35,6 +35,11 @@ fn overwriting_a_corrupt_record_during_catch_up_does_not_split_the_sites() {
 }
 
 #[test]
+fn a_deleted_version_does_not_return_behind_the_cursor_of_a_resynchronization() {
+    Seeds::exactly(4972..4973, "cargo test").check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }
