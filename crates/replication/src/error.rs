@@ -67,6 +67,9 @@ pub enum Error {
         "no replica that answered has caught up with this session; the operation had no effect, so retry later"
     )]
     Behind,
+    /// The deadline passed before the operation started. Nothing was sent.
+    #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
+    TooLate,
     /// The session has seen an old version that no replica holds. It was either lost, or deleted and purged. The
     /// session no longer requires it, so a retry can return an older value. Nothing was changed.
     #[error(
@@ -84,9 +87,6 @@ pub enum Error {
         /// As in [`Event::Mismatch`](crate::Event::Mismatch).
         field: &'static str,
     },
-    /// The deadline passed before the operation started. Nothing was sent.
-    #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
-    TooLate,
 }
 
 impl Error {

@@ -256,6 +256,13 @@ pub enum Event {
         /// The key.
         key: Key,
     },
+    /// An invalid message or view was dropped.
+    Refused {
+        /// The sender.
+        from: NodeId,
+        /// Why it was dropped.
+        reason: &'static str,
+    },
     /// A peer's handshake shows a setting that differs from this node's.
     Mismatch {
         /// The peer.
@@ -270,12 +277,5 @@ pub enum Event {
     RolledBack {
         /// The peer.
         peer: NodeId,
-    },
-    /// An invalid message or view was dropped.
-    Refused {
-        /// The sender.
-        from: NodeId,
-        /// Why it was dropped.
-        reason: &'static str,
     },
 }
