@@ -26,7 +26,7 @@ pub struct Config {
     ///
     /// A tombstone for writes that have not arrived here is kept until they arrive. Under last-writer-wins, a tombstone
     /// is also kept until all earlier writes of all sites have arrived, so none is evicted while a site is unreachable.
-    /// Remove the links to a site that is gone for good.
+    /// Remove the links to a site that has left permanently.
     pub removed_max: u64,
     /// Maximum clock skew. A timestamp further in the future causes [`Event::Ahead`](super::Event::Ahead) and does not
     /// advance the local clock. Default: 500 ms.

@@ -176,7 +176,7 @@ impl Options {
         }
     }
 
-    /// Whether what a single owner has may be gone for good: with its disk, or because the members change while it is silent.
+    /// Whether data on a single replica can be lost: with its disk, or by a membership change while it is unreachable.
     pub(crate) fn loses_copies(&self) -> bool {
         self.losses > 0 || !self.change_every.is_zero()
     }
