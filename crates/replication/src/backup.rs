@@ -13,9 +13,9 @@ use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
 
 use self::file::{BackupReader, BackupWriter};
+use crate::key::after;
 use crate::storage::restored::{self, STATE_RESTORED};
 use crate::storage::shared::{Inner, Journal, WeakStorage};
-use crate::survey::after;
 use crate::{Key, KeyspaceId, Storage, StorageError, Write};
 
 /// Why a backup or restore failed.

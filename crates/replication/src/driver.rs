@@ -31,11 +31,12 @@ use self::inbox::Batch;
 pub(crate) use self::inbox::{Inbox, Request};
 pub use self::stop::StopReason;
 use self::stop::panic_text;
-use crate::io::{Event, Input, Output, Urgency};
-use crate::node::{Node, Status};
-use crate::operation::{Failure, OperationId, Success};
-use crate::store::Detector;
-use crate::view::View;
+use crate::io::Urgency;
+use crate::leaderless::io::{Event, Input, Output};
+use crate::leaderless::node::{Node, Status};
+use crate::leaderless::operation::{Failure, OperationId, Success};
+use crate::leaderless::store::Detector;
+use crate::leaderless::view::View;
 use crate::{AnswerTimes, Epoch, Progress, wire};
 
 /// What a driver works with, beside the core and its storage.

@@ -2,7 +2,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::BuildHasher;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::StoreId;
 use siphasher::sip::SipHasher13;
 
@@ -74,4 +74,11 @@ impl BuildHasher for KeyHasher {
     fn build_hasher(&self) -> SipHasher13 {
         SipHasher13::new_with_key(&self.0.get().to_le_bytes())
     }
+}
+
+/// Returns the smallest key that is greater than `key`.
+pub(crate) fn after(key: &Bytes) -> Bytes {
+    let mut after = BytesMut::from(&key[..]);
+    after.put_u8(0);
+    after.freeze()
 }

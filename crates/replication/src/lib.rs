@@ -55,98 +55,72 @@
 #[cfg(feature = "driver")]
 mod backup;
 mod clock;
-mod compare;
-mod config;
 pub mod conformance;
-mod coordinate;
-mod damage;
 #[cfg(feature = "driver")]
 mod driver;
 mod error;
-mod fill;
-mod handoff;
-mod hints;
 mod io;
 mod key;
-mod layout;
-mod level;
-mod list;
+mod leaderless;
 mod manner;
-mod message;
 pub mod multi_leader;
-mod node;
-mod operation;
-mod outbox;
-mod peers;
-mod progress;
 pub mod reconcile;
-mod record;
-mod replica;
-mod roster;
-mod send;
-mod session;
 pub mod single_leader;
-mod staleness;
 mod storage;
-#[cfg(feature = "driver")]
-mod store;
-mod survey;
-mod tail;
-mod tally;
-mod tombstones;
-mod version;
-mod view;
 pub mod wire;
 mod work;
 
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
-#[doc(alias = "hinted handoff")]
-pub use config::HandOff;
-#[doc(alias = "read repair")]
-pub use config::Repair;
-pub use config::{AntiEntropy, AskFirst, Config, Hedge, HintLimits, Start};
 pub use error::{ConfigError, Error, Refusal};
+pub use io::{Recovered, Urgency, WriteId};
+pub use key::{Key, KeyspaceId};
+#[doc(alias = "hinted handoff")]
+pub use leaderless::config::HandOff;
+#[doc(alias = "read repair")]
+pub use leaderless::config::Repair;
+pub use leaderless::config::{AntiEntropy, AskFirst, Config, Hedge, HintLimits, Start};
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
-pub use hints::HintsOnDisk;
+pub use leaderless::hints::HintsOnDisk;
 #[doc(alias = "hint queue")]
-pub use hints::Shelf;
-pub use hints::{Delivery, Due, HintLog, HintsInMemory, KeptHint};
-pub use io::{Event, HintId, Input, Output, Recovered, ScanId, Urgency, WriteId};
-pub use key::{Key, KeyspaceId};
+pub use leaderless::hints::Shelf;
+pub use leaderless::hints::{Delivery, Due, HintLog, HintsInMemory, KeptHint};
+pub use leaderless::io::{Event, HintId, Input, Output, ScanId};
 #[doc(alias = "consistency level")]
-pub use level::Level;
-pub use level::{Demand, Levels, Shape, Sloppy};
+pub use leaderless::level::Level;
+pub use leaderless::level::{Demand, Levels, Shape, Sloppy};
+pub use leaderless::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
+pub use leaderless::node::{Node, Status};
+pub use leaderless::operation::{
+    Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success,
+};
+pub use leaderless::progress::Progress;
+pub use leaderless::session::{Dependencies, Token};
+pub use leaderless::staleness::AnswerTimes;
+#[cfg(feature = "typed")]
+#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+pub use leaderless::store::Typed;
+pub use leaderless::version::{Ordinal, Stamp};
+pub use leaderless::view::{Member, Owners, Placed, Strategy, View, Zone, ZonedRendezvous};
 #[doc(alias = "consistency mode")]
 pub use manner::Manner;
 pub use manner::{Keyspace, MergeFn};
-pub use message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
-pub use node::{Node, Status};
-pub use operation::{Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success};
-pub use progress::Progress;
 pub use quorate_core::{
     BootId, ClusterId, Core, Fingerprint, Liveness, NodeId, Outcome, Placement, Rng, StoreId, Time,
 };
-pub use session::{Dependencies, Token};
-pub use staleness::AnswerTimes;
 #[cfg(feature = "redb")]
 #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
 pub use storage::Redb;
 pub use storage::{
     MemoryStorage, Scanned, SimulatedStorage, StateName, Storage, StorageError, Tenant, Write,
 };
-#[cfg(feature = "typed")]
-#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
-pub use store::Typed;
-pub use version::{Ordinal, Stamp};
-pub use view::{Member, Owners, Placed, Strategy, View, Zone, ZonedRendezvous};
 pub use work::{Finished, ReadId, Work};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use {
     backup::{BackupError, restore},
     driver::StopReason,
-    store::{
+    leaderless::store::{
         Builder, Causal, Changed, Consensus, KeyspaceError, LastWriter, Page, QUORUM_PROTOCOL, Register,
         Session, Siblings, StartError, Store, StoreError,
     },

@@ -7,7 +7,7 @@ use quorate_core::{Core as _, Time};
 use tokio::sync::oneshot::Sender;
 
 use super::inbox::Command;
-use crate::list::Keys;
+use crate::leaderless::scan::Keys;
 use crate::{Error, Input, Node, Refusal, View};
 
 type Reply<T> = Sender<Result<T, Error>>;

@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use super::inbox::Inbox;
 use super::stop::{StopReason, panic_text};
-use crate::hints::{Due, Shelf};
-use crate::io::{Input, Output};
+use crate::leaderless::hints::{Due, Shelf};
+use crate::leaderless::io::{Input, Output};
 use crate::{Storage, StorageError};
 
 /// The storage and the shelf of hints, at work beside the core's task.

@@ -7,11 +7,11 @@ use quorate_transport::{Handler, Incoming, NodeIdentity};
 use tokio::sync::oneshot;
 
 use super::stop::StopReason;
-use crate::io::Input;
-use crate::list::Keys;
-use crate::message::Message;
-use crate::operation::{Failure, Operation, Success};
-use crate::view::View;
+use crate::leaderless::io::Input;
+use crate::leaderless::message::Message;
+use crate::leaderless::operation::{Failure, Operation, Success};
+use crate::leaderless::scan::Keys;
+use crate::leaderless::view::View;
 use crate::{Error, Key, Level, wire};
 
 /// Where everything that a node waits for comes in: one lock, three classes, one waker.

@@ -17,7 +17,7 @@ use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Rep
 use super::node::{Node, Status};
 use crate::driver::StopReason;
 use crate::driver::host::{Around, Host, Unanswered, fit, recover};
-use crate::store::StartError;
+use crate::leaderless::store::StartError;
 use crate::{BackupError, ConfigError, Storage, StorageError};
 
 /// The default transport protocol ID of a [`Site`].

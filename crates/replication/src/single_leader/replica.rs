@@ -21,7 +21,7 @@ use super::wire;
 use crate::driver::StopReason;
 use crate::driver::alarms::Alarm;
 use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover};
-use crate::store::StartError;
+use crate::leaderless::store::StartError;
 use crate::wire::WireError;
 use crate::work::Finished;
 use crate::{BackupError, ConfigError, Storage};

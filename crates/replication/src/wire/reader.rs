@@ -2,7 +2,7 @@ use bytes::{Buf, Bytes};
 use quorate_core::StoreId;
 
 use super::{NONE, WireError};
-use crate::version::Ordinal;
+use crate::leaderless::version::Ordinal;
 
 /// Reads fields off the front of a buffer, and slices without copying.
 pub(crate) struct Reader(Bytes);

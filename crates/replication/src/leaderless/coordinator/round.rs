@@ -1,0 +1,129 @@
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use quorate_core::{Fingerprint, NodeId, Time};
+
+use crate::error::Refusal;
+use crate::leaderless::config::{Hedge, reply_timeout};
+use crate::leaderless::message::Ask;
+use crate::leaderless::tally::Tally;
+
+/// Requests to owners that belong together, and how many have answered.
+#[derive(Clone, Debug)]
+pub(super) struct Round {
+    pub(super) tally: Tally,
+    /// In the order in which they are asked.
+    pub(super) entries: Vec<Entry>,
+    pub(super) resend_at: Time,
+    /// Consecutive resends to silent replicas.
+    resends: u32,
+    /// Whether anything was sent again.
+    pub(super) has_resent: bool,
+    /// When an answer is late, if one more is to be asked then.
+    pub(super) hedge: Option<(Hedge, Duration)>,
+    pub(super) hedge_at: Option<Time>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) node: NodeId,
+    pub(super) ask: Ask,
+    pub(super) state: State,
+    /// When it was asked first.
+    pub(super) asked: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum State {
+    Unsent,
+    Sent,
+    Answered,
+    Refused(Refusal),
+}
+
+impl Round {
+    pub(super) fn new(tally: Tally, asks: Vec<(NodeId, Ask)>) -> Self {
+        let entry = |(node, ask)| Entry { node, ask, state: State::Unsent, asked: Time::ZERO };
+        let entries = asks.into_iter().map(entry).collect();
+        Self {
+            tally,
+            entries,
+            resend_at: Time::MAX,
+            resends: 0,
+            has_resent: false,
+            hedge: None,
+            hedge_at: None,
+        }
+    }
+
+    /// The wait before the next resend: longer for large values, and doubled from the second resend on.
+    pub(super) fn resend_delay(&self, resend_after: Duration) -> Duration {
+        let bytes = match self.entries.first().map(|entry| &entry.ask) {
+            Some(
+                Ask::Write { record: bytes }
+                | Ask::Accept { proposal: bytes, .. }
+                | Ask::Mint { value: Some(bytes), .. },
+            ) => bytes.len(),
+            _ => 0,
+        };
+        reply_timeout(resend_after, bytes)
+            .saturating_mul(1 << self.resends.saturating_sub(1).min(DOUBLINGS_MAX))
+    }
+
+    /// Counts a resend. Replicas that refuse have answered, so their links are not congested.
+    pub(super) fn back_off(&mut self) {
+        let is_silent = self.entries.iter().any(|entry| entry.state == State::Sent);
+        self.resends = if is_silent { self.resends.saturating_add(1) } else { 0 };
+    }
+
+    /// One more to ask.
+    pub(super) fn add(&mut self, node: NodeId, ask: Ask) -> usize {
+        self.entries.push(Entry { node, ask, state: State::Unsent, asked: Time::ZERO });
+        self.entries.len() - 1
+    }
+
+    /// How many of the entries, from the first on, meet the level if they all answer.
+    pub(super) fn enough(&self, is_suspected: impl Fn(NodeId) -> bool) -> usize {
+        let nodes: Vec<NodeId> = self.entries.iter().map(|entry| entry.node).collect();
+        let meets = |count: usize| {
+            let counted = &nodes[..count];
+            self.tally.short(|node| counted.contains(&node) && !is_suspected(node)).is_none()
+        };
+        (1..=nodes.len()).find(|count| meets(*count)).unwrap_or(nodes.len())
+    }
+
+    /// Whether a node has answered, or still may.
+    pub(super) fn is_usable(&self, node: NodeId) -> bool {
+        self.tally.has(node)
+            || self.entries.iter().any(|entry| {
+                entry.node == node
+                    && match entry.state {
+                        State::Refused(refusal) => !super::is_final(refusal),
+                        _ => true,
+                    }
+            })
+    }
+
+    /// Why nothing was done, if every node that was asked has refused.
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        let mut refusals = self.entries.iter().filter_map(|entry| match entry.state {
+            State::Unsent => None,
+            State::Refused(refusal) => Some(Some(refusal)),
+            State::Sent | State::Answered => Some(None),
+        });
+        let first = refusals.next()??;
+        refusals.all(|refusal| refusal.is_some()).then_some(first)
+    }
+
+    pub(super) fn fingerprint(&self) -> u64 {
+        let mut hasher = Fingerprint::default();
+        for entry in &self.entries {
+            (entry.node, entry.state).hash(&mut hasher);
+        }
+        self.tally.acknowledged().hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// Bounds the delay after a partition heals.
+const DOUBLINGS_MAX: u32 = 3;

@@ -1,0 +1,112 @@
+//! Tracks acknowledgements that arrive after an operation returns, so that session tokens can drop fully replicated
+//! versions.
+
+use std::collections::BTreeMap;
+
+use quorate_core::NodeId;
+
+use super::pending::{Pending, Phase};
+use crate::key::Key;
+use crate::leaderless::message::{Answer, Epoch};
+use crate::leaderless::node::Node;
+use crate::leaderless::operation::Seen;
+use crate::leaderless::record::digest;
+use crate::leaderless::session::{Token, hash};
+use crate::leaderless::view::Owners;
+
+/// By the number of the operation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Spread {
+    versions: BTreeMap<u64, Version>,
+    /// The latest operation on each key.
+    latest: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Version {
+    key: Key,
+    seen: Seen,
+    /// Of the record that was read; `None` if it was written.
+    digest: Option<u128>,
+    owners: Owners,
+    epoch: Epoch,
+    attempt: u32,
+    has_it: Vec<NodeId>,
+}
+
+impl Spread {
+    fn insert(&mut self, number: u64, version: Version) {
+        if let Some(earlier) = self.latest.insert(hash(&version.key), number) {
+            self.versions.remove(&earlier);
+        }
+        self.versions.insert(number, version);
+        if self.versions.len() > VERSIONS_MAX {
+            if let Some((_, oldest)) = self.versions.pop_first() {
+                self.latest.remove(&hash(&oldest.key));
+            }
+        }
+    }
+
+    /// An owner answers an operation that is done.
+    pub(super) fn answered(
+        &mut self,
+        from: NodeId,
+        epoch: Epoch,
+        (number, attempt): (u64, u32),
+        answer: &Answer,
+    ) {
+        let Some(version) = self.versions.get_mut(&number) else { return };
+        let has_it = match (answer, version.digest) {
+            (Answer::Done, None) => true,
+            (Answer::Digest(found), Some(wanted)) => *found == wanted,
+            (Answer::Record(found), Some(wanted)) => digest(found.as_ref()) == wanted,
+            _ => false,
+        };
+        if has_it && (epoch, attempt) == (version.epoch, version.attempt) && !version.has_it.contains(&from) {
+            version.has_it.push(from);
+        }
+    }
+}
+
+impl Node {
+    /// A session has read or written a version that not all owners are known to have. `digest` is of the record that was read.
+    pub(super) fn follow_spread(&mut self, pending: &Pending, seen: &Seen, digest: Option<u128>) {
+        let has_it = match (&pending.phase, digest) {
+            (Phase::Read { replies, .. }, Some(digest)) => {
+                replies.iter().filter(|(_, reply)| reply.digest == digest).map(|(node, _)| *node).collect()
+            }
+            _ => {
+                let owners = pending.owners.all().into_iter().map(|member| member.node);
+                owners.filter(|node| pending.round.tally.has(*node)).collect()
+            }
+        };
+        let version = Version {
+            key: pending.key.clone(),
+            seen: seen.clone(),
+            digest,
+            owners: pending.owners.clone(),
+            epoch: pending.epoch,
+            attempt: pending.attempt,
+            has_it,
+        };
+        self.coordinator.spread.insert(pending.number, version);
+    }
+
+    /// A session comes back: what it has seen may have reached more owners.
+    pub(super) fn settle_session(&self, token: &mut Token) {
+        let spread = &self.coordinator.spread;
+        for key in token.dependencies.keys() {
+            let version = spread.latest.get(&key).and_then(|number| spread.versions.get(number));
+            if let Some(version) = version.filter(|version| version.epoch == self.epoch) {
+                let settled = self.settled(&version.owners, |node| version.has_it.contains(&node));
+                token.dependencies.settle(&version.key, &version.seen, settled);
+            }
+        }
+        if let Some(before) = self.horizon() {
+            token.dependencies.forget_before(before);
+        }
+    }
+}
+
+/// How many are followed. An older one stays in the tokens that name it.
+const VERSIONS_MAX: usize = 4096;

@@ -1,0 +1,63 @@
+//! Counters of background work.
+
+use quorate_core::NodeId;
+
+use crate::{Event, Node};
+
+/// The progress of hinted handoff, repair and state transfer on one node. Totals count from the node's start.
+///
+/// A sans-IO [`Node`] reports zero hints, because its driver holds them in a [`Shelf`](crate::Shelf).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// Hints that wait for delivery.
+    pub hints_queued: usize,
+    /// Hints that were delivered.
+    pub hints_delivered: u64,
+    /// Hints that were dropped after [`HintLimits::life`](crate::HintLimits::life). A sloppy write that reached no
+    /// replica is lost when its hints expire.
+    pub hints_expired: u64,
+    /// Hints that were not stored, for lack of space.
+    pub hints_rejected: u64,
+    /// Anti-entropy comparisons that this node started and finished.
+    pub comparisons: u64,
+    /// Record versions in which those comparisons found the replicas to differ.
+    pub differences: u64,
+    /// Records that anti-entropy is about to send.
+    pub repairs_queued: usize,
+    /// Reads that repaired a stale replica.
+    pub read_repairs: u64,
+    /// Corrupt records that wait to be refetched.
+    pub damaged: usize,
+    /// Records received by state transfer.
+    pub transferred: u64,
+    /// Records deleted because the node no longer replicates them, or because its storage was out of date.
+    pub erased: u64,
+    /// Whether the node still has to hand over or delete records that it no longer replicates.
+    pub is_cleaning: bool,
+    /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
+    pub mismatches: Vec<(NodeId, &'static str)>,
+}
+
+impl Progress {
+    pub(crate) fn count(&mut self, event: &Event) {
+        match event {
+            Event::Compared { ours, theirs, .. } => self.differences += (ours + theirs) as u64,
+            Event::Repaired { .. } => self.read_repairs += 1,
+            _ => {}
+        }
+    }
+}
+
+impl Node {
+    /// Returns the progress of repair and state transfer.
+    pub fn progress(&self) -> Progress {
+        Progress {
+            repairs_queued: self.sending.len(),
+            damaged: self.damage.len(),
+            is_cleaning: self.standing.leftovers != crate::leaderless::survey::Leftovers::Nothing,
+            mismatches: self.peers.mismatches(),
+            ..self.counts.clone()
+        }
+    }
+}

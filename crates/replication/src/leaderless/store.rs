@@ -1,0 +1,377 @@
+//! The async API: a running node and its keyspace handles.
+
+mod detector;
+mod handle;
+mod keyspaces;
+mod scan;
+mod session;
+mod start;
+#[cfg(feature = "typed")]
+mod typed;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{NodeId, Outcome};
+use tokio::sync::{oneshot, watch};
+
+pub(crate) use self::detector::Detector;
+pub use self::keyspaces::{Causal, Changed, Consensus, LastWriter, Register, Siblings};
+pub use self::scan::Page;
+pub use self::session::Session;
+pub use self::start::{Builder, QUORUM_PROTOCOL, StartError};
+#[cfg(feature = "typed")]
+pub use self::typed::Typed;
+use crate::driver::inbox::{Command, PushError};
+use crate::driver::{Inbox, StopReason};
+use crate::key::KeyspaceId;
+use crate::leaderless::hints::stored::HINTS;
+use crate::leaderless::io::Input;
+use crate::leaderless::node::Status;
+use crate::leaderless::view::View;
+use crate::manner::{Keyspace, Manner};
+use crate::storage::shared::WeakStorage;
+use crate::{AnswerTimes, BackupError, Error, Progress};
+
+/// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
+///
+/// Any node can coordinate an operation on any key. Reads and writes return by their timeout, and
+/// [`StoreError::outcome`] tells whether a failed one may have taken effect.
+///
+/// The node runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Store::shutdown), or
+/// when the last clone and keyspace handle are dropped. The [crate page](crate) shows how to start a cluster.
+///
+/// ```
+#[doc = include_str!("store/doctest_setup.txt")]
+/// let profiles = store.last_writer(PROFILES)?;
+/// profiles.put("alice", "admin").await?;
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// store.shutdown().await;
+/// # Ok(()) }
+/// ```
+#[doc(alias("leaderless", "Dynamo", "key-value store"))]
+#[derive(Clone)]
+pub struct Store(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) node: NodeId,
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) view: watch::Receiver<View>,
+    pub(crate) times: watch::Receiver<AnswerTimes>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) storage: WeakStorage,
+    pub(crate) ended: watch::Receiver<Option<StopReason>>,
+    pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
+    pub(crate) operation_max: Duration,
+}
+
+impl Store {
+    /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
+        self.handle(keyspace, Manner::Causal).map(Causal)
+    }
+
+    /// Returns a handle to a last-writer-wins keyspace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
+        self.handle(keyspace, Manner::LastWriter).map(LastWriter)
+    }
+
+    /// Returns a handle to a keyspace of linearizable registers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
+        self.handle(keyspace, Manner::Register).map(Register)
+    }
+
+    /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
+        self.handle(keyspace, Manner::Consensus).map(Consensus)
+    }
+
+    /// Creates an empty session.
+    pub fn session(&self) -> Session {
+        Session::default()
+    }
+
+    /// Returns the node's status. Its counts can be 100 ms old. Takes a lock.
+    pub fn status(&self) -> Status {
+        self.0.status.borrow().clone()
+    }
+
+    /// Returns the progress of hinted handoff, repair and state transfer. It can be 100 ms old. Takes a lock.
+    #[doc(alias("hint status", "repair status", "metrics"))]
+    pub fn progress(&self) -> Progress {
+        self.0.progress.borrow().clone()
+    }
+
+    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
+    /// each holds only its own replicas.
+    ///
+    /// [`restore`](crate::restore) loads the file into empty storage. What happens next depends on
+    /// [`Config::start`](crate::Config::start):
+    ///
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes.
+    /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// # let directory = tempfile::tempdir()?;
+    /// let file = directory.path().join("node-1.backup");
+    /// store.backup(&file).await?;
+    ///
+    /// let mut storage = MemoryStorage::drawn()?;
+    /// restore(&file, &mut storage)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
+    #[doc(alias = "snapshot")]
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        let keyspaces = self.0.keyspaces.keys().copied().chain([HINTS]).collect();
+        crate::backup::backup(&self.0.storage, keyspaces, path.as_ref()).await
+    }
+
+    /// Returns a copy of the current membership view. Takes a lock.
+    pub fn view(&self) -> View {
+        self.0.view.borrow().clone()
+    }
+
+    /// Returns recent replica response times, updated every 100 ms, for estimating stale reads.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// // Three replicas, reads and writes at ONE, 10 ms after the write.
+    /// let stale = store.answer_times().staleness(3, 1, 1, std::time::Duration::from_millis(10));
+    /// assert_eq!(stale, None, "a new node has too few samples");
+    /// # Ok(()) }
+    /// ```
+    pub fn answer_times(&self) -> AnswerTimes {
+        self.0.times.borrow().clone()
+    }
+
+    /// Waits until the node has caught up by state transfer or bootstrap.
+    ///
+    /// There is no timeout: it waits forever if the cluster was not bootstrapped with
+    /// [`Start::Found`](crate::Start::Found).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the node stops first.
+    #[doc(alias("ready", "state transfer"))]
+    pub async fn filled(&self) -> Result<Status, StopReason> {
+        self.wait_for(|status| status.is_full).await
+    }
+
+    async fn wait_for(&self, is_so: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        let mut status = self.0.status.clone();
+        // The guard is let go before the next wait, or the future could not be sent.
+        let found = status.wait_for(is_so).await.ok().map(|status| status.clone());
+        match found {
+            Some(status) => Ok(status),
+            None => Err(self.ended().await),
+        }
+    }
+
+    /// Submits one step of a membership change (see [`View`]). This node passes it on to the others.
+    ///
+    /// It returns when the view is durable on this node, after waiting up to 1 s for a majority to adopt it. A view that
+    /// completes a change takes effect once all its members have caught up; wait for that with
+    /// [`viewed`](Self::viewed). The current view and earlier ones are ignored and return `Ok`.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// // Remove node 3 from a cluster of three.
+    /// let joint = store.view().joint([1, 2].map(NodeId::new).map(Member::new));
+    /// let complete = joint.complete();
+    /// store.change(joint).await?;
+    /// store.change(complete.clone()).await?;
+    /// store.viewed(complete.epoch).await?;
+    /// assert_eq!(store.view(), complete);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the view is submitted even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the view is invalid, cannot follow the current one, or differs from it in the same epoch.
+    /// Nothing is changed. [`Error::Mismatch`] if other members adopted a different view of the same epoch; submit
+    /// [`View::abort`] to reunite the cluster.
+    #[doc(alias("membership change", "add node", "remove node", "reconfigure"))]
+    pub async fn change(&self, view: View) -> Result<(), StoreError> {
+        let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
+        view.validate().map_err(|error| refused(error.reason))?;
+        let (reply, answer) = oneshot::channel();
+        self.0.inbox.command(Command::View { view, reply })?;
+        Ok(answer.await.map_err(|_| StoreError::Stopped)??)
+    }
+
+    /// Waits, without a timeout, until the node has adopted a view of at least this epoch.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the node stops first.
+    pub async fn viewed(&self, epoch: u64) -> Result<Status, StopReason> {
+        self.wait_for(|status| status.epoch.view >= epoch).await
+    }
+
+    /// Stops waiting for state transfer from a lost replica, accepting data loss.
+    ///
+    /// Two nodes that both lost their storage wait for each other, as [`Status::lacks`] shows. This call gives up the
+    /// writes that only those two held, even if a quorum acknowledged them.
+    ///
+    /// If the two nodes are on old copies or returned volumes, both keep their records instead. Keys whose tombstones
+    /// were purged in between can then return.
+    #[doc(alias = "accept data loss")]
+    pub fn forsake(&self, node: NodeId) {
+        self.0.inbox.input(Input::Forsake(node));
+    }
+
+    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
+    /// does this automatically.
+    pub fn suspect(&self, node: NodeId, suspected: bool) {
+        self.0.inbox.input(Input::Suspicion { node, suspected });
+    }
+
+    /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
+    /// [`StoreError::Stopped`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the node stops even if the future is dropped.
+    pub async fn shutdown(&self) -> StopReason {
+        self.0.inbox.stop(StopReason::Shutdown);
+        self.ended().await
+    }
+
+    /// Waits until the node stops and returns the reason.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn ended(&self) -> StopReason {
+        let mut ended = self.0.ended.clone();
+        let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or(StopReason::Runtime)
+    }
+
+    /// The keyspace, if it is there and of this manner.
+    fn handle(&self, keyspace: KeyspaceId, wanted: Manner) -> Result<handle::Handle, KeyspaceError> {
+        match self.0.keyspaces.get(&keyspace) {
+            None => Err(KeyspaceError::Unknown(keyspace)),
+            Some(Keyspace { manner, .. }) if *manner != wanted => {
+                Err(KeyspaceError::Manner { keyspace, wanted, manner: *manner })
+            }
+            Some(_) => Ok(handle::Handle::new(self.clone(), keyspace)),
+        }
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.inbox.stop(StopReason::Shutdown);
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.0.node)
+    }
+}
+
+/// Why a [`Store`] operation failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The node returned an error.
+    #[error(transparent)]
+    Failed(#[from] Error),
+    /// The node had already stopped. The operation was not started.
+    #[error("request not started: the node is not running; restart it or use another node")]
+    NotRunning,
+    /// The node stopped during the operation. The outcome is unknown.
+    #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
+    Stopped,
+    /// A typed value cannot be encoded, or a stored value is not of the handle's type. Nothing was changed.
+    #[error("the value does not match the handle's type, and nothing was changed: {0}")]
+    Codec(String),
+}
+
+impl From<PushError> for StoreError {
+    fn from(error: PushError) -> Self {
+        match error {
+            PushError::Full { limit } => Self::Failed(Error::Overloaded { limit }),
+            PushError::Closed => Self::NotRunning,
+        }
+    }
+}
+
+impl StoreError {
+    /// Whether the operation may have taken effect.
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Failed(error) => error.outcome(),
+            Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
+            Self::Stopped => Outcome::Unknown,
+        }
+    }
+}
+
+/// Why a keyspace handle could not be created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum KeyspaceError {
+    /// The keyspace is not configured.
+    #[error("{0} is not configured; add it with `Config::keyspace` on all nodes")]
+    Unknown(KeyspaceId),
+    /// The keyspace has a different consistency mode.
+    #[error("{keyspace} is in {manner} mode, not {wanted} mode; use the {manner} handle")]
+    Manner {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The requested mode.
+        wanted: Manner,
+        /// The configured mode.
+        manner: Manner,
+    },
+}
+
+impl KeyspaceError {
+    /// Always [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}

@@ -1,0 +1,254 @@
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_clocks::{TimeSource, WallSource};
+use quorate_core::{BootId, Liveness, Outcome, Time};
+use quorate_transport::{Handler, ProtocolId, Transport};
+use tokio::task::spawn_blocking;
+
+use super::{Detector, Shared, Store};
+use crate::driver::{self, Devices, Inbox, Surroundings};
+use crate::io::Recovered;
+use crate::leaderless::hints::stored::{HINTS, HintsInStorage};
+use crate::leaderless::hints::{HintLog, HintsInMemory, Shelf};
+use crate::leaderless::io::Event;
+use crate::leaderless::node::Node;
+use crate::storage::shared::SharedStorage;
+use crate::{Config, ConfigError, HintLimits, KeyspaceId, Storage, StorageError, Tenant};
+
+/// The default transport protocol ID of a [`Store`].
+pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
+
+/// Starts a [`Store`] with optional components. Created by [`Store::builder`].
+pub struct Builder {
+    transport: Arc<dyn Transport>,
+    storage: Box<dyn Storage>,
+    config: Config,
+    protocol: ProtocolId,
+    wall: Box<dyn TimeSource + Send>,
+    liveness: Option<Detector>,
+    hints: Option<Box<dyn HintLog>>,
+    retired: Vec<KeyspaceId>,
+    observer: Box<dyn FnMut(&Event) + Send>,
+}
+
+impl Store {
+    /// Starts a node with default components. Use [`builder`](Self::builder) to replace them.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Builder::start`].
+    pub async fn start(
+        transport: Arc<dyn Transport>,
+        storage: impl Storage,
+        config: Config,
+    ) -> Result<Self, StartError> {
+        Self::builder(transport, storage, config).start().await
+    }
+
+    /// Returns a builder for setting a failure detector, hint log, observer, clock or protocol ID.
+    pub fn builder(transport: Arc<dyn Transport>, storage: impl Storage, config: Config) -> Builder {
+        Builder {
+            transport,
+            storage: Box::new(storage),
+            config,
+            protocol: QUORUM_PROTOCOL,
+            wall: Box::new(WallSource::new()),
+            liveness: None,
+            hints: None,
+            retired: Vec::new(),
+            observer: Box::new(|_| {}),
+        }
+    }
+}
+
+impl Builder {
+    /// Sets the protocol ID, so that several stores can share a transport.
+    #[must_use]
+    pub fn protocol(mut self, protocol: ProtocolId) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    /// Sets the wall clock, which must return nanoseconds since the Unix epoch.
+    #[must_use]
+    pub fn wall(mut self, wall: impl TimeSource + Send + 'static) -> Self {
+        self.wall = Box::new(wall);
+        self
+    }
+
+    /// Sets a failure detector, which is polled every 100 ms.
+    #[doc(alias = "failure detector")]
+    #[must_use]
+    pub fn liveness(mut self, liveness: impl Liveness + Send + 'static) -> Self {
+        self.liveness = Some(Detector::Custom(Box::new(liveness)));
+        self
+    }
+
+    /// Sets a failure detector that watches the nodes of the current view. It replaces [`liveness`](Self::liveness).
+    ///
+    /// All nodes need one, because it also sends their heartbeats. Operations that need a suspected node then fail
+    /// immediately instead of timing out.
+    ///
+    /// ```
+    /// # use quorate_replication::*;
+    /// use quorate_failure_detector::FailureDetector;
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = NodeId::new(1);
+    /// # let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(ClusterId::new(1)).join(node));
+    /// # let (storage, config) = (MemoryStorage::drawn()?, Config::new(node, View::new(1, [Member::new(node)])));
+    /// let store = Store::builder(transport.clone(), storage, config)
+    ///     .failure_detector(FailureDetector::start(transport, Default::default())?)
+    ///     .start()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "failure-detector")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
+    #[must_use]
+    pub fn failure_detector(
+        mut self,
+        detector: impl Into<Arc<quorate_failure_detector::FailureDetector>>,
+    ) -> Self {
+        self.liveness = Some(Detector::Following(detector.into()));
+        self
+    }
+
+    /// Lets the node start without a keyspace that its storage holds records of. One such start is enough.
+    ///
+    /// The records stay in the storage and are no longer replicated. Do not use the ID again.
+    #[doc(alias = "drop keyspace")]
+    #[must_use]
+    pub fn retire_keyspace(mut self, keyspace: KeyspaceId) -> Self {
+        self.retired.push(keyspace);
+        self
+    }
+
+    /// Sets the log for hinted handoff. Stores cannot share a log.
+    ///
+    /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the application uses it.
+    #[must_use]
+    pub fn hints(mut self, hints: impl HintLog) -> Self {
+        self.hints = Some(Box::new(hints));
+        self
+    }
+
+    /// Sets a callback for events. It runs on the node's task and must not block.
+    #[must_use]
+    pub fn observer(mut self, observer: impl FnMut(&Event) + Send + 'static) -> Self {
+        self.observer = Box::new(observer);
+        self
+    }
+
+    /// Starts the node on the current Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
+    /// is in use, or the system's random number generator fails. Nothing is left running.
+    pub async fn start(self) -> Result<Store, StartError> {
+        let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer } = self;
+        if transport.local().node != config.node {
+            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
+        }
+        if config.message_bytes_max() > transport.body_max() {
+            let reason =
+                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
+            return Err(ConfigError { field: "record_bytes_max", reason }.into());
+        }
+        let shared = SharedStorage::new(storage);
+        let storage = shared.downgrade();
+        let hints = hints.unwrap_or_else(|| match config.keyspaces.contains_key(&HINTS) {
+            true => Box::new(HintsInMemory::new()),
+            false => Box::new(HintsInStorage::new(shared.clone())),
+        });
+        let (devices, mut recovered) = recover(Box::new(shared), hints, config.hints).await?;
+        retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
+        let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
+        let core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
+        let inbox = Arc::new(Inbox::new(config.operations_max));
+        let registration = transport
+            .register(protocol, Arc::clone(&inbox) as Arc<dyn Handler>)
+            .map_err(|error| StartError::Transport(error.to_string()))?;
+        let around =
+            Surroundings { transport, protocol, _registration: registration, wall, liveness, observer };
+        let seen = driver::spawn(core, devices, Arc::clone(&inbox), around);
+        Ok(Store(Arc::new(Shared {
+            node: config.node,
+            inbox,
+            status: seen.status,
+            view: seen.view,
+            times: seen.times,
+            progress: seen.progress,
+            storage,
+            ended: seen.ended,
+            keyspaces: config.keyspaces,
+            operation_max: config.operation_max,
+        })))
+    }
+}
+
+/// Reads what a node starts from.
+async fn recover(
+    storage: Box<dyn Storage>,
+    hints: Box<dyn HintLog>,
+    limits: HintLimits,
+) -> Result<(Devices, Recovered), StartError> {
+    let blocks = storage.blocks() || hints.blocks();
+    let read = move || {
+        let recovered = storage.recover()?;
+        Tenant::Quorums.check(&recovered.states)?;
+        let shelf = Shelf::new(hints, limits)?;
+        Ok::<_, StorageError>((Devices::new(storage, shelf), recovered))
+    };
+    if !blocks {
+        return Ok(read()?);
+    }
+    match spawn_blocking(read).await {
+        Ok(read) => Ok(read?),
+        Err(error) => Err(StartError::Storage(StorageError::Failed {
+            doing: "recovering its state",
+            reason: error.to_string(),
+            outcome: Outcome::NotDone,
+        })),
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("config", &self.config).finish_non_exhaustive()
+    }
+}
+
+/// Why a node failed to start. Nothing is left running.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The storage cannot be read, or belongs to [another replication style](StorageError::Taken).
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The protocol ID could not be registered with the transport.
+    #[error("node not started: cannot register its protocol with the transport: {0}")]
+    Transport(String),
+    /// The system's random number generator failed.
+    #[error("node not started: the system's random number generator failed: {0}")]
+    Random(String),
+}
+
+impl StartError {
+    /// Always [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}

@@ -1,0 +1,84 @@
+//! Encodes and decodes messages. [`crate::wire`] describes the format.
+
+mod answer;
+mod ask;
+mod body;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::StoreId;
+
+pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
+use crate::leaderless::message::{Epoch, Message};
+use crate::leaderless::record::{Record, SUFFIX_BYTES, Traits};
+use crate::wire::{NONE, Reader, WireError, Writer};
+
+/// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB in total
+/// are copied into the head, which is cheaper.
+pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
+    let mut writer = Writer { head: BytesMut::with_capacity(HEAD), payloads: Vec::new() };
+    writer.head.put_u8(VERSION);
+    writer.head.put_u8(body::kind(&message.body));
+    writer.head.put_u128_le(message.store.get());
+    writer.head.put_u64_le(message.epoch.view);
+    writer.head.put_u64_le(message.epoch.roster);
+    body::encode(&message.body, &mut writer);
+    let Writer { mut head, payloads } = writer;
+    let length: usize = payloads.iter().map(|payload| payload.len()).sum();
+    if length > COPIED_MAX {
+        return (head.freeze(), payloads.into_iter().cloned().collect());
+    }
+    head.reserve(length);
+    payloads.iter().for_each(|payload| head.put_slice(payload));
+    (head.freeze(), Vec::new())
+}
+
+/// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
+///
+/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos promises. `None` is equivalent to no
+/// record.
+///
+/// # Errors
+///
+/// Fails if the record is corrupt.
+pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
+    // Without the key, only the record's own checksum can be verified.
+    let suffix = if Record::check(record).is_ok() { 0 } else { SUFFIX_BYTES };
+    let record = record.slice(..record.len().saturating_sub(suffix));
+    Ok(Traits::of(Some(&Record::decode(&record)?), Some(&record)).version)
+}
+
+/// Encodes a message into one buffer.
+pub fn encode_whole(message: &Message) -> Bytes {
+    let (head, payloads) = encode(message);
+    if payloads.is_empty() {
+        return head;
+    }
+    let mut whole = BytesMut::from(head);
+    payloads.iter().for_each(|payload| whole.put_slice(payload));
+    whole.freeze()
+}
+
+/// Decodes a head followed by its payloads. The payloads are slices of `bytes`.
+///
+/// # Errors
+///
+/// Fails unless `bytes` is exactly one valid message.
+pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
+    let mut reader = Reader::new(bytes);
+    match reader.u8()? {
+        VERSION => {}
+        other => return Err(WireError::Version(other)),
+    }
+    let kind = reader.u8()?;
+    let store = StoreId::new(reader.u128()?);
+    let epoch = Epoch { view: reader.u64()?, roster: reader.u64()? };
+    let body = body::decode(kind, &mut reader)?;
+    reader.finish()?;
+    Ok(Message { store, epoch, body })
+}
+
+const VERSION: u8 = 1;
+/// Up to so many bytes, byte strings are copied behind the head.
+const COPIED_MAX: usize = 1024;
+/// What the fields and a short value take.
+const HEAD: usize = 256;
