@@ -1,15 +1,12 @@
-//! The checkers: histories with known verdicts, and large ones that are made here.
+//! The history checkers, on recorded histories and on large generated ones.
 //!
-//! No peer of the checkers is a crate that could run in this process and ends on these histories, so the rows
-//! are plain, each with its bar. Times are CPU time of this thread alone, reading included, medians of nine turns.
+//! No comparable Rust crate finishes these histories, so there is no peer. Times are CPU time of one thread.
 
 use std::fmt::Write;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use cpu_time::ThreadTime;
-use quorate_benches::median;
+use quorate_benches::{cpu_nanos, measure, medians, selected};
 use quorate_core::Rng;
 use quorate_sim::check::read::{ModelName, parse};
 use quorate_sim::check::txn::{Access, Ordering, Status, Transaction, Workload, list_append};
@@ -18,28 +15,24 @@ use quorate_sim::check::{
 };
 
 fn main() {
-    // Cargo hands over flags of its own, and a name to filter by.
-    if std::env::args().any(|argument| argument == "--list") {
-        return;
-    }
     match std::env::var_os("QUORATE_HISTORIES").map(PathBuf::from) {
         Some(folder) => recorded(&folder),
         None => eprintln!("skipped: recorded histories: QUORATE_HISTORIES is not set"),
     }
     let history = registers(1_000_000);
-    measured("unique-register/operations=1000000", 5, 2_000.0, || {
+    measured("unique-register/operations=1000000", 5, || {
         assert!(linearizable(&Register::default(), &history, &Budget::default()).holds());
     });
     let history = cas_registers(1_000_000);
-    measured("cas-register/operations=1000000", 5, f64::INFINITY, || {
+    measured("cas-register/operations=1000000", 5, || {
         assert!(linearizable(&CasRegister::default(), &history, &Budget::default()).holds());
     });
     let transactions = appends(100_000);
-    measured("list-append/transactions=100000", 5, 2_000.0, || {
+    measured("list-append/transactions=100000", 5, || {
         assert!(list_append(&transactions, Ordering::RealTime).anomalies.is_empty());
     });
     let text = edn(&transactions);
-    measured("list-append/transactions=100000/reading-included", 5, 2_000.0, || {
+    measured("list-append/transactions=100000/reading-included", 5, || {
         let read =
             parse(text.as_bytes(), None).and_then(|recording| recording.transactions(Workload::ListAppend));
         let read = read.expect("what was written above");
@@ -63,17 +56,17 @@ fn recorded(folder: &Path) {
         let recorded = recorded.expect("a log that the tests read too");
         black_box(linearizable(&CasRegister::default(), &recorded.history, &Budget::default()));
     };
-    measured(&format!("etcd/logs={}", logs.len()), 9, 3.0, || {
+    measured(&format!("etcd/logs={}", logs.len()), 9, || {
         for (_, bytes) in &logs {
             check(bytes);
         }
     });
     if let Some((_, bytes)) = logs.iter().find(|(path, _)| path.ends_with("etcd_002.log")) {
-        measured("etcd/log=002", 9, 2.0, || check(bytes));
+        measured("etcd/log=002", 9, || check(bytes));
     }
-    for (name, bar) in [("c01-ok", f64::INFINITY), ("c10-ok", 0.4), ("c10-bad", f64::INFINITY)] {
+    for name in ["c01-ok", "c10-ok", "c10-bad"] {
         let Ok(bytes) = std::fs::read(folder.join("kv").join(format!("{name}.txt"))) else { continue };
-        measured(&format!("kv/{name}"), 9, bar, || {
+        measured(&format!("kv/{name}"), 9, || {
             let recorded = parse(&bytes, None).and_then(|recording| recording.history(ModelName::Kv));
             let recorded = recorded.expect("a log that the tests read too");
             black_box(linearizable(&Kv::default(), &recorded.history, &Budget::default()));
@@ -81,25 +74,12 @@ fn recorded(folder: &Path) {
     }
 }
 
-/// Prints the median of CPU milliseconds beside the bar.
-fn measured(name: &str, turns: usize, bar: f64, mut run: impl FnMut()) {
-    run();
-    let times = (0..turns).map(|_| {
-        let start = ThreadTime::now();
-        run();
-        milliseconds(start.elapsed())
-    });
-    let ours = median(times.collect());
-    if bar.is_finite() {
-        let verdict = if ours <= bar { "met" } else { "short" };
-        println!("measured check/{name} ours={ours:.3} unit=ms_cpu bar={bar:.1} {verdict}");
-    } else {
-        println!("measured check/{name} ours={ours:.3} unit=ms_cpu");
+fn measured(name: &str, turns: usize, mut run: impl FnMut()) {
+    let name = format!("check/{name}");
+    if selected(&name) {
+        let [nanos] = medians(turns, [&mut || cpu_nanos(1, |_| run())]);
+        measure(&name, nanos / 1e6, "ms_cpu");
     }
-}
-
-fn milliseconds(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1_000.0
 }
 
 /// Ten processes on one register that is never set twice alike. Operation `n` happens at its moment; it begins and

@@ -1,24 +1,20 @@
-//! What connected peers cost that say nothing: memory and CPU time a peer, of 1,000 over the memory network and of 200
-//! over loopback TCP, each beside one hub in this process. Both ends are counted, so over TCP a peer is two endpoints'
-//! worth of a connection and one endpoint.
-//!
-//! `cargo bench -p quorate-benches --bench idle`. There is no peer to compare with, so these are plain lines:
-//! `measured idle/tcp/peers=200 kib_per_peer=… us_cpu_per_peer_second=…`.
+//! Memory and CPU time per idle peer: 1,000 peers on the memory network and 200 on loopback TCP, each connected to one
+//! hub. Everything runs in this process, so a TCP peer's figures include its endpoint and both ends of its connection.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cpu_time::ProcessTime;
+use quorate_benches::{Micros, measure, medians, resident_kib, runtime};
 use quorate_core::{ClusterId, NodeId};
 use quorate_net::Endpoint;
 use quorate_transport::{MemoryNetwork, Message, ProtocolId, StatusCode, Transport};
 
 const CLUSTER: ClusterId = ClusterId::new(1);
 const HUB: NodeId = NodeId::new(u64::MAX);
-const WATCHED: Duration = Duration::from_secs(10);
+/// Long enough to include periodic work such as keep-alives.
+const TURN: Duration = Duration::from_secs(10);
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
-async fn main() {
+fn main() {
     measured("memory", 1_000, async |count| {
         let network = MemoryNetwork::new(CLUSTER);
         let hub = network.join(HUB);
@@ -27,8 +23,7 @@ async fn main() {
             met(&hub, NodeId::new(node)).await;
         }
         (hub, peers)
-    })
-    .await;
+    });
     measured("tcp", 200, async |count| {
         let hub = Endpoint::builder(CLUSTER, HUB).bind("127.0.0.1:0").await.expect("loopback is free");
         let mut peers = Vec::new();
@@ -41,22 +36,19 @@ async fn main() {
             peers.push(Arc::new(peer));
         }
         (hub, peers)
-    })
-    .await;
+    });
 }
 
-/// Holds what `connect` makes for a while, and prints what that costs.
-async fn measured<T>(what: &str, count: u64, connect: impl AsyncFnOnce(u64) -> T) {
-    let before = resident_kib();
-    let connected = connect(count).await;
-    // The cost of connecting isn't the cost of being connected.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let began = ProcessTime::now();
-    tokio::time::sleep(WATCHED).await;
-    let cpu = began.elapsed().as_secs_f64() * 1e6 / WATCHED.as_secs_f64() / count as f64;
-    let memory = (resident_kib() - before) / count as f64;
-    println!("measured idle/{what}/peers={count} kib_per_peer={memory:.1} us_cpu_per_peer_second={cpu:.1}");
-    drop(connected);
+/// Prints the cost of keeping what `connect` returns.
+fn measured<T>(network: &str, count: u64, connect: impl AsyncFnOnce(u64) -> T) {
+    let (runtime, before) = (runtime(), resident_kib());
+    let _connected = runtime.block_on(connect(count));
+    let wait = || runtime.block_on(async { tokio::time::sleep(TURN).await });
+    let [cpu] =
+        medians(5, [&mut || Micros::per_operation(count as usize, wait).process / TURN.as_secs_f64()]);
+    let name = format!("idle/{network}/peers={count}");
+    measure(&format!("{name}/memory"), (resident_kib() - before) / count as f64, "KiB/peer");
+    measure(&format!("{name}/cpu"), cpu, "us_cpu/peer/s");
 }
 
 /// Asks `node` for something that nobody handles: its answer shows that the connection stands.
@@ -65,11 +57,4 @@ async fn met(from: &impl Transport, node: NodeId) {
     let unsupported = matches!(&answer, Err(quorate_transport::CallError::Remote(status))
         if status.code() == StatusCode::Unsupported);
     assert!(unsupported, "{node} answers that it has no such protocol: {answer:?}");
-}
-
-/// The resident memory of this process; zero where the system doesn't tell it.
-fn resident_kib() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }

@@ -8,13 +8,14 @@
 //! that never fills its queue: two bare connections, of which one writes at nine tenths of the rate.
 //! `crates/net/tests/lanes.rs` has the same in exact time.
 
+use std::pin::{Pin, pin};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{medians, p99, runtime, versus};
 use quorate_core::{ClusterId, NodeId};
 use quorate_net::{Endpoint, EndpointConfig};
 use quorate_transport::{
@@ -34,7 +35,7 @@ const CHUNK: usize = 256 << 10;
 const EVERY: Duration = Duration::from_millis(5);
 const BEAT: [u8; 40] = [7; 40];
 const TURNS: usize = 5;
-const WHOLE_MAX: Duration = Duration::from_secs(120);
+const TURN_MAX: Duration = Duration::from_secs(60);
 /// Which part a process inside the namespaces plays, what latency the link has got, and where the receiver listens: the
 /// endpoint, and the bare sockets.
 const PART: &str = "QUORATE_LANES_PART";
@@ -76,14 +77,11 @@ impl Handler for Answers {
 
 fn main() {
     let part = std::env::var(PART).unwrap_or_default();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.expect("threads can be started");
     match part.as_str() {
-        "receiver" => runtime.block_on(receive()),
+        "receiver" => runtime().block_on(receive()),
         "sender" => {
             let _receiver = Receiver::start();
-            let measuring = async { tokio::time::timeout(WHOLE_MAX, measure()).await };
-            runtime.block_on(measuring).expect("the link works");
+            compare();
         }
         _ => enter(),
     }
@@ -158,28 +156,24 @@ async fn answer_bare(mut stream: TcpStream) -> std::io::Result<()> {
     stream.write_u8(BULK).await
 }
 
-async fn measure() {
-    let (mut idle, mut busy, mut one_queue, mut paced) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..TURNS {
-        idle.push(heartbeats(Lane::Control, None).await);
-        busy.push(heartbeats(Lane::Control, Some(Lane::Bulk)).await);
-        one_queue.push(heartbeats(Lane::Normal, Some(Lane::Normal)).await);
-        paced.push(bare_heartbeats().await);
-    }
-    let [idle, busy, one_queue, paced] = [idle, busy, one_queue, paced].map(median);
-    let latency = std::env::var(LATENCY).unwrap_or_default();
-    let row = |peer, peer_name, goal| Row {
-        name: format!("lanes/heartbeat/beside-64MiB/latency={latency}"),
-        ours: busy,
-        peer,
-        peer_name,
-        unit: "ms_p99",
-        better: Better::Lower,
-        goal,
+fn compare() {
+    let runtime = runtime();
+    let turn = |heartbeats: Pin<&mut dyn Future<Output = f64>>| {
+        runtime.block_on(async { tokio::time::timeout(TURN_MAX, heartbeats).await }).expect("the link works")
     };
-    println!("{}", row(one_queue, "one-queue", 2.0));
-    println!("{}", row(idle, "idle-link", 0.33));
-    println!("{}", row(paced, "bare-paced-to-nine-tenths", 0.33));
+    let [ours, one_queue, idle, paced] = medians(
+        TURNS,
+        [
+            &mut || turn(pin!(heartbeats(Lane::Control, Some(Lane::Bulk)))),
+            &mut || turn(pin!(heartbeats(Lane::Normal, Some(Lane::Normal)))),
+            &mut || turn(pin!(heartbeats(Lane::Control, None))),
+            &mut || turn(pin!(bare_heartbeats())),
+        ],
+    );
+    let name = format!("lanes/heartbeat/beside-64MiB/latency={}", std::env::var(LATENCY).unwrap_or_default());
+    versus(&name, ours, one_queue, "one-queue", "ms_p99");
+    versus(&name, ours, idle, "idle-link", "ms_p99");
+    versus(&name, ours, paced, "bare-paced-to-nine-tenths", "ms_p99");
 }
 
 /// The 99th percentile of heartbeat round trips in milliseconds: for a second, or for as long as a snapshot on the other
@@ -208,7 +202,7 @@ async fn heartbeats(lane: Lane, snapshot: Option<Lane>) -> f64 {
         beats.push(tokio::spawn(async move {
             let sent = Instant::now();
             sender.call(RECEIVER, heartbeat(lane)).await.expect("the receiver answers");
-            sent.elapsed()
+            sent.elapsed().as_secs_f64() * 1e3
         }));
     }
     transfer.await.expect("the transfer doesn't fail");
@@ -217,11 +211,6 @@ async fn heartbeats(lane: Lane, snapshot: Option<Lane>) -> f64 {
         times.push(beat.await.expect("no call panics"));
     }
     p99(times)
-}
-
-fn p99(mut times: Vec<Duration>) -> f64 {
-    times.sort();
-    times[(times.len() * 99 / 100).min(times.len() - 1)].as_secs_f64() * 1e3
 }
 
 fn heartbeat(lane: Lane) -> Message {
@@ -268,7 +257,7 @@ async fn bare_heartbeats() -> f64 {
         let sent = Instant::now();
         beats.write_all(&BEAT).await.expect("the receiver reads");
         beats.read_exact(&mut beat).await.expect("the receiver answers");
-        times.push(sent.elapsed());
+        times.push(sent.elapsed().as_secs_f64() * 1e3);
     }
     transfer.await.expect("the transfer doesn't fail");
     p99(times)

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{measure, medians, resident_kib, runtime, versus};
 use quorate_core::{ClusterId, NodeId};
 use quorate_net::{Endpoint, EndpointConfig};
 use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, Transport};
@@ -53,11 +53,30 @@ impl Handler for Answers {
 }
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    runtime.expect("threads can be started").block_on(measure());
+    let runtime = runtime();
+    let (_honest, caller) = runtime.block_on(start());
+    runtime.block_on(p99(&caller));
+    let (before, mut ended) = (resident_kib(), 0);
+    // The two cases cannot alternate: the slow peer drains its backlog for seconds, and the others are redialled.
+    let [alone] = medians(TURNS, [&mut || runtime.block_on(p99(&caller))]);
+    let mut turn = async || {
+        let bad = Bad::call(&caller);
+        let greedy = tokio::spawn(ask_in_vain(caller.local_addr().to_owned()));
+        let latency = p99(&caller).await;
+        greedy.abort();
+        ended += bad.stop().await;
+        latency
+    };
+    let [disturbed] = medians(TURNS, [&mut || runtime.block_on(turn())]);
+    let grown = resident_kib() - before;
+    versus("neighbours/p99", disturbed, alone, "alone", "us");
+    measure("neighbours/bad-calls/ended_in_time", ended as f64, "calls");
+    measure("neighbours/bad-calls/memory_growth", grown, "KiB");
+    assert!(grown < GROWN_MAX, "memory grew by {grown} KiB, above the limit of {GROWN_MAX} KiB");
 }
 
-async fn measure() {
+/// Returns the honest peer and the caller.
+async fn start() -> (Endpoint, Arc<Endpoint>) {
     let honest = Endpoint::builder(CLUSTER, HONEST).bind("127.0.0.1:0").await.expect("loopback is free");
     honest.register(PROTOCOL, Arc::new(Answers)).expect("it is the only handler").forever();
     let caller = Endpoint::builder(CLUSTER, CALLER).config(EndpointConfig::default());
@@ -68,38 +87,7 @@ async fn measure() {
         .peer(MUTE, bad(MUTE, Manner::Mute).await);
     let caller = Arc::new(caller.bind("127.0.0.1:0").await.expect("loopback is free"));
     caller.register(PROTOCOL, Arc::new(Answers)).expect("it is the only handler").forever();
-    p99(&caller).await;
-    let before = resident_kib();
-    let (mut alone, mut beside, mut ended) = (Vec::new(), Vec::new(), 0);
-    // All turns alone come first: the slow peer goes on draining what it was sent for seconds, and the others are dialled
-    // again.
-    for turn in 1..=TURNS {
-        let lonely = p99(&caller).await;
-        println!("measured neighbours/turn={turn} alone={lonely:.0} unit=us_p99");
-        alone.push(lonely);
-    }
-    for turn in 1..=TURNS {
-        let bad = Bad::call(&caller);
-        let greedy = tokio::spawn(ask_in_vain(caller.local_addr().to_owned()));
-        let pestered = p99(&caller).await;
-        greedy.abort();
-        ended += bad.stop().await;
-        println!("measured neighbours/turn={turn} beside={pestered:.0} unit=us_p99");
-        beside.push(pestered);
-    }
-    let row = Row {
-        name: "neighbours/p99".to_owned(),
-        ours: median(beside),
-        peer: median(alone),
-        peer_name: "alone",
-        unit: "us",
-        better: Better::Lower,
-        goal: 0.67,
-    };
-    println!("{row}");
-    let grown = resident_kib() - before;
-    println!("measured neighbours/bad-calls ended_in_time={ended} kib_grown={grown:.0}");
-    assert!(grown < GROWN_MAX, "{grown} KiB for peers that take next to nothing");
+    (honest, caller)
 }
 
 /// The 99th percentile of calls to the honest peer, in microseconds, one at a time.
@@ -112,8 +100,7 @@ async fn p99(caller: &Endpoint) -> f64 {
         times.push(sent.elapsed().as_secs_f64() * 1e6);
         sleep(PACE).await;
     }
-    times.sort_by(f64::total_cmp);
-    times[times.len() * 99 / 100]
+    quorate_benches::p99(times)
 }
 
 /// Those who call the bad peers.
@@ -239,11 +226,4 @@ fn frame(kind: u8, request: u32, body: &[u8]) -> Vec<u8> {
     frame.extend(crc32c::crc32c(&frame).to_le_bytes());
     frame.extend(body);
     frame
-}
-
-/// The resident memory of this process; zero where the system doesn't tell it.
-fn resident_kib() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }

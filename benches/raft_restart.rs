@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_benches::median;
+use quorate_benches::{measure, median};
 use quorate_net::Endpoint;
 use quorate_raft::{Bytes, Config, Log, Node, ProposeError, RestoreError, StateMachine};
 use tokio::sync::watch;
@@ -80,8 +80,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         pauses.push(longest.as_secs_f64() * 1e3);
     }
     let worst = pauses.iter().copied().fold(0.0, f64::max);
-    println!("measure raft/leader_restart/pause_median value={:.1} unit=ms", median(pauses));
-    println!("measure raft/leader_restart/pause_max value={worst:.1} unit=ms");
+    measure("raft/leader_restart/pause_median", median(pauses), "ms");
+    measure("raft/leader_restart/pause_max", worst, "ms");
     Ok(())
 }
 

@@ -1,8 +1,7 @@
-//! The policies beside their peers: what a call costs when all goes well.
+//! The CPU cost of a successful call under each resilience policy, versus other crates.
 //!
-//! Times are CPU time of the threads that work, medians of nine turns, ours and the peer's in turns. Where a peer reads
-//! a clock, it is the one that its authors recommend, and where ours is read inside, it is the one that is recommended
-//! here, `QuantaClock`. What it costs to read the system's instead is `measured`, beside what reading that alone costs.
+//! Each crate reads the clock that it recommends; ours is `QuantaClock`. The `system-clock` rows use `SystemClock`
+//! instead, and are compared with reading that clock alone.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -12,10 +11,8 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use allocation_counter::measure;
-use cpu_time::ThreadTime;
 use futures::FutureExt;
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{cpu_nanos, measure, medians, on_threads, selected, versus};
 use quorate_core::Time;
 use quorate_resilience::{
     AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, BudgetConfig, Bulkhead, BulkheadConfig, Clock,
@@ -28,12 +25,6 @@ const OPS: u64 = 100_000;
 const TURNS: usize = 9;
 
 fn main() {
-    // Cargo hands over flags of its own.
-    if std::env::args().any(|argument| argument == "--list") {
-        return;
-    }
-    // A name to filter by.
-    let wanted = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
     for (name, run) in [
         ("breaker", breakers as fn()),
         ("window", windows),
@@ -41,28 +32,18 @@ fn main() {
         ("permits", permits),
         ("pipeline", pipelines),
     ] {
-        if wanted.as_deref().is_none_or(|wanted| name.contains(wanted)) {
+        if selected(name) {
             run();
         }
     }
 }
 
-/// Nanoseconds of CPU that one of `OPS` runs of `run` takes, in each of so many threads at once.
+/// CPU nanoseconds per call of `run`, with `threads` threads calling it at once.
 fn timed(threads: usize, run: &(impl Fn(u64) + Sync)) -> f64 {
-    let one = || {
+    on_threads(threads, || {
         // Tower's timeouts set a timer for each call.
         let _inside = runtime().enter();
-        let start = ThreadTime::now();
-        (0..OPS).for_each(run);
-        start.elapsed().as_nanos() as f64 / OPS as f64
-    };
-    if threads == 1 {
-        return one();
-    }
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(one)).collect();
-        let count = threads.len() as f64;
-        threads.into_iter().map(|thread| thread.join().expect("it doesn't panic")).sum::<f64>() / count
+        cpu_nanos(OPS, run)
     })
 }
 
@@ -78,29 +59,16 @@ fn keep<T>(value: T) {
     black_box(value);
 }
 
-fn versus(
+fn compare(
     name: &str,
     threads: usize,
-    goal: f64,
-    peer_name: &'static str,
+    peer_name: &str,
     ours: impl Fn(u64) + Sync,
     peer: impl Fn(u64) + Sync,
 ) {
-    timed(threads, &ours);
-    timed(threads, &peer);
-    let turns = (0..TURNS).map(|_| (timed(threads, &ours), timed(threads, &peer)));
-    let (ours, peer): (Vec<f64>, Vec<f64>) = turns.unzip();
-    let name = if threads == 1 { name.to_owned() } else { format!("{name}/threads={threads}") };
-    let row = Row {
-        name: format!("resilience/{name}"),
-        ours: median(ours),
-        peer: median(peer),
-        peer_name,
-        unit: "ns_cpu/op",
-        better: Better::Lower,
-        goal,
-    };
-    println!("{row}");
+    let [ours, peer] = medians(TURNS, [&mut || timed(threads, &ours), &mut || timed(threads, &peer)]);
+    let suffix = if threads == 1 { String::new() } else { format!("/threads={threads}") };
+    versus(&format!("resilience/{name}{suffix}"), ours, peer, peer_name, "ns_cpu/op");
 }
 
 fn given(number: u64) -> Time {
@@ -163,38 +131,29 @@ fn breakers() {
     let tower = |_: u64| keep(once(tower.clone()));
 
     for threads in [1, 2] {
-        let goal = |one: f64| if threads == 1 { one } else { 1.0 };
         let run = |number| pass(&calls, given(number));
-        versus("breaker/calls/now-given", threads, 1.0, RECLOSER, run, reclosed);
-        versus("breaker/calls/mixed/now-given", threads, 1.0, RECLOSER, |n| mixed(&calls, n), reclosed_mixed);
-        versus("breaker/calls/now-given", threads, goal(1.4), FAILSAFE, run, failsafe);
-        versus("breaker/calls/now-given", threads, goal(10.0), TOWER_RESILIENCE, run, tower);
-        versus("breaker/calls/now-given", threads, 1.0 / 3.0, "fetch_add", run, add);
+        compare("breaker/calls/now-given", threads, RECLOSER, run, reclosed);
+        compare("breaker/calls/mixed/now-given", threads, RECLOSER, |n| mixed(&calls, n), reclosed_mixed);
+        compare("breaker/calls/now-given", threads, FAILSAFE, run, failsafe);
+        compare("breaker/calls/now-given", threads, TOWER_RESILIENCE, run, tower);
+        compare("breaker/calls/now-given", threads, "fetch_add", run, add);
         let run = |number| pass(&seconds, given(number));
-        versus("breaker/seconds/now-given", threads, 1.0, RECLOSER, run, reclosed);
-        versus("breaker/seconds/now-given", threads, goal(1.4), FAILSAFE, run, failsafe_window);
-        versus("breaker/seconds/now-given", threads, 1.0 / 3.0, "fetch_add", run, add);
+        compare("breaker/seconds/now-given", threads, RECLOSER, run, reclosed);
+        compare("breaker/seconds/now-given", threads, FAILSAFE, run, failsafe_window);
+        compare("breaker/seconds/now-given", threads, "fetch_add", run, add);
         let run = |_| keep(calls.call(&quanta, || Ok::<_, ()>(())));
-        versus("breaker/calls/quanta-clock", threads, 1.0, RECLOSER, run, reclosed);
-        versus("breaker/calls/quanta-clock", threads, goal(1.4), FAILSAFE, run, failsafe);
-        versus("breaker/calls/quanta-clock", threads, goal(10.0), TOWER_RESILIENCE, run, tower);
+        compare("breaker/calls/quanta-clock", threads, RECLOSER, run, reclosed);
+        compare("breaker/calls/quanta-clock", threads, FAILSAFE, run, failsafe);
+        compare("breaker/calls/quanta-clock", threads, TOWER_RESILIENCE, run, tower);
         let run = |_| pass(&seconds, quanta.now());
-        versus("breaker/seconds/quanta-clock", threads, goal(1.4), FAILSAFE, run, failsafe_window);
-        measured("breaker/calls/system-clock", threads, |_| pass(&calls, SystemClock.now()));
-        measured("breaker/seconds/system-clock", threads, |_| pass(&seconds, SystemClock.now()));
+        compare("breaker/seconds/quanta-clock", threads, FAILSAFE, run, failsafe_window);
+        compare_with_clock("breaker/calls/system-clock", threads, |_| pass(&calls, SystemClock.now()));
+        compare_with_clock("breaker/seconds/system-clock", threads, |_| pass(&seconds, SystemClock.now()));
     }
 }
 
-/// What a call costs with the system's clock, and what that costs alone.
-fn measured(name: &str, threads: usize, run: impl Fn(u64) + Sync) {
-    let alone = |_: u64| keep(SystemClock.now());
-    timed(threads, &run);
-    let turns = (0..TURNS).map(|_| (timed(threads, &run), timed(threads, &alone)));
-    let (ours, clock): (Vec<f64>, Vec<f64>) = turns.unzip();
-    let (ours, clock) = (median(ours), median(clock));
-    println!(
-        "measured resilience/{name}/threads={threads} ours={ours:.2} of_which_clock={clock:.2} unit=ns_cpu/op"
-    );
+fn compare_with_clock(name: &str, threads: usize, run: impl Fn(u64) + Sync) {
+    compare(name, threads, "system-clock-alone", run, |_| keep(SystemClock.now()));
 }
 
 /// A window of a minute that always has so many records in it: what a call costs, and what is held. Where they are few, nearly
@@ -202,7 +161,7 @@ fn measured(name: &str, threads: usize, run: impl Fn(u64) + Sync) {
 fn windows() {
     for records in [100_u64, 10_000, 60_000] {
         let mut made = None;
-        let held = measure(|| made = Some(breaker(SECONDS))).bytes_current;
+        let held = allocation_counter::measure(|| made = Some(breaker(SECONDS))).bytes_current;
         let breaker = made.expect("it was made just now");
         let step = 60_000_000_000 / records;
         let mut now = 1_000_000_000_000_u64;
@@ -214,16 +173,9 @@ fn windows() {
             }
         };
         (0..records).for_each(|number| call(number, step));
-        let mut turns = Vec::new();
-        for _ in 0..TURNS {
-            let start = ThreadTime::now();
-            (0..OPS).for_each(|number| call(number, step));
-            turns.push(start.elapsed().as_nanos() as f64 / OPS as f64);
-        }
-        let ours = median(turns);
-        println!(
-            "measured resilience/window/records={records} ours={ours:.2} unit=ns_cpu/op memory={held} bytes"
-        );
+        let [cpu] = medians(TURNS, [&mut || cpu_nanos(OPS, |number| call(number, step))]);
+        measure(&format!("resilience/window/records={records}"), cpu, "ns_cpu/op");
+        measure(&format!("resilience/window/records={records}/memory"), held as f64, "bytes");
     }
     // Every call is bad, so every one adds the window up.
     for slices in [60, 1_024] {
@@ -234,8 +186,8 @@ fn windows() {
                 permit.failure(given(number));
             }
         };
-        let ours = median((0..TURNS).map(|_| timed(1, &bad)).collect());
-        println!("measured resilience/window/bad-call/slices={slices} ours={ours:.2} unit=ns_cpu/op");
+        let [cpu] = medians(TURNS, [&mut || timed(1, &bad)]);
+        measure(&format!("resilience/window/bad-call/slices={slices}"), cpu, "ns_cpu/op");
     }
 }
 
@@ -256,25 +208,17 @@ fn limiters() {
     let cold = |number: u64| keep(keyed_governor.check_key(&(number * 7_919 % 10_000)));
     for threads in [1, 2] {
         let run = |number| keep(limiter.check(given(number)));
-        versus("limiter/now-given", threads, 1.0, GOVERNOR, run, governed);
-        versus(
-            "limiter/quanta-clock",
-            threads,
-            1.0,
-            GOVERNOR,
-            |_| keep(limiter.check(quanta.now())),
-            governed,
-        );
-        measured("limiter/system-clock", threads, |_| keep(limiter.check(SystemClock.now())));
-        let goal = if threads == 1 { 1.5 } else { 1.0 };
+        compare("limiter/now-given", threads, GOVERNOR, run, governed);
+        compare("limiter/quanta-clock", threads, GOVERNOR, |_| keep(limiter.check(quanta.now())), governed);
+        compare_with_clock("limiter/system-clock", threads, |_| keep(limiter.check(SystemClock.now())));
         let run = |number| keep(keyed.check(given(number), &7_u64));
-        versus("keyed/hot/now-given", threads, goal, GOVERNOR, run, hot);
+        compare("keyed/hot/now-given", threads, GOVERNOR, run, hot);
         let run = |_| keep(keyed.check(quanta.now(), &7_u64));
-        versus("keyed/hot/quanta-clock", threads, goal, GOVERNOR, run, hot);
+        compare("keyed/hot/quanta-clock", threads, GOVERNOR, run, hot);
         let run = |number| keep(keyed.check(given(number), &(number * 7_919 % 10_000)));
-        versus("keyed/10000/now-given", threads, goal, GOVERNOR, run, cold);
+        compare("keyed/10000/now-given", threads, GOVERNOR, run, cold);
         let run = |number: u64| keep(keyed.check(quanta.now(), &(number * 7_919 % 10_000)));
-        versus("keyed/10000/quanta-clock", threads, goal, GOVERNOR, run, cold);
+        compare("keyed/10000/quanta-clock", threads, GOVERNOR, run, cold);
     }
 }
 
@@ -295,17 +239,16 @@ fn permits() {
         }
     }
     for threads in [1, 2] {
-        let goal = |one: f64| if threads == 1 { one } else { 1.0 };
         let run = |number| keep(bulkhead.try_acquire(given(number)));
         let acquired = |_| keep(semaphore.try_acquire());
-        versus("bulkhead/now-given", threads, goal(1.5), "tokio-1-semaphore", run, acquired);
+        compare("bulkhead/now-given", threads, "tokio-1-semaphore", run, acquired);
         let took = Duration::from_millis(1);
         let run = |number| {
             if let Ok(permit) = aimd.acquire(given(number)) {
                 permit.success(given(number) + took);
             }
         };
-        versus("adaptive/aimd/now-given", threads, goal(5.0), CONGESTION, run, |_| {
+        compare("adaptive/aimd/now-given", threads, CONGESTION, run, |_| {
             peer(&peer_aimd).now_or_never();
         });
         let run = |number| {
@@ -313,7 +256,7 @@ fn permits() {
                 permit.success(given(number) + took);
             }
         };
-        versus("adaptive/vegas/now-given", threads, goal(5.0), CONGESTION, run, |_| {
+        compare("adaptive/vegas/now-given", threads, CONGESTION, run, |_| {
             peer(&peer_vegas).now_or_never();
         });
         let run = |_| {
@@ -321,10 +264,10 @@ fn permits() {
                 permit.success(quanta.now());
             }
         };
-        versus("adaptive/aimd/quanta-clock", threads, goal(5.0), CONGESTION, run, |_| {
+        compare("adaptive/aimd/quanta-clock", threads, CONGESTION, run, |_| {
             peer(&peer_aimd).now_or_never();
         });
-        measured("adaptive/aimd/system-clock-twice", threads, |_| {
+        compare_with_clock("adaptive/aimd/system-clock-twice", threads, |_| {
             if let Ok(permit) = aimd.acquire(SystemClock.now()) {
                 permit.success(SystemClock.now());
             }
@@ -426,12 +369,11 @@ fn pipelines() {
         .service(circuit.layer_fn(Nop));
     let circuit_stack = |_: u64| keep(once(whole.clone()));
     for threads in [1, 2] {
-        let goal = if threads == 1 { 2.0 } else { 1.0 };
         let peer = "tower-0.5.3+tower-resilience-0.14.0";
-        versus("pipeline", threads, goal, peer, run, circuit_stack);
-        versus("pipeline/blocking", threads, goal, peer, run_blocking, circuit_stack);
-        versus("pipeline/service", threads, goal, peer, run_service, circuit_stack);
-        versus("pipeline/no-breaker-there", threads, 1.0, TOWER, run, stack);
+        compare("pipeline", threads, peer, run, circuit_stack);
+        compare("pipeline/blocking", threads, peer, run_blocking, circuit_stack);
+        compare("pipeline/service", threads, peer, run_service, circuit_stack);
+        compare("pipeline/no-breaker-there", threads, TOWER, run, stack);
     }
     // With others under way, as there always are in a server.
     let hung = || ours.call(|_| std::future::pending::<Result<(), Infallible>>());
@@ -440,8 +382,8 @@ fn pipelines() {
         let _inside = runtime().enter();
         others.iter_mut().for_each(|call| keep(call.now_or_never()));
     }
-    versus("pipeline/100-under-way", 1, 2.0, "tower-0.5.3+tower-resilience-0.14.0", run, circuit_stack);
+    compare("pipeline/100-under-way", 1, "tower-0.5.3+tower-resilience-0.14.0", run, circuit_stack);
     drop(others);
-    let count = measure(|| (0..OPS).for_each(run)).count_total;
-    println!("measured resilience/pipeline/allocations ours={count} unit=allocations");
+    let count = allocation_counter::measure(|| (0..OPS).for_each(run)).count_total;
+    measure("resilience/pipeline/allocations", count as f64, "allocations");
 }

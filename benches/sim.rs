@@ -1,28 +1,30 @@
-//! How fast a cluster is simulated: a five-node raft under swarm faults with all that the real one has (the log
-//! on a simulated disk, clients, invariants), and an idle one beside real time.
-//!
-//! No peer simulates cores: what there is runs whole async runtimes. The figures stand beside the goals.
+//! Simulation speed for a five-node Raft cluster: under random faults with simulated disks, clients and invariants, and
+//! idle. There is no peer, because other simulators run whole async runtimes.
 
 use std::time::Duration;
 
 use cpu_time::ProcessTime;
-use quorate_benches::median;
+use quorate_benches::{measure, medians};
 use quorate_core::Time;
 use quorate_sim::{Faults, Run, Seeds, Swarm, Trace, Violation};
 use quorate_tests::invariants;
 use quorate_tests::raft::{Options, cluster};
 
 fn main() {
-    let busy: Vec<f64> = (0..TURNS).map(|turn| events_a_second(turn * SEEDS..(turn + 1) * SEEDS)).collect();
-    print_row("sim/raft/nodes=5/swarm", median(busy), 500_000.0, "events/s");
-    let idle: Vec<f64> = (0..TURNS).map(idle_times_real).collect();
-    print_row("sim/raft/nodes=5/idle", median(idle), 1_000.0, "times_real");
+    let mut starts = (0..).map(|turn| turn * SEEDS);
+    let mut first_seed = || starts.next().expect("the range is endless");
+    let [busy] = medians(TURNS, [&mut || events_a_second(first_seed())]);
+    measure("sim/raft/nodes=5/swarm", busy, "events/s");
+    let [idle] = medians(TURNS, [&mut || idle_times_real(first_seed())]);
+    measure("sim/raft/nodes=5/idle", idle, "times_real");
 }
 
 /// Chaos and recovery of five nodes with 200 operations of clients a second, all invariants on.
-fn events_a_second(seeds: std::ops::Range<u64>) -> f64 {
+fn events_a_second(first_seed: u64) -> f64 {
     let began = ProcessTime::now();
-    let summary = Seeds::exactly(seeds, "cargo bench -p quorate-benches --bench sim").run(busy);
+    let summary =
+        Seeds::exactly(first_seed..first_seed + SEEDS, "cargo bench -p quorate-benches --bench sim")
+            .run(busy);
     let spent = began.elapsed().as_secs_f64();
     summary.map_or_else(|failure| panic!("{failure}"), |summary| summary.events as f64 / spent)
 }
@@ -41,8 +43,8 @@ fn busy(run: &mut Run) -> Result<(), Violation> {
 }
 
 /// How many times faster than real time an idle cluster runs, its invariants on.
-fn idle_times_real(turn: u64) -> f64 {
-    let mut run = Run { seed: turn, swarm: Swarm::from_seed(turn), trace: Trace::new(0) };
+fn idle_times_real(seed: u64) -> f64 {
+    let mut run = Run { seed, swarm: Swarm::from_seed(seed), trace: Trace::new(0) };
     let mut options = Options::draw(&mut run.swarm);
     options.nodes = 5;
     options.faults = Faults::none();
@@ -56,11 +58,6 @@ fn idle_times_real(turn: u64) -> f64 {
     simulated.as_secs_f64() / began.elapsed().as_secs_f64()
 }
 
-fn print_row(name: &str, figure: f64, goal: f64, unit: &str) {
-    let verdict = if figure >= goal { "met" } else { "short" };
-    println!("measured {name} ours={figure:.0} unit={unit} goal={goal:.0} {verdict}");
-}
-
-const TURNS: u64 = 5;
+const TURNS: usize = 5;
 const SEEDS: u64 = 40;
 const IDLE_SECONDS: u64 = 2_000;

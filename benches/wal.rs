@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use okaywal::{LogVoid, WriteAheadLog};
-use quorate_benches::{Better, Row, geometric_mean, median};
+use quorate_benches::{geometric_mean, measure, median, medians, setting, versus};
 use quorate_wal::{Log, StreamId};
 use redb::{Database, Durability, TableDefinition};
 
@@ -123,46 +123,29 @@ fn turn(engine: &mut dyn Engine, batch: usize, batches: usize) -> Result<f64, Fa
     Ok(median(micros))
 }
 
-fn setting(name: &str, default: usize) -> usize {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
-}
-
 fn main() -> Result<(), Failure> {
-    let (turns, batches) = (setting("TURNS", 11).max(5), setting("BATCHES", 150).max(1));
+    let batches = setting("BATCHES", 150).max(1);
     let parent = std::env::var("SCRATCH").unwrap_or_else(|_| env!("CARGO_TARGET_TMPDIR").to_owned());
     let scratch = tempfile::tempdir_in(parent)?;
     let mut engines = engines(scratch.path())?;
     let mut ratios = [Vec::new(), Vec::new()];
     for batch in [1, 16, 64, 256] {
-        let mut figures = [Vec::new(), Vec::new(), Vec::new()];
-        for round in 0..turns {
-            // Each turn another engine starts, so that none always follows the same neighbour.
-            for step in 0..engines.len() {
-                let at = (round + step) % engines.len();
-                figures[at].push(turn(engines[at].as_mut(), batch, batches)?);
-            }
-        }
-        let [ours, peers @ ..] = figures.map(median);
-        for (at, peer) in peers.into_iter().enumerate() {
-            let row = row(&format!("batch={batch}"), ours, peer, at, "us/batch");
-            ratios[at].push(row.ratio());
-            println!("{row}");
+        let [mut ours, mut okaywal, mut redb] = engines
+            .each_mut()
+            .map(|engine| move || turn(engine.as_mut(), batch, batches).expect("the disk works"));
+        let [ours, peers @ ..] = medians(11, [&mut ours, &mut okaywal, &mut redb]);
+        for (index, peer) in peers.into_iter().enumerate() {
+            versus(&format!("wal/append/batch={batch}"), ours, peer, PEERS[index], "us/batch");
+            ratios[index].push(peer / ours);
         }
     }
-    for (at, ratios) in ratios.iter().enumerate() {
-        println!("{}", row("geometric_mean", 1.0, geometric_mean(ratios), at, "ours"));
+    for (peer, ratios) in PEERS.iter().zip(&ratios) {
+        measure(&format!("wal/append/geometric_mean/{peer}"), geometric_mean(ratios), "ratio");
     }
     Ok(())
 }
 
-fn row(case: &str, ours: f64, peer: f64, at: usize, unit: &'static str) -> Row {
-    let (peer_name, goal) = PEERS[at];
-    Row { name: format!("wal/append/{case}"), ours, peer, peer_name, unit, better: Better::Lower, goal }
-}
-
-/// The goals are for the geometric mean over the batches: a single record is nothing but the sync, which
-/// costs all of them the same.
-const PEERS: [(&str, f64); 2] = [("okaywal-0.3.1", 1.0), ("redb-4.5.0", 3.0)];
+const PEERS: [&str; 2] = ["okaywal-0.3.1", "redb-4.5.0"];
 const RECORD: usize = 256;
 const WARM_UP: usize = 400;
 const SEGMENT: u32 = 64 << 20;

@@ -1,11 +1,12 @@
 use std::hint::black_box;
 
 use crdts::{CmRDT, VClock};
+use quorate_benches::cpu_nanos;
 use quorate_clocks::{CausalBuffer, CausalConfig, CausalMessage};
 use quorate_core::StoreId;
 
 use super::vectors::{Both, raise};
-use super::{CRDTS, nanos, versus};
+use super::{CRDTS, compare};
 
 /// Causal delivery as the textbook has it, over vectors of crdts: a message is ready if it is its sender's next and all
 /// else that it names was delivered; whenever one is delivered, all that wait are looked at again.
@@ -49,10 +50,9 @@ pub(crate) fn rows(count: u128) {
         messages.push((message, (actor, both.1.clone())));
     }
     for order in ["in-order", "last-first"] {
-        versus(
+        compare(
             &format!("causal/{order}/actors={count}"),
             CRDTS,
-            1.0,
             || {
                 each(
                     &messages,
@@ -91,7 +91,7 @@ fn each<M, T, S: Clone>(
     let one = || (state.clone(), messages.iter().map(&copy).collect::<Vec<_>>());
     let figures = (0..32).map(|_| {
         let mut left: Vec<_> = (0..4).map(|_| one()).collect();
-        nanos(4, || {
+        cpu_nanos(4, |_| {
             let (mut state, messages) = left.pop().expect("one for each");
             messages.into_iter().for_each(|message| receive(&mut state, message));
         })

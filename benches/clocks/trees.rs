@@ -1,10 +1,11 @@
 use std::hint::black_box;
 
 use itc::{IntervalTreeClock as _, LessThanOrEqual, Stamp};
+use quorate_benches::cpu_nanos;
 use quorate_clocks::IntervalTreeClock;
 use quorate_core::Rng;
 
-use super::{nanos, versus};
+use super::compare;
 
 /// Sixteen clocks after fifty rounds of events and messages, the same for both.
 fn run(rounds: u64, mut event: impl FnMut(usize), mut message: impl FnMut(usize, usize)) {
@@ -80,12 +81,11 @@ pub(crate) fn rows() {
         assert_eq!(format!("({same})"), stamp.to_string().replace(' ', ""));
     }
     const OPERATIONS: u64 = 2_000;
-    versus(
+    compare(
         "tree/event",
         ITC,
-        3.0,
         || {
-            nanos(OPERATIONS, || {
+            cpu_nanos(OPERATIONS, |_| {
                 for clock in &clocks {
                     let mut clock = black_box(clock).clone();
                     _ = clock.event();
@@ -94,19 +94,18 @@ pub(crate) fn rows() {
             }) / 16.0
         },
         || {
-            nanos(OPERATIONS, || stamps.iter().for_each(|stamp| _ = black_box(black_box(stamp).event())))
+            cpu_nanos(OPERATIONS, |_| stamps.iter().for_each(|stamp| _ = black_box(black_box(stamp).event())))
                 / 16.0
         },
     );
     let pairs = || (0..16).map(|at| (at, (at * 7 + 3) % 16));
     let peeked: Vec<_> = clocks.iter().map(IntervalTreeClock::peek).collect();
     let peer_peeked: Vec<_> = stamps.iter().map(|stamp| stamp.peek().0).collect();
-    versus(
+    compare(
         "tree/join",
         ITC,
-        3.0,
         || {
-            nanos(OPERATIONS, || {
+            cpu_nanos(OPERATIONS, |_| {
                 for (a, b) in pairs() {
                     let mut clock = black_box(&clocks[a]).clone();
                     _ = clock.merge(black_box(&peeked[b]));
@@ -115,37 +114,35 @@ pub(crate) fn rows() {
             }) / 16.0
         },
         || {
-            nanos(OPERATIONS, || {
+            cpu_nanos(OPERATIONS, |_| {
                 pairs().for_each(|(a, b)| _ = black_box(stamps[a].join(black_box(&peer_peeked[b]))))
             }) / 16.0
         },
     );
-    versus(
+    compare(
         "tree/compare",
         ITC,
-        3.0,
         || {
-            nanos(OPERATIONS, || {
+            cpu_nanos(OPERATIONS, |_| {
                 pairs().for_each(|(a, b)| _ = black_box(clocks[b].descends(black_box(&clocks[a]))))
             }) / 16.0
         },
         || {
-            nanos(OPERATIONS, || {
+            cpu_nanos(OPERATIONS, |_| {
                 pairs().for_each(|(a, b)| _ = black_box(stamps[a].leq(black_box(&stamps[b]))))
             }) / 16.0
         },
     );
-    versus(
+    compare(
         "tree/run",
         ITC,
-        3.0,
         || {
             let mut clocks = our_trees();
-            nanos(1, || our_run(&mut clocks, 100)) / 1_600.0
+            cpu_nanos(1, |_| our_run(&mut clocks, 100)) / 1_600.0
         },
         || {
             let mut stamps = peer_trees();
-            nanos(1, || peer_run(&mut stamps, 100)) / 1_600.0
+            cpu_nanos(1, |_| peer_run(&mut stamps, 100)) / 1_600.0
         },
     );
 }

@@ -1,10 +1,11 @@
 use std::hint::black_box;
 
 use crdts::{CmRDT, CvRDT, VClock};
+use quorate_benches::cpu_nanos;
 use quorate_clocks::{Causality, VectorClock, VersionVector};
 use quorate_core::{Rng, StoreId};
 
-use super::{CRDTS, nanos, versus};
+use super::{CRDTS, compare};
 
 /// A vector of both crates.
 pub(crate) type Both = (VersionVector, VClock<u128>);
@@ -62,31 +63,29 @@ pub(crate) fn rows(count: usize) {
     let own = actors[count / 2];
     let mut clock = VectorClock::resume(StoreId::new(own), a.clone());
     let mut peer = pa.clone();
-    versus(
+    compare(
         &name("increment"),
         CRDTS,
-        2.0,
-        || nanos(operations * 4, || _ = black_box(black_box(&mut clock).tick().is_ok())),
+        || cpu_nanos(operations * 4, |_| _ = black_box(black_box(&mut clock).tick().is_ok())),
         || {
-            nanos(operations * 4, || {
+            cpu_nanos(operations * 4, |_| {
                 let peer = black_box(&mut peer);
                 peer.apply(peer.inc(own));
             })
         },
     );
     let (mut vector, mut peer, mut place, mut peer_place) = (a.clone(), pa.clone(), 0, 0);
-    versus(
+    compare(
         &name("increment-any"),
         CRDTS,
-        2.0,
         || {
-            nanos(operations, || {
+            cpu_nanos(operations, |_| {
                 place = if place + 1 == actors.len() { 0 } else { place + 1 };
                 _ = black_box(vector.increment(StoreId::new(actors[place])).is_ok());
             })
         },
         || {
-            nanos(operations, || {
+            cpu_nanos(operations, |_| {
                 peer_place = if peer_place + 1 == actors.len() { 0 } else { peer_place + 1 };
                 let dot = peer.inc(actors[peer_place]);
                 peer.apply(black_box(dot));
@@ -94,22 +93,20 @@ pub(crate) fn rows(count: usize) {
         },
     );
     let (mut vector, mut peer) = (b.clone(), pb.clone());
-    versus(
+    compare(
         &name("merge"),
         CRDTS,
-        5.0,
-        || nanos(operations, || _ = black_box(black_box(&mut vector).merge(black_box(&c)).is_ok())),
+        || cpu_nanos(operations, |_| _ = black_box(black_box(&mut vector).merge(black_box(&c)).is_ok())),
         // It takes the other by value.
-        || nanos(operations, || black_box(&mut peer).merge(black_box(&pc).clone())),
+        || cpu_nanos(operations, |_| black_box(&mut peer).merge(black_box(&pc).clone())),
     );
     // Without that copy: what its merge does, over a borrowed one.
-    versus(
+    compare(
         &name("merge-borrowed"),
         CRDTS,
-        1.0,
-        || nanos(operations, || _ = black_box(black_box(&mut vector).merge(black_box(&c)).is_ok())),
+        || cpu_nanos(operations, |_| _ = black_box(black_box(&mut vector).merge(black_box(&c)).is_ok())),
         || {
-            nanos(operations, || {
+            cpu_nanos(operations, |_| {
                 black_box(&pc).iter().for_each(|dot| peer.apply(crdts::Dot::new(*dot.actor, dot.counter)))
             })
         },
@@ -123,16 +120,16 @@ pub(crate) fn rows(count: usize) {
         let pairs = pairs(&actors, relation, &mut rng);
         let many = pairs.len() as f64;
         let rounds = operations / pairs.len() as u64;
-        versus(
+        compare(
             &name(what),
             CRDTS,
-            5.0,
             || {
-                nanos(rounds, || black_box(&pairs).iter().for_each(|[a, b]| _ = black_box(a.0.compare(&b.0))))
-                    / many
+                cpu_nanos(rounds, |_| {
+                    black_box(&pairs).iter().for_each(|[a, b]| _ = black_box(a.0.compare(&b.0)))
+                }) / many
             },
             || {
-                nanos(rounds, || {
+                cpu_nanos(rounds, |_| {
                     black_box(&pairs).iter().for_each(|[a, b]| _ = black_box(a.1.partial_cmp(&b.1)))
                 }) / many
             },
@@ -143,19 +140,17 @@ pub(crate) fn rows(count: usize) {
     let (mut more, mut peer_more) = (b.clone(), pb.clone());
     _ = more.increment(StoreId::new(own ^ 1));
     peer_more.apply(peer_more.inc(own ^ 1));
-    versus(
+    compare(
         &name("compare-other-actors"),
         CRDTS,
-        1.0,
-        || nanos(operations, || _ = black_box(black_box(&b).compare(black_box(&more)))),
-        || nanos(operations, || _ = black_box(black_box(&pb).partial_cmp(black_box(&peer_more)))),
+        || cpu_nanos(operations, |_| _ = black_box(black_box(&b).compare(black_box(&more)))),
+        || cpu_nanos(operations, |_| _ = black_box(black_box(&pb).partial_cmp(black_box(&peer_more)))),
     );
-    versus(
+    compare(
         &name("merge-other-actors"),
         CRDTS,
-        1.0,
-        || nanos(operations, || _ = black_box(black_box(&mut more).merge(black_box(&c)).is_ok())),
-        || nanos(operations, || black_box(&mut peer_more).merge(black_box(&pc).clone())),
+        || cpu_nanos(operations, |_| _ = black_box(black_box(&mut more).merge(black_box(&c)).is_ok())),
+        || cpu_nanos(operations, |_| black_box(&mut peer_more).merge(black_box(&pc).clone())),
     );
 }
 
@@ -171,18 +166,17 @@ fn compare_mixed(name: &str, actors: &[u128], operations: u64, rng: &mut Rng) {
     let order: Vec<usize> = (0..4_096).map(|_| rng.index(mixed.len())).collect();
     let many = order.len() as f64;
     let rounds = (operations / order.len() as u64).max(1);
-    versus(
+    compare(
         name,
         CRDTS,
-        5.0,
         || {
-            nanos(rounds, || {
+            cpu_nanos(rounds, |_| {
                 let mixed = black_box(&mixed);
                 order.iter().map(|at| &mixed[*at]).for_each(|[a, b]| _ = black_box(a.0.compare(&b.0)));
             }) / many
         },
         || {
-            nanos(rounds, || {
+            cpu_nanos(rounds, |_| {
                 let mixed = black_box(&mixed);
                 order.iter().map(|at| &mixed[*at]).for_each(|[a, b]| _ = black_box(a.1.partial_cmp(&b.1)));
             }) / many

@@ -1,9 +1,8 @@
-//! The failure detector beside its peers: what a heartbeat and a φ cost, what watching 10,000 peers costs, and how soon
-//! each detector knows at the same rate of mistakes.
+//! Failure detectors: the CPU cost of a heartbeat, of φ and of watching 10,000 peers, and the detection time at equal
+//! false-positive rates.
 //!
-//! CPU time for the costs. The detection times are exact: they come from traces and depend on their seeds alone. In
-//! the environment, `TURNS` changes how often the costs are measured (at least five times), `SEEDS` over how many seeds
-//! the detection times are taken (0 leaves them out), `FIRST_SEED` which these are, `BEATS` how long the traces are.
+//! Detection times come from replayed traces and depend only on the seeds. Set `SEEDS` (0 skips them), `FIRST_SEED` and
+//! `BEATS` (the trace length) in the environment to change them.
 
 mod quality;
 
@@ -12,9 +11,8 @@ use std::hint::black_box;
 use std::rc::Rc;
 use std::time::Duration;
 
-use cpu_time::ThreadTime;
 use phi_accrual_failure_detector::{Builder, Clock, Detector as _, FailureDetector, UnsyncState};
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{alternate, cpu_nanos, measure, median, medians, setting, versus};
 use quorate_core::{BootId, Core, NodeId, Time};
 use quorate_failure_detector::{
     Aim, Beat, Config, Detector, Heartbeat, Input, Method, Phi, PhiConfig, Watcher,
@@ -51,50 +49,42 @@ fn gap(beat: u64) -> u64 {
     900 + (beat * 37) % 200
 }
 
-/// CPU nanoseconds for each of `count` calls of `run` together.
-fn nanos_per(count: u64, run: impl FnOnce()) -> f64 {
-    let start = ThreadTime::now();
-    run();
-    start.elapsed().as_nanos() as f64 / count as f64
-}
-
-fn costs(turns: usize) {
+fn costs() {
     let clock = Manual::default();
     let theirs = peer(&clock);
     let mut ours = Phi::new(PhiConfig::default());
     let mut ours_at = 0;
-    let mut figures: [Vec<f64>; 4] = Default::default();
-    for _ in 0..turns {
-        figures[0].push(nanos_per(OPERATIONS, || {
-            for beat in 0..OPERATIONS {
-                ours_at += gap(beat);
-                ours.heartbeat(black_box(Beat::new(Time::from_millis(ours_at), beat)));
-            }
-        }));
-        figures[1].push(nanos_per(OPERATIONS, || {
-            for beat in 0..OPERATIONS {
-                clock.0.set(clock.0.get() + gap(beat));
-                theirs.heartbeat();
-            }
-        }));
-        // From just after the beat to four intervals later.
-        figures[2].push(nanos_per(OPERATIONS, || {
-            for step in 0..OPERATIONS {
-                black_box(ours.suspicion(black_box(Time::from_millis(ours_at + step % 4_000))));
-            }
-        }));
-        let last = clock.0.get();
-        figures[3].push(nanos_per(OPERATIONS, || {
-            for step in 0..OPERATIONS {
-                clock.0.set(black_box(last + step % 4_000));
-                black_box(theirs.phi());
-            }
-        }));
-        clock.0.set(last);
-    }
-    let [heartbeat, their_heartbeat, phi, their_phi] = figures.map(median);
-    println!("{}", cost("heartbeat", heartbeat, their_heartbeat, PEER, 2.0));
-    println!("{}", cost("phi", phi, their_phi, PEER, 2.0));
+    let mut our_beats = || {
+        cpu_nanos(OPERATIONS, |beat| {
+            ours_at += gap(beat);
+            ours.heartbeat(black_box(Beat::new(Time::from_millis(ours_at), beat)));
+        })
+    };
+    let mut their_beats = || {
+        cpu_nanos(OPERATIONS, |beat| {
+            clock.0.set(clock.0.get() + gap(beat));
+            theirs.heartbeat();
+        })
+    };
+    let [our_cost, their_cost] = medians(TURNS, [&mut our_beats, &mut their_beats]);
+    versus("failure_detector/heartbeat", our_cost, their_cost, PEER, "ns_cpu/op");
+
+    // From just after the last heartbeat to four intervals later.
+    let last = clock.0.get();
+    let mut our_phi = || {
+        cpu_nanos(OPERATIONS, |step| {
+            black_box(ours.suspicion(black_box(Time::from_millis(ours_at + step % 4_000))));
+        })
+    };
+    let mut their_phi = || {
+        cpu_nanos(OPERATIONS, |step| {
+            clock.0.set(black_box(last + step % 4_000));
+            black_box(theirs.phi());
+        })
+    };
+    let [our_cost, their_cost] = medians(TURNS, [&mut our_phi, &mut their_phi]);
+    versus("failure_detector/phi", our_cost, their_cost, PEER, "ns_cpu/op");
+
     let fixed = Config::for_detection_within(Duration::from_secs(5)).every(Duration::from_secs(1));
     // Waits for little more than an interval, as the default does after some hours on a good network: each heartbeat comes
     // just before its deadline.
@@ -105,16 +95,11 @@ fn costs(turns: usize) {
         ("check/tight/peers=10000", &tight, Arrivals::InGroups),
         ("check/tight/apart/peers=10000", &tight, Arrivals::Apart),
     ] {
-        let figures = (0..turns).map(|_| checks(config, arrivals)).collect::<Vec<_>>();
-        let check = median(figures.iter().map(|(check, _)| *check).collect());
-        let beat = median(figures.iter().map(|(_, beat)| *beat).collect());
-        println!("{} heartbeat={beat:.1}", cost(name, check, CHECK_BAR, "the-bar", 1.0));
+        let [costs] = alternate(TURNS, [&mut || checks(config, arrivals)]);
+        let name = format!("failure_detector/{name}");
+        measure(&name, median(costs.iter().map(|(check, _)| *check)), "ns_cpu/peer/s");
+        measure(&format!("{name}/heartbeat"), median(costs.iter().map(|(_, beat)| *beat)), "ns_cpu/op");
     }
-}
-
-fn cost(name: &str, ours: f64, peer: f64, peer_name: &'static str, goal: f64) -> Row {
-    let name = format!("failure_detector/{name}");
-    Row { name, ours, peer, peer_name, unit: "ns_cpu", better: Better::Lower, goal }
 }
 
 /// When heartbeats come.
@@ -139,14 +124,14 @@ fn checks(config: &Config, arrivals: Arrivals) -> (f64, f64) {
         Arrivals::Apart => 1_000,
     };
     // A part may take no longer than it takes to look at the clock.
-    let clock = (0..10_000).map(|_| nanos_per(1, || ())).sum::<f64>() / 10_000.0;
+    let clock = (0..10_000).map(|_| cpu_nanos(1, |_| ())).sum::<f64>() / 10_000.0;
     let (mut checking, mut hearing) = (0.0, 0.0);
     for second in 0..WARM + SECONDS {
         let counts = if second < WARM { 0.0 } else { 1.0 };
         for part in 0..parts {
             let first = Time::from_millis(second * 1_000 + part * 1_000 / parts);
             checking += counts
-                * nanos_per(1, || {
+                * cpu_nanos(1, |_| {
                     for ms in 0..1_000 / parts {
                         let now = first + Duration::from_millis(ms);
                         if watcher.deadline().is_some_and(|deadline| deadline <= now) {
@@ -159,7 +144,7 @@ fn checks(config: &Config, arrivals: Arrivals) -> (f64, f64) {
                 });
             let now = first + Duration::from_millis(1_000 / parts - 1);
             hearing += counts
-                * nanos_per(1, || {
+                * cpu_nanos(1, |_| {
                     for (place, peer) in (1 + part..=PEERS).step_by(parts as usize).enumerate() {
                         let from = NodeId::new(peer);
                         let apart = match arrivals {
@@ -182,12 +167,8 @@ fn checks(config: &Config, arrivals: Arrivals) -> (f64, f64) {
     ((checking - clock) / both, (hearing - clock) / both)
 }
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
-}
-
 fn main() {
-    costs(setting("TURNS", 11).max(5) as usize);
+    costs();
     let first = setting("FIRST_SEED", 500);
     quality::run(first..first + setting("SEEDS", 9), setting("BEATS", 600_000));
 }
@@ -199,5 +180,4 @@ const PEERS: u64 = 10_000;
 /// Until the peers are known.
 const WARM: u64 = 20;
 const SECONDS: u64 = 20;
-/// Nanoseconds a peer and second.
-const CHECK_BAR: f64 = 50.0;
+const TURNS: usize = 11;

@@ -1,15 +1,13 @@
-//! How soon each detector knows, at a rate of mistakes. Two comparisons are made on each second half and each fresh trace.
+//! Detection time at a given false-positive rate, on the second half of each trace and on a fresh trace.
 //!
-//! - **Calibrated**: every level is set on the first half. The rows are medians over the seeds. A level keeps its rate only
-//!   about, so they end with the mistakes that were really made, and with how many times the best one's time ours takes on the
-//!   single trace where that is most.
-//! - **Equal mistakes**: ours as before, but each classical detector is set in hindsight, on the very trace that it is scored
-//!   on, to make no more mistakes than ours did there. Nobody is quick by missing the rate, so the rows are of the worst
-//!   single trace.
+//! - **Calibrated**: each detector's threshold is set on the first half. Rows are medians over the seeds. A threshold holds
+//!   its rate only approximately, so the observed rates are printed too, as is the trace on which ours does worst.
+//! - **Equal mistakes**: each classical detector is calibrated on the scored trace itself, to make no more false positives
+//!   than ours did there. Rows are for the trace on which ours does worst.
 
 use std::ops::Range;
 
-use quorate_benches::{Better, Row, geometric_mean, median};
+use quorate_benches::{geometric_mean, measure, median, versus};
 use quorate_failure_detector::Method;
 use quorate_failure_detector::trace::{Kind, Trace, calibrate};
 
@@ -28,7 +26,7 @@ impl Worth {
     }
 
     fn median(all: &[Self]) -> Self {
-        let of = |figure: fn(&Self) -> f64| median(all.iter().map(figure).collect());
+        let of = |figure: fn(&Self) -> f64| median(all.iter().map(figure));
         Self { detection_ms: of(|worth| worth.detection_ms), per_hour: of(|worth| worth.per_hour), ..all[0] }
     }
 }
@@ -68,14 +66,11 @@ impl Contest {
         all.iter().copied().max_by(|one, other| one.behind().total_cmp(&other.behind()))
     }
 
-    fn rates(&self) -> String {
-        format!("{:.1}/{:.1}", self.ours().per_hour, self.best_classical().per_hour)
-    }
-
-    fn row(&self, row_name: String) -> Row {
-        let (ours, best) = (self.ours().detection_ms, self.best_classical());
-        let (peer, peer_name) = (best.detection_ms, name(best.method));
-        Row { name: row_name, ours, peer, peer_name, unit: "ms", better: Better::Lower, goal: GOAL }
+    fn print(&self, row: &str) {
+        let (ours, best) = (self.ours(), self.best_classical());
+        versus(row, ours.detection_ms, best.detection_ms, name(best.method), "ms");
+        measure(&format!("{row}/false_positives/ours"), ours.per_hour, "per_hour");
+        measure(&format!("{row}/false_positives/peer"), best.per_hour, "per_hour");
     }
 }
 
@@ -96,21 +91,19 @@ pub(crate) fn run(seeds: Range<u64>, beats: u64) {
                 let Some(worst) = Contest::worst(&calibrated) else { return };
                 let median = Contest::median(&calibrated);
                 medians.push(median);
-                let (row, rates) = (median.row(name.clone()), median.rates());
-                let (behind, there) = (worst.behind(), worst.rates());
-                println!("{row} mistakes_per_hour={rates} worst_trace={behind:.2} mistakes_there={there}");
+                median.print(&name);
+                worst.print(&format!("{name}/worst_trace"));
                 let equal = Vec::from_iter(scored.iter().filter_map(|scored| scored[at].equal));
                 if let Some(worst) = Contest::worst(&equal) {
-                    println!("{}", worst.row(format!("{name}/equal_mistakes/worst_trace")));
+                    worst.print(&format!("{name}/equal_mistakes/worst_trace"));
                 }
             }
         }
     }
     for (at, method) in Method::ALL.into_iter().enumerate().skip(1) {
         let ratios = medians.iter().map(|median| median.0[at].detection_ms / median.ours().detection_ms);
-        let (name, peer_name) = ("detector/geometric_mean".to_owned(), name(method));
-        let (ours, peer) = (1.0, geometric_mean(&Vec::from_iter(ratios)));
-        println!("{}", Row { name, ours, peer, peer_name, unit: "ours", better: Better::Lower, goal: 1.0 });
+        let row = format!("detector/geometric_mean/{}", name(method));
+        measure(&row, geometric_mean(&Vec::from_iter(ratios)), "ratio");
     }
 }
 
@@ -145,7 +138,6 @@ fn name(method: Method) -> &'static str {
     }
 }
 
-const GOAL: f64 = 1.0 / 1.15;
 /// With fewer mistakes an hour a half has so few that single traces say nothing.
 const RATE_MIN: f64 = 10.0;
 const FRESH: u64 = 1_000_000;

@@ -5,24 +5,23 @@
 //! when both replicas have everything, whatever the rule: what an asynchronous write leaves for later is counted too.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
-use cpu_time::ProcessTime;
-use quorate_benches::median;
+use quorate_benches::{measure_throughput, selected};
 use quorate_core::{ClusterId, NodeId, Rng, StoreId};
 use quorate_replication::MemoryStorage;
 use quorate_replication::single_leader::{Acknowledge, Config, Freshness, Replica};
 use quorate_transport::MemoryNetwork;
+use tokio::runtime::Runtime;
 
 const TURNS: usize = 5;
-const WRITES: usize = 100_000;
+const WRITES: usize = 400 * IN_FLIGHT;
 const IN_FLIGHT: usize = 256;
 const KEYS: usize = 10_000;
 const VALUE: usize = 100;
 const NODES: [u64; 3] = [1, 2, 3];
 
-pub(crate) async fn rows(only: &str) {
+pub(crate) fn rows(runtime: &Runtime) {
     let rules = [
         ("asynchronous", Acknowledge::Asynchronous),
         ("semi-synchronous", Acknowledge::SemiSynchronous(1)),
@@ -30,19 +29,10 @@ pub(crate) async fn rows(only: &str) {
     ];
     for (rule, acknowledge) in rules {
         let name = format!("replication/memory/leader/{rule}/inflight={IN_FLIGHT}");
-        if !name.contains(only) {
-            continue;
+        if selected(&name) {
+            let nodes = runtime.block_on(start(acknowledge));
+            measure_throughput(&name, TURNS, WRITES, || runtime.block_on(write(&nodes)));
         }
-        let nodes = start(acknowledge).await;
-        measured(&nodes, WRITES / 2).await;
-        let (mut rates, mut costs) = (Vec::new(), Vec::new());
-        for _ in 0..TURNS {
-            let (rate, cost) = measured(&nodes, WRITES).await;
-            rates.push(rate);
-            costs.push(cost);
-        }
-        let (rate, cost) = (median(rates), median(costs));
-        println!("measured {name} ours={rate:.0} unit=writes/s us_cpu/write={cost:.2}");
     }
 }
 
@@ -61,10 +51,7 @@ async fn start(acknowledge: Acknowledge) -> Vec<Replica> {
     nodes
 }
 
-/// Writes a second, and CPU microseconds for one.
-#[expect(clippy::disallowed_methods, reason = "a bench measures real time")]
-async fn measured(nodes: &[Replica], writes: usize) -> (f64, f64) {
-    let (began, cpu) = (Instant::now(), ProcessTime::now());
+async fn write(nodes: &[Replica]) {
     let clients: Vec<_> = (0..IN_FLIGHT)
         .map(|client| {
             let leader = nodes[0].clone();
@@ -72,7 +59,7 @@ async fn measured(nodes: &[Replica], writes: usize) -> (f64, f64) {
                 let mut rng = Rng::from_seed(client as u64);
                 let value = Bytes::from(vec![7; VALUE]);
                 let mut last = None;
-                for _ in 0..writes / IN_FLIGHT {
+                for _ in 0..WRITES / IN_FLIGHT {
                     let key = Bytes::from(format!("key-{:08}", rng.index(KEYS)));
                     last = Some(leader.put(key, value.clone()).await.expect("no write fails"));
                 }
@@ -88,6 +75,4 @@ async fn measured(nodes: &[Replica], writes: usize) -> (f64, f64) {
         let everything = Freshness { after: last, within: None };
         node.fresh(everything).get("key").await.expect("it catches up");
     }
-    let done = (writes / IN_FLIGHT * IN_FLIGHT) as f64;
-    (done / began.elapsed().as_secs_f64(), cpu.elapsed().as_secs_f64() * 1e6 / done)
 }

@@ -1,6 +1,5 @@
-//! Replication: throughput at a quorum, in memory and over TCP, and at a leader; latencies when answers stall; reconciliation beside negentropy.
-//!
-//! `cargo bench -p quorate-benches --bench replication`; `-- memory` prints the rows whose name contains that.
+//! Replication: quorum and single-leader throughput, tail latency with stalled replicas, and set reconciliation versus
+//! negentropy. `cargo bench -p quorate-benches --bench replication -- memory` runs the rows whose name contains `memory`.
 
 mod cluster;
 mod leader;
@@ -8,17 +7,16 @@ mod reconcile;
 mod tail;
 mod throughput;
 
+use quorate_benches::{runtime, selected};
+
 fn main() {
-    let only = std::env::args().skip(1).find(|argument| !argument.starts_with("--")).unwrap_or_default();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    runtime.expect("threads can be started").block_on(async {
-        throughput::rows(&only).await;
-        leader::rows(&only).await;
-    });
-    if "replication/tail".contains(&only) {
+    let runtime = runtime();
+    throughput::rows(&runtime);
+    leader::rows(&runtime);
+    if selected("replication/tail") {
         tail::rows();
     }
-    if "replication/reconcile".contains(&only) {
+    if selected("replication/reconcile") {
         reconcile::rows();
     }
 }

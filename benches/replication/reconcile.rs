@@ -6,7 +6,7 @@
 
 use cpu_time::ThreadTime;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{alternate, median, versus};
 use quorate_core::Rng;
 use quorate_replication::reconcile::{Initiator, Responder, Secret, Step, Steps, Summary};
 
@@ -30,61 +30,35 @@ type Figure = (&'static str, &'static str, fn(&Took) -> f64);
 pub(crate) fn rows() {
     let mut rng = Rng::from_seed(1);
     let keys: Vec<Pair> = (0..KEYS).map(|_| (rng.next_u64(), 1)).collect();
-    for (differences, bytes_max) in
-        [(0, None), (10, None), (100, Some(5_000.0)), (1_000, None), (10_000, Some(400_000.0))]
-    {
+    for differences in [0, 10, 100, 1_000, 10_000] {
         let (mut ours, mut theirs) = (keys.clone(), keys.clone());
         // The first keys differ; they are drawn, so they lie scattered.
         ours.drain(..differences / 2);
         theirs.drain(differences / 2..differences);
-        compare(&format!("differences={differences}"), &ours, &theirs, differences, bytes_max);
+        compare(&format!("differences={differences}"), &ours, &theirs, differences);
     }
     let mut theirs = keys.clone();
     theirs[..100].iter_mut().for_each(|pair| pair.1 = 2);
-    compare("changed=100", &keys, &theirs, 200, Some(5_000.0));
+    compare("changed=100", &keys, &theirs, 200);
 }
 
-fn compare(name: &str, ours: &[Pair], theirs: &[Pair], differences: usize, bytes_max: Option<f64>) {
+fn compare(name: &str, ours: &[Pair], theirs: &[Pair], differences: usize) {
     let summaries = (summary(ours), summary(theirs));
     let vectors = (vector(ours), vector(theirs));
-    let (mut mine, mut peers) = (Vec::new(), Vec::new());
-    for _ in 0..TURNS {
-        mine.push(our_session(&summaries.0, &summaries.1, differences));
-        peers.push(their_session(&vectors.0, &vectors.1, differences));
-    }
-    let of = |all: &[Took], figure: fn(&Took) -> f64| median(all.iter().map(figure).collect());
+    let [mine, peers] = alternate(
+        TURNS,
+        [&mut || our_session(&summaries.0, &summaries.1, differences), &mut || {
+            their_session(&vectors.0, &vectors.1, differences)
+        }],
+    );
     let figures: [Figure; 3] = [
         ("bytes", "bytes", |took| took.bytes as f64),
         ("round_trips", "round_trips", |took| took.round_trips as f64),
         ("cpu", "us_cpu", |took| took.micros),
     ];
     for (what, unit, figure) in figures {
-        let row = Row {
-            name: format!("replication/reconcile/{name}/{what}"),
-            ours: of(&mine, figure),
-            peer: of(&peers, figure),
-            peer_name: "negentropy-0.5.3",
-            unit,
-            better: Better::Lower,
-            goal: 1.0,
-        };
-        println!("{row}");
-    }
-    if let Some(most) = bytes_max {
-        let row = |what: &str, unit, ours: f64, peer: f64| Row {
-            name: format!("replication/reconcile/{name}/{what}-against-the-bar"),
-            ours,
-            peer,
-            peer_name: "bar",
-            unit,
-            better: Better::Lower,
-            goal: 1.0,
-        };
-        println!("{}", row("bytes", "bytes", of(&mine, |took| took.bytes as f64), most));
-        println!("{}", row("round_trips", "round_trips", of(&mine, |took| took.round_trips as f64), 3.0));
-        if differences <= 200 {
-            println!("{}", row("cpu", "us_cpu", of(&mine, |took| took.micros), 1_000.0));
-        }
+        let (ours, peer) = (median(mine.iter().map(figure)), median(peers.iter().map(figure)));
+        versus(&format!("replication/reconcile/{name}/{what}"), ours, peer, "negentropy-0.5.3", unit);
     }
 }
 

@@ -6,13 +6,12 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
-use cpu_time::ProcessTime;
-use quorate_benches::{Better, Row, median};
+use quorate_benches::{measure_throughput, selected, setting};
 use quorate_core::Rng;
 use quorate_replication::{AskFirst, Hedge, KeyspaceError, Store, StoreError};
+use tokio::runtime::Runtime;
 
 use crate::cluster::{self, CAUSAL, CONSENSUS, LATEST, REGISTERS};
 
@@ -26,63 +25,31 @@ type Done = Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>>;
 /// Writes a key, or reads it if there is no value.
 type Operate = Arc<dyn Fn(Bytes, Option<Bytes>) -> Done + Send + Sync>;
 
-pub(crate) async fn rows(only: &str) {
-    for (network, goal) in [("memory", 100_000.0), ("tcp", 25_000.0)] {
+pub(crate) fn rows(runtime: &Runtime) {
+    let operations = setting("QUORATE_OPERATIONS", OPERATIONS).next_multiple_of(IN_FLIGHT);
+    for network in ["memory", "tcp"] {
         // Reads that ask two owners and a third when one is late cost least; to ask all three at once is the default.
         for (asked, ask) in [("two", AskFirst::Enough { hedge: Hedge::LIVE }), ("all", AskFirst::Everyone)] {
-            let wanted = ["last-writer", "causal", "register", "consensus"].map(|manner| {
-                (manner, format!("replication/{network}/{manner}/reads-ask={asked}/inflight={IN_FLIGHT}"))
+            let wanted = ["last-writer", "causal", "register", "consensus"].map(|mode| {
+                (mode, format!("replication/{network}/{mode}/reads-ask={asked}/inflight={IN_FLIGHT}"))
             });
-            if !wanted.iter().any(|(_, name)| name.contains(only)) {
+            if !wanted.iter().any(|(_, name)| selected(name)) {
                 continue;
             }
             let stores = match network {
-                "memory" => cluster::in_memory(ask).await,
-                _ => cluster::over_tcp(ask).await,
+                "memory" => runtime.block_on(cluster::in_memory(ask)),
+                _ => runtime.block_on(cluster::over_tcp(ask)),
             };
-            for (manner, name) in wanted.into_iter().filter(|(_, name)| name.contains(only)) {
-                let operations: Result<Vec<_>, _> =
-                    stores.iter().map(|store| operation(store, manner)).collect();
-                // The bar is set for plain quorums; the others are told beside them.
-                let goal = (manner == "last-writer").then_some(goal);
-                row(&name, &operations.expect("the keyspaces are configured"), goal).await;
+            for (mode, name) in wanted.into_iter().filter(|(_, name)| selected(name)) {
+                let nodes: Result<Vec<_>, _> = stores.iter().map(|store| operation(store, mode)).collect();
+                let nodes = nodes.expect("the keyspaces are configured");
+                measure_throughput(&name, TURNS, operations, || runtime.block_on(run(&nodes, operations)));
             }
         }
     }
 }
 
-async fn row(name: &str, nodes: &[Operate], goal: Option<f64>) {
-    // Fewer for a profiler.
-    let operations = std::env::var("QUORATE_OPERATIONS").ok().and_then(|count| count.parse().ok());
-    let operations = operations.unwrap_or(OPERATIONS);
-    measured(nodes, operations / 2).await;
-    let (mut rates, mut costs) = (Vec::new(), Vec::new());
-    for _ in 0..TURNS {
-        let (rate, cost) = measured(nodes, operations).await;
-        rates.push(rate);
-        costs.push(cost);
-    }
-    let (rate, cost) = (median(rates), median(costs));
-    println!("measured {name} ours={rate:.0} unit=ops/s us_cpu/op={cost:.2}");
-    if let Some(peer) = goal {
-        let name = format!("{name}/against-the-bar");
-        let row = Row {
-            name,
-            ours: rate,
-            peer,
-            peer_name: "bar",
-            unit: "ops/s",
-            better: Better::Higher,
-            goal: 1.0,
-        };
-        println!("{row}");
-    }
-}
-
-/// Operations a second, and CPU microseconds for one.
-#[expect(clippy::disallowed_methods, reason = "a bench measures real time")]
-async fn measured(nodes: &[Operate], operations: usize) -> (f64, f64) {
-    let (began, cpu) = (Instant::now(), ProcessTime::now());
+async fn run(nodes: &[Operate], operations: usize) {
     let tasks: Vec<_> = (0..IN_FLIGHT)
         .map(|client| {
             let operate = nodes[client % nodes.len()].clone();
@@ -100,12 +67,10 @@ async fn measured(nodes: &[Operate], operations: usize) -> (f64, f64) {
     for task in tasks {
         task.await.expect("no operation fails");
     }
-    let done = (operations / IN_FLIGHT * IN_FLIGHT) as f64;
-    (done / began.elapsed().as_secs_f64(), cpu.elapsed().as_secs_f64() * 1e6 / done)
 }
 
-fn operation(store: &Store, manner: &str) -> Result<Operate, KeyspaceError> {
-    Ok(match manner {
+fn operation(store: &Store, mode: &str) -> Result<Operate, KeyspaceError> {
+    Ok(match mode {
         "last-writer" => {
             let keys = store.last_writer(LATEST)?;
             operate(move |key, value| {
