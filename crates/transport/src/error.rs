@@ -11,13 +11,13 @@ use crate::{Message, ProtocolId};
 #[non_exhaustive]
 pub enum SendError {
     /// Backpressure: the queue for this peer and lane has reached its message or byte limit.
-    #[error("message not sent: send queue is full; slow down or retry later")]
+    #[error("message not sent: send queue is full ({}); slow down or retry later", describe(.0))]
     Full(Message),
     /// The destination has no known address or is the local node.
-    #[error("message not sent: destination is not a known peer; check its node ID and address")]
+    #[error("message not sent: destination is not a known peer ({}); check its node ID and address", describe(.0))]
     UnknownPeer(Message),
     /// The body exceeds the local or the peer's [`body_max`](crate::Transport::body_max).
-    #[error("message not sent: body of {} bytes exceeds the limit of {max}; split it", message.body.len())]
+    #[error("message not sent: body exceeds the limit of {max} bytes ({}); split it", describe(.message))]
     TooLarge {
         /// The message.
         message: Message,
@@ -25,10 +25,10 @@ pub enum SendError {
         max: usize,
     },
     /// The peer is unreachable. The transport reconnects automatically.
-    #[error("message not sent: peer is disconnected; retry later")]
+    #[error("message not sent: peer is disconnected ({}); retry later", describe(.0))]
     Disconnected(Message),
     /// The transport has been shut down.
-    #[error("message not sent: transport is shut down")]
+    #[error("message not sent: transport is shut down ({}); start a new one", describe(.0))]
     Closed(Message),
 }
 
@@ -48,6 +48,12 @@ impl SendError {
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }
+}
+
+/// Identifies a message in an error without showing its body.
+fn describe(message: &Message) -> String {
+    let Message { protocol, channel, lane, body, .. } = message;
+    format!("protocol {protocol}, channel {channel}, {lane:?} lane, {} bytes", body.len())
 }
 
 /// Converts a failure to queue a request.
@@ -77,13 +83,16 @@ impl From<SendError> for CallError {
 #[non_exhaustive]
 pub enum CallError {
     /// No part of the request left this node.
-    #[error("request not sent: {0}")]
+    #[error("request not sent: {0}{advice}", advice = .0.advice())]
     NotSent(Reason),
     /// No response will arrive, but the request may have reached its handler or may still do so.
     #[error("call outcome unknown: {0}; retry only if the request is idempotent")]
     Indeterminate(Reason),
     /// The call timed out.
-    #[error("deadline exceeded: {}", if *sent { "outcome unknown; retry only if idempotent" } else { "not sent" })]
+    #[error(
+        "deadline exceeded: {}",
+        if *sent { "outcome unknown; retry only if idempotent" } else { "not sent; it is safe to retry" }
+    )]
     DeadlineExceeded {
         /// Whether any part of the request may have left this node.
         sent: bool,
@@ -139,6 +148,19 @@ pub enum Reason {
     /// The handshake was rejected.
     #[error("handshake rejected: {0}")]
     Refused(Refusal),
+}
+
+impl Reason {
+    /// What to do about a request that was not sent. A refusal has its own advice.
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Full => "; slow down or retry later",
+            Self::UnknownPeer => "; check its node ID and address",
+            Self::Closed => "; start a new one",
+            Self::Disconnected | Self::PeerRestarted | Self::ProtocolViolation => "; it is safe to retry",
+            Self::Refused(_) => "",
+        }
+    }
 }
 
 /// The reason for a rejected handshake.
@@ -243,7 +265,7 @@ pub enum RegisterError {
     )]
     Taken(ProtocolId),
     /// The transport has been shut down.
-    #[error("handler not registered: transport is shut down")]
+    #[error("handler not registered: transport is shut down; start a new one")]
     Closed,
 }
 

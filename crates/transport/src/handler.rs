@@ -52,7 +52,7 @@ pub trait Handler: Send + Sync + 'static {
         let _ = from;
         Err(Status::new(
             StatusCode::Unsupported,
-            format!("protocol {} accepts only one-way messages", call.protocol),
+            format!("protocol {} accepts only one-way messages; use `try_send`", call.protocol),
         ))
     }
 }

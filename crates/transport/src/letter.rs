@@ -123,7 +123,8 @@ impl Letter {
             };
             let result = match answer {
                 Ok(body) if body.len() > body_max => {
-                    let text = format!("response of {} bytes exceeds the limit of {body_max}", body.len());
+                    let text =
+                        format!("response of {} bytes exceeds the limit of {body_max}; split it", body.len());
                     Err(CallError::Remote(Status::new(StatusCode::Failed, text)))
                 }
                 Ok(body) => Ok(body.into_bytes()),

@@ -141,23 +141,33 @@ impl Registry {
         from: NodeIdentity,
         call: Incoming,
     ) -> impl Future<Output = Result<Body, Status>> + Send + use<> {
-        let permit = match self.entry(call.protocol) {
+        let protocol = call.protocol;
+        let permit = match self.entry(protocol) {
             // A connection may outlive the table for a moment.
-            None if self.read().closed => Err(Status::new(StatusCode::Rejected, "the node is shutting down")),
+            None if self.read().closed => {
+                Err(Status::new(StatusCode::Rejected, "the node is shutting down; use another node"))
+            }
             None => {
-                let text = format!("protocol {} has no handler", call.protocol);
+                let text = format!("protocol {protocol} has no handler; register one on the peer");
                 Err(Status::new(StatusCode::Unsupported, text))
             }
             Some(entry) => Permit::take(entry, self.calls_max).ok_or_else(|| {
                 Status::new(
                     StatusCode::Overloaded,
-                    format!("retry later: {} calls are in progress", self.calls_max),
+                    format!(
+                        "protocol {protocol} is busy, retry later: {} calls are in progress",
+                        self.calls_max
+                    ),
                 )
             }),
         };
         async move {
             let permit = permit?;
-            let panicked = || Status::new(StatusCode::Failed, "the handler panicked");
+            let panicked = || {
+                let text =
+                    format!("the handler of protocol {protocol} panicked; see the peer's panic output");
+                Status::new(StatusCode::Failed, text)
+            };
             // A handler written by hand may do its work, and panic, before there is a future.
             let handler = &permit.0.handler;
             let mut answer =
