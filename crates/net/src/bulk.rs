@@ -57,7 +57,7 @@ pub enum BulkError {
     #[error("bulk stream not opened: {0}")]
     NotSent(Reason),
     /// The metadata exceeds [`BulkOpen::HEAD_MAX`]. Nothing was sent.
-    #[error("bulk stream not opened: head of {len} bytes exceeds the limit of {max}")]
+    #[error("bulk stream not opened: head of {len} bytes exceeds the limit of {max}; send the rest as data")]
     TooLarge {
         /// The head's length in bytes.
         len: usize,
@@ -74,7 +74,7 @@ pub enum BulkError {
     #[error("bulk stream receiver returned an error: {0}")]
     Refused(Status),
     /// The sender cancelled the stream. Only receivers see this.
-    #[error("bulk stream is incomplete: the sender cancelled it")]
+    #[error("bulk stream is incomplete: the sender cancelled it; discard the data or wait for it to resume")]
     Abandoned,
     /// The stream made no progress for [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
     #[error("bulk stream made no progress within `bulk_idle_max`, outcome unknown; reopen it to resume")]

@@ -111,11 +111,14 @@ impl DnsResolver {
     }
 
     async fn service(&self, name: &str, until: Instant) -> io::Result<Answer> {
-        let asked = timeout_at(until, self.fourth.srv_lookup(name)).await?;
+        let asked = timeout_at(until, self.fourth.srv_lookup(name)).await.map_err(|_| timed_out())?;
         let found = asked.map_err(io::Error::other)?;
         let ttl = remaining(found.as_lookup());
         if found.iter().all(|record| record.target().is_root()) {
-            return Err(io::Error::new(io::ErrorKind::NotFound, format!("{name} has no SRV target")));
+            return Err(io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("{name} has no SRV target; check its DNS records"),
+            ));
         }
         let mut questions = JoinSet::new();
         for record in found.iter().filter(|record| !record.target().is_root()).take(TARGETS_MAX) {
@@ -143,7 +146,12 @@ async fn gathered<T: 'static>(mut questions: JoinSet<io::Result<T>>, until: Inst
             Err(error) => failed = Some(error),
         }
     }
-    if found.is_empty() { Err(failed.unwrap_or_else(|| io::ErrorKind::TimedOut.into())) } else { Ok(found) }
+    if found.is_empty() { Err(failed.unwrap_or_else(timed_out)) } else { Ok(found) }
+}
+
+fn timed_out() -> io::Error {
+    let text = format!("no DNS answer within {ANSWER_MAX:?}; check the servers or use `SystemResolver`");
+    io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
 #[async_trait]

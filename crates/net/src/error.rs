@@ -19,7 +19,7 @@ pub enum StartError {
     #[error("node {0} cannot be its own peer; remove it from the peer list")]
     OwnPeer(NodeId),
     /// The listening address could not be bound.
-    #[error("cannot listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}; check that the address is local and its port is free")]
     Bind {
         /// The address.
         address: String,

@@ -374,8 +374,11 @@ impl Inbound {
         match &result {
             Ok(body) if body.len() <= self.answer_max => self.reply(Kind::Reply, request, lane, body),
             Ok(body) => {
-                let text =
-                    format!("response of {} bytes exceeds the limit of {}", body.len(), self.answer_max);
+                let text = format!(
+                    "response of {} bytes exceeds the limit of {}; split it",
+                    body.len(),
+                    self.answer_max
+                );
                 self.refuse(request, lane, &Status::new(StatusCode::Failed, text));
             }
             Err(status) => self.refuse(request, lane, status),
@@ -406,7 +409,10 @@ impl Inbound {
             }
             Ending::Lost(error) => tracing::debug!(%peer, %error, "incoming connection lost"),
             Ending::Violated(violation) if self.services.warnings.is_due() => {
-                tracing::warn!(%peer, %violation, "closed incoming connection: protocol violation");
+                tracing::warn!(
+                    %peer, %violation,
+                    "closed incoming connection: protocol violation; check the peer's version and the network"
+                );
             }
             Ending::Violated(violation) => {
                 tracing::debug!(%peer, %violation, "closed incoming connection: protocol violation");

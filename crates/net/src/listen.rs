@@ -153,7 +153,8 @@ impl Listener {
                     None
                 }
                 Err(_) => {
-                    tracing::debug!(%origin, "closed incoming connection: handshake timed out");
+                    let handshake_timeout = shared.config.handshake_timeout;
+tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handshake timed out");
                     None
                 }
             }
@@ -214,7 +215,7 @@ impl Listener {
                 Some(age_max) => {
                     if timeout(age_max, inbound.run(closing).instrument(span)).await.is_err() {
                         tracing::warn!(
-                            peer = %theirs.identity,
+                            peer = %theirs.identity, ?age_max,
                             "closed connection that the peer did not renew; check its connection_age_max"
                         );
                     }

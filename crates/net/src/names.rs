@@ -115,12 +115,18 @@ impl<C: Connector> Names<C> {
     /// Asks the resolver, within the limits of time and size.
     async fn ask(&self, address: &str) -> io::Result<Answer> {
         let asked = timeout(self.resolve_max, self.resolver.resolve(address)).await;
-        let mut answer = asked.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        let mut answer = asked.map_err(|_| {
+            let text = format!(
+                "{address} was not resolved within {:?}; check the resolver or raise `resolve_max`",
+                self.resolve_max
+            );
+            io::Error::new(io::ErrorKind::TimedOut, text)
+        })??;
         answer.bound();
         if answer.addresses().is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                format!("{address} resolved to no addresses"),
+                format!("{address} resolved to no addresses; check its DNS records"),
             ));
         }
         Ok(answer)

@@ -104,7 +104,8 @@ impl Route {
         let config = &self.shared.config;
         let address = self.peer.address();
         let connecting = self.shared.connector.connect(self.node, &address);
-        let mut stream = timeout(config.handshake_timeout, connecting).await.map_err(|_| timed_out())??;
+        let limit = config.handshake_timeout;
+        let mut stream = timeout(limit, connecting).await.map_err(|_| timed_out("connecting", limit))??;
         let mut reader = FrameReader::new(config.body_max);
         let hello = Hello { continues, ..self.shared.hello(self.node, self.class) };
         let boots = &self.shared.boots;
@@ -114,7 +115,7 @@ impl Route {
         };
         let shaking = handshake::dial(&mut stream, &mut reader, &hello, judge);
         let (theirs, standing) =
-            timeout(config.handshake_timeout, shaking).await.map_err(|_| timed_out())??;
+            timeout(limit, shaking).await.map_err(|_| timed_out("the handshake", limit))??;
         reader.set_body_max(config.body_max);
         Ok(Dialled { stream, reader, theirs, standing })
     }
@@ -161,7 +162,7 @@ impl Route {
         loop {
             let Dialled { stream, reader, standing: _standing, .. } = dialled;
             let successor = pin!(self.successor(stream.is_proven(), boot));
-            let mut connection = Connection::new(stream, reader, self.link(), config, self.class);
+            let mut connection = Connection::new(stream, reader, self.link(), config, self.node, self.class);
             // The peer serves the new connection once it has heard the end of the old one, before which there may
             // still be much on a slow way.
             if old.is_some() {
@@ -304,8 +305,9 @@ pub(crate) struct Dialled {
     standing: Standing,
 }
 
-fn timed_out() -> io::Error {
-    io::ErrorKind::TimedOut.into()
+fn timed_out(step: &str, limit: Duration) -> io::Error {
+    let text = format!("{step} timed out after {limit:?}; check the address or raise `handshake_timeout`");
+    io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
 /// Minimum interval between backoff resets by the connector.

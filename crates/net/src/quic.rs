@@ -98,7 +98,9 @@ pub enum QuicError {
         range: &'static str,
     },
     /// The UDP socket could not be bound.
-    #[error("cannot bind UDP socket {address}: {source}")]
+    #[error(
+        "cannot bind UDP socket {address}: {source}; check that the address is local and its port is free"
+    )]
     Bind {
         /// The address.
         address: String,

@@ -64,7 +64,7 @@ pub enum UnixError {
         range: &'static str,
     },
     /// The path is empty.
-    #[error("socket path is empty")]
+    #[error("socket path is empty; pass the path of the socket file")]
     PathEmpty,
     /// The path exceeds the system limit: about 107 bytes on Linux, and 103 on macOS and the BSDs.
     #[error("socket path {} is too long ({} bytes); use at most 103", path.display(), path.as_os_str().len())]
@@ -73,7 +73,7 @@ pub enum UnixError {
         path: PathBuf,
     },
     /// The path is not UTF-8, which peer addresses must be.
-    #[error("socket path {} is not valid UTF-8", path.display())]
+    #[error("socket path {} is not valid UTF-8; choose another path", path.display())]
     PathNotText {
         /// The path.
         path: PathBuf,
@@ -91,7 +91,7 @@ pub enum UnixError {
         path: PathBuf,
     },
     /// An I/O error, usually a missing or unwritable directory.
-    #[error("cannot listen on {}: {source}", path.display())]
+    #[error("cannot listen on {}: {source}; check that its directory exists and is writable", path.display())]
     Io {
         /// The path.
         path: PathBuf,

@@ -217,7 +217,7 @@ impl Receiving {
     ) -> Result<Self, Status> {
         let protocol = ProtocolId::new(header.protocol);
         let Some(handler) = handlers.handler(protocol) else {
-            let text = format!("protocol {protocol} has no bulk handler");
+            let text = format!("protocol {protocol} has no bulk handler; register one on the peer");
             return Err(Status::new(StatusCode::Unsupported, text));
         };
         let (id, events, state) = (header.request, events.clone(), Mutex::default());
@@ -311,10 +311,13 @@ struct Ending {
 
 impl Drop for Ending {
     fn drop(&mut self) {
-        let panicked = || Err(Status::new(StatusCode::Failed, "the handler panicked"));
+        let panicked =
+            || Err(Status::new(StatusCode::Failed, "the handler panicked; see the peer's panic output"));
         let mut result = self.result.take().unwrap_or_else(panicked);
-        if result.as_ref().is_ok_and(|answer| answer.len() > BulkOpen::HEAD_MAX) {
-            result = Err(Status::new(StatusCode::Failed, "the response exceeds BulkOpen::HEAD_MAX (16 KiB)"));
+        let len = result.as_ref().map_or(0, Bytes::len);
+        if len > BulkOpen::HEAD_MAX {
+            let text = format!("response of {len} bytes exceeds BulkOpen::HEAD_MAX (16 KiB); shorten it");
+            result = Err(Status::new(StatusCode::Failed, text));
         }
         self.shared.tell(Event::Ended(self.shared.id, result));
     }

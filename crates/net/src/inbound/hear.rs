@@ -90,7 +90,7 @@ impl Inbound {
         let bytes = self.postponed_bytes + weight_of(&call);
         if bytes > self.config.queue_bytes && !self.postponed.is_empty() {
             let text = format!(
-                "{} request bytes are waiting for the caller to read responses",
+                "{} request bytes are waiting for the caller to read responses; retry later",
                 self.postponed_bytes
             );
             let status = Status::new(StatusCode::Overloaded, text);
@@ -156,7 +156,7 @@ impl Inbound {
     #[inline]
     fn admit(&self, call: &Incoming) -> Result<Place, Status> {
         if self.is_leaving {
-            return Err(Status::new(StatusCode::Rejected, "the node is shutting down"));
+            return Err(Status::new(StatusCode::Rejected, "the node is shutting down; use another node"));
         }
         self.check_orphans()?;
         self.share.check(call.lane, call.body.len())?;
@@ -195,7 +195,7 @@ impl Inbound {
 
     fn open(&mut self, header: Header, head: Bytes) {
         let begun = if self.is_leaving {
-            Err(Status::new(StatusCode::Rejected, "the node is shutting down"))
+            Err(Status::new(StatusCode::Rejected, "the node is shutting down; use another node"))
         } else if self.streams.len() >= self.config.bulk_streams_max {
             let text =
                 format!("{} streams are in progress (bulk_streams_max); retry later", self.streams.len());

@@ -116,8 +116,11 @@ impl Share {
         if calls < self.calls_max && has_room {
             return Ok(());
         }
-        let text =
-            format!("per-peer limit reached with {calls} calls and {bytes} bytes in progress; retry later");
+        let text = format!(
+            "per-peer limit reached with {calls} of {} calls (peer_calls_max) and {bytes} of {} bytes \
+             (peer_bytes_max) in progress; retry later",
+            self.calls_max, self.bytes_max
+        );
         Err(Status::new(StatusCode::Overloaded, text))
     }
 

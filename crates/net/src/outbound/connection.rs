@@ -4,6 +4,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use quorate_core::NodeId;
 use quorate_transport::{Body, Reason, Status, StatusCode};
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -24,6 +25,7 @@ pub(super) struct Connection<'a> {
     assembler: Assembler,
     outbox: Outbox,
     link: &'a Link,
+    peer: NodeId,
     class: Class,
     config: &'a EndpointConfig,
     /// The replacement that takes over once this connection is idle.
@@ -87,6 +89,7 @@ impl<'a> Connection<'a> {
         mut reader: FrameReader,
         link: &'a Link,
         config: &'a EndpointConfig,
+        peer: NodeId,
         class: Class,
     ) -> Self {
         reader.set_body_max(Header::BODY_MAX);
@@ -98,6 +101,7 @@ impl<'a> Connection<'a> {
             assembler: Assembler::new(config.body_max),
             outbox,
             link,
+            peer,
             class,
             config,
             retiring: None,
@@ -128,7 +132,7 @@ impl<'a> Connection<'a> {
         let mut timer = pin!(sleep_until(self.ping_at()));
         // Something may have come right behind the hello, and been read already.
         if let Err(violation) = self.hear() {
-            return cut(violation);
+            return cut(self.peer, violation);
         }
         loop {
             let step = poll_fn(|cx| {
@@ -141,7 +145,7 @@ impl<'a> Connection<'a> {
             };
             if step.read {
                 if let Err(violation) = self.hear() {
-                    return cut(violation);
+                    return cut(self.peer, violation);
                 }
             }
             if step.timer && !self.tick(Instant::now()) {
@@ -361,8 +365,11 @@ impl<'a> Connection<'a> {
     }
 }
 
-fn cut(violation: Violation) -> Ended {
-    tracing::warn!(%violation, "closed outgoing connection: protocol violation; reconnecting");
+fn cut(peer: NodeId, violation: Violation) -> Ended {
+    tracing::warn!(
+        %peer, %violation,
+        "closed outgoing connection: protocol violation; reconnecting; check the peer's version and the network"
+    );
     Ended::For(Reason::ProtocolViolation)
 }
 

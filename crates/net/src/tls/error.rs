@@ -13,7 +13,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum TlsError {
     /// A file is unreadable or larger than 1 MiB.
-    #[error("cannot read TLS file {}: {source}", path.display())]
+    #[error("cannot read TLS file {}: {source}; check the path and its permissions", path.display())]
     File {
         /// The file.
         path: PathBuf,
@@ -21,7 +21,7 @@ pub enum TlsError {
         source: io::Error,
     },
     /// An input is not valid PEM.
-    #[error("invalid PEM in the {part}: {reason}")]
+    #[error("invalid PEM in the {part}: {reason}; check that the input is complete")]
     Pem {
         /// The affected input.
         part: TlsPart,
@@ -35,7 +35,7 @@ pub enum TlsError {
         part: TlsPart,
     },
     /// The key does not match the certificate, or an input is malformed or unsupported.
-    #[error("cannot use the TLS certificates or key: {0}")]
+    #[error("cannot use the TLS certificates or key: {0}; check their formats and that the key matches")]
     Unusable(#[from] rustls::Error),
     /// [`NodeNames`](crate::NodeNames) returned neither a DNS name nor an IP address. Connecting to that node fails
     /// with [`Mistrust::WrongName`].
