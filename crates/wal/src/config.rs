@@ -109,8 +109,8 @@ impl Config {
             "stage_bytes_max",
             format!("{} is below the minimum of {stage_min}", self.stage_bytes_max),
         )?;
-        check(self.streams_max >= 1, "streams_max", "must be at least 1".to_owned())?;
-        check(self.sealed_bytes_max >= 1, "sealed_bytes_max", "must be at least 1".to_owned())
+        check(self.streams_max >= 1, "streams_max", "0 is below the minimum of 1".to_owned())?;
+        check(self.sealed_bytes_max >= 1, "sealed_bytes_max", "0 is below the minimum of 1".to_owned())
     }
 
     /// The length of the segment with this number: new logs start small, so that opening one is quick.

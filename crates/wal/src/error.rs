@@ -27,7 +27,9 @@ pub enum Error {
     },
 
     /// An I/O error while reading, listing or opening. The log is unchanged and the call can be repeated.
-    #[error("cannot {action} {file}: {source}; no data was changed")]
+    #[error(
+        "cannot {action} {file}: {source}; no data was changed; check the disk and permissions, then retry"
+    )]
     Read {
         /// The operation that failed.
         action: &'static str,
@@ -88,8 +90,11 @@ pub enum Error {
     /// # Ok::<(), Error>(())
     /// ```
     #[error(
-        "the disk is full: no room for {bytes} bytes, so the write is incomplete; free space or remove old records, \
-         then retry"
+        "the disk is full: no room for {bytes} bytes; {}",
+        match .outcome {
+            Outcome::NotDone => "nothing was changed; free space or remove old records, then retry",
+            _ => "unwritten changes stay staged; free space or remove old records, then commit again",
+        }
     )]
     #[doc(alias = "ENOSPC")]
     Full {

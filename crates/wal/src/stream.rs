@@ -187,7 +187,7 @@ impl Replayed {
 
     fn append(&mut self, index: u64, place: Place) -> Result<(), &'static str> {
         if self.next.is_some_and(|next| next != index) {
-            return Err("an index does not follow the one before");
+            return Err("record indexes are not consecutive");
         }
         let next = index.checked_add(1).ok_or("an index is too large")?;
         if self.tail.is_empty() {
@@ -242,7 +242,7 @@ impl Replayed {
 
     fn bounds(&mut self, first: u64, payload: &[u8], place: Place) -> Result<(), &'static str> {
         if payload.len() != 8 {
-            return Err("a record of bounds has the wrong length");
+            return Err("a bounds record has the wrong length");
         }
         let next = u64_at(payload, 0);
         let agrees = self.first.is_none_or(|known| known == first)
