@@ -275,7 +275,7 @@ impl<T> DottedSet<T> {
         let mut values = Vec::new();
         for dot in Self::dots(&clock, &held) {
             let len = reader.count(1, usize::MAX)?;
-            let value = decode(reader.take(len)?).ok_or(reader.malformed("a value that can't be read"))?;
+            let value = decode(reader.take(len)?).ok_or(reader.malformed("the value decoder failed"))?;
             values.push((dot, value));
         }
         reader.finish()?;

@@ -219,7 +219,7 @@ pub enum Error {
     Stalled,
 
     /// The bytes or text are not a valid encoding.
-    #[error("cannot decode {what} at byte {offset}: {reason}")]
+    #[error("cannot decode {what} at byte {offset}: {reason}; check the input's source and type")]
     Malformed {
         /// The kind of value being decoded.
         what: &'static str,

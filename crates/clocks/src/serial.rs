@@ -86,7 +86,7 @@ fn unhex(text: &str) -> Result<Vec<u8>, Error> {
     let byte = |(place, pair): (usize, &[u8])| {
         let byte = || Some((digit(pair.first()?)? << 4 | digit(pair.get(1)?)?) as u8);
         let reason = "not in lower-case hexadecimal";
-        byte().ok_or(Error::Malformed { what: "a text", offset: 2 * place, reason })
+        byte().ok_or(Error::Malformed { what: "a clock's text form", offset: 2 * place, reason })
     };
     text.as_bytes().chunks(2).enumerate().map(byte).collect()
 }
@@ -188,7 +188,11 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for CausalMessage<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let MessageIn { dot, clock, payload } = MessageIn::deserialize(deserializer)?;
         let message = Self::new(dot.actor(), clock, payload).filter(|message| message.dot() == dot);
-        message.ok_or(D::Error::custom("causal message's dot does not match its sender's clock entry"))
+        message.ok_or_else(|| {
+            D::Error::custom(format_args!(
+                "causal message's dot {dot} does not match its sender's clock entry"
+            ))
+        })
     }
 }
 

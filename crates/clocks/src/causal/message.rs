@@ -56,7 +56,7 @@ impl<T> CausalMessage<T> {
         let sender = reader.store()?;
         let clock = VersionVector::read_from(&mut reader)?;
         let len = reader.count(1, usize::MAX)?;
-        let payload = decode(reader.take(len)?).ok_or(reader.malformed("a payload that can't be read"))?;
+        let payload = decode(reader.take(len)?).ok_or(reader.malformed("the payload decoder failed"))?;
         let message =
             Self::new(sender, clock, payload).ok_or(reader.malformed("the clock lacks its sender"))?;
         reader.finish()?;

@@ -199,7 +199,7 @@ impl Retired {
         }
         let list = Self(actors);
         if list.0.0.counts().iter().any(|count| (*count == ANY) != list.is_of_sets()) {
-            return Err(reader.malformed("of sets and of vectors"));
+            return Err(reader.malformed("it mixes entries for sets and for vectors"));
         }
         reader.finish()?;
         Ok(list)
