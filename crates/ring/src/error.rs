@@ -46,7 +46,7 @@ pub enum Error {
         reason: &'static str,
     },
     /// The bytes are corrupt, encode another type, or use an unknown format version.
-    #[error("cannot read the encoding at byte {offset}: {reason}")]
+    #[error("cannot read the encoding at byte {offset}: {reason}; check its source, type and release")]
     Encoding {
         /// The byte offset at which decoding failed.
         offset: usize,

@@ -187,14 +187,15 @@ fn damage_and_later_versions_are_told_apart() {
     };
     assert_eq!(
         reseal(2, 2).unwrap_err(),
-        "cannot read the encoding at byte 2: a later version of the format"
+        "cannot read the encoding at byte 2: a later version of the format; check its source, type and release"
     );
     assert_eq!(
         reseal(3, 9).unwrap_err(),
-        "cannot read the encoding at byte 3: a placement that this version does not know"
+        "cannot read the encoding at byte 3: a placement that this version does not know; check its source, \
+         type and release"
     );
     assert_eq!(
         reseal(1, b'S').unwrap_err(),
-        "cannot read the encoding at byte 0: not an encoding of this type"
+        "cannot read the encoding at byte 0: not an encoding of this type; check its source, type and release"
     );
 }

@@ -277,7 +277,7 @@ fn tables_have_one_encoding() {
     };
     let refused = |rest: &[u8], reason: &str| {
         let error = reseal(rest).unwrap_err();
-        assert!(error.ends_with(reason), "{error}");
+        assert!(error.contains(&format!(": {reason};")), "{error}");
     };
     // Epoch 0, nodes 1 and 2 of weights 1 and 0, nobody who leaves, four slots of one copy: one run of node 1.
     assert!(reseal(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1]).is_ok());
@@ -294,8 +294,8 @@ fn tables_have_one_encoding() {
     let zones = |zones: &[u8]| [&table, zones].concat();
     assert!(reseal(&zones(&[2, 1, 0, 1, 1])).is_ok());
     refused(&zones(&[1, 1, 0]), "a member without a zone");
-    refused(&zones(&[2, 1, 1, 1, 2]), "zones that are not numbered from 0 on");
-    refused(&zones(&[0]), "zones that are not numbered from 0 on");
+    refused(&zones(&[2, 1, 1, 1, 2]), "zone numbers are not consecutive from 0");
+    refused(&zones(&[0]), "zone numbers are not consecutive from 0");
     // Two slots of two copies.
     let twice = "a slot's replica list has a duplicate or a gap";
     assert!(reseal(&[0, 2, 1, 1, 1, 1, 0, 2, 2, 1, 1, 1, 2, 2, 1]).is_ok());

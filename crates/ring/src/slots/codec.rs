@@ -89,7 +89,7 @@ fn zones(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, u32)>, Error> {
     let zones = reader.rising(2, |reader, id| Ok((id, reader.number_u32()?)))?;
     let numbers: BTreeSet<u32> = zones.iter().map(|(_, zone)| *zone).collect();
     if zones.is_empty() || !numbers.into_iter().zip(0..).all(|(zone, at)| zone == at) {
-        return Err(reader.error("zones that are not numbered from 0 on"));
+        return Err(reader.error("zone numbers are not consecutive from 0"));
     }
     Ok(zones)
 }
@@ -101,7 +101,7 @@ fn owners(reader: &mut Reader<'_>, count: usize, nodes: usize) -> Result<Vec<u32
         let run = reader.number_u32()? as usize;
         let owner = number(reader, nodes)?;
         if run == 0 || run > count - owners.len() {
-            return Err(reader.error("a run of slots that doesn't fit"));
+            return Err(reader.error("a run of slots has an invalid length"));
         }
         if owners.last() == Some(&owner) {
             return Err(reader.error("adjacent runs of slots have the same node"));
