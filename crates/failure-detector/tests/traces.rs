@@ -39,7 +39,7 @@ fn a_bad_trace_names_its_line_and_what_it_should_hold() {
         assert_eq!(problem(&format!("{top}5 1\n{line}\n")), Err((5, expected)), "{line}");
     }
     let error = Trace::from_text("interval 100000\n1 x\n").expect_err("a letter is no number");
-    assert_eq!(error.to_string(), "line 2 of the trace should end with the heartbeat's number");
+    assert_eq!(error.to_string(), "line 2 of the trace should end with the heartbeat's sequence number");
     // The largest numbers that can be written harm nobody.
     let extreme = format!("{top}0 0\nskip {0}\n1 {0}\nskip {0}\n{0} {0}\n{0} 5\n", u64::MAX);
     let extreme = Trace::from_text(&extreme).expect("each line is one");

@@ -88,7 +88,7 @@ pub enum TraceProblem {
     #[error("should begin with a time in whole nanoseconds")]
     Time,
     /// The sequence number is not a `u64`.
-    #[error("should end with the heartbeat's number")]
+    #[error("should end with the heartbeat's sequence number")]
     Number,
     /// The skipped time is not a `u64` of nanoseconds.
     #[error("should be `skip NANOS`, with a whole number of nanoseconds")]
