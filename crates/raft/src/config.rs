@@ -208,7 +208,7 @@ impl Config {
         let valid = addresses().all(|address| is_valid_address(address));
         check(valid, "addresses", "must have at most 512 bytes each and no control characters")?;
         let distinct = addresses().collect::<BTreeSet<_>>().len() == addresses().count();
-        check(distinct, "addresses", "gives two nodes the same address")?;
+        check(distinct, "addresses", "must give each node a different address")?;
         check(matches!(self.format_version, 1 | 2), "format_version", "must be 1 or 2")?;
         check(!self.change_timeout.is_zero(), "change_timeout", "must not be zero")?;
         check(!self.heartbeat_interval.is_zero(), "heartbeat_interval", "must not be zero")?;

@@ -103,7 +103,7 @@ pub fn cases<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
 ///
 /// # Panics
 ///
-/// If the storage violates a rule. A wrong recovery is reported with its seed.
+/// If the storage violates a rule. The message names the rule and the seed.
 #[doc(alias = "crash test")]
 pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     for seed in seeds {

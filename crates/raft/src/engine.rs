@@ -172,7 +172,8 @@ impl Engine {
         config.validate()?;
         let covered = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         if recovered.before_first.index > covered {
-            let reason = "the log begins after the snapshot ends";
+            let reason =
+                "has a gap between the snapshot and the log; replace the disk while a majority works";
             return Err(ConfigError { field: "recovered", reason });
         }
         let snapshot = recovered.snapshot.unwrap_or_default();
@@ -181,7 +182,10 @@ impl Engine {
             .chain(later)
             .map(|(index, membership)| Some((index, Configuration::from_membership(&membership).ok()?)))
             .collect::<Option<_>>()
-            .ok_or(ConfigError { field: "recovered", reason: "holds a damaged or newer configuration" })?;
+            .ok_or(ConfigError {
+                field: "recovered",
+                reason: "holds a damaged or newer configuration; use the release that wrote it or replace the disk",
+            })?;
         let log =
             LogView::new(recovered.before_first, recovered.last, recovered.terms, config.tail_bytes_max);
         let mut raft = Self {

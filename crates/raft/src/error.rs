@@ -40,16 +40,20 @@ pub enum ProposeError {
     #[error("not committed: a new leader replaced the entry; it is safe to retry")]
     LeaderChanged,
     /// Unknown: the proposal may have been appended, and no answer came before its deadline.
-    #[error("unknown: the proposal timed out and may still take effect; check before retrying")]
+    #[error("outcome unknown: the proposal timed out and may still take effect; check before retrying")]
     TimedOut,
     /// Unknown: the leader changed before it answered the forwarded proposal.
-    #[error("unknown: the leader changed and the command may still take effect; check before retrying")]
+    #[error(
+        "outcome unknown: the leader changed and the command may still take effect; check before retrying"
+    )]
     LeaderLost,
     /// Unknown: a snapshot covered the entry, or its index was applied before the leader's reply arrived.
-    #[error("unknown: the command may have been applied, but its result was lost; check before retrying")]
+    #[error(
+        "outcome unknown: the command may have been applied, but its result was lost; check before retrying"
+    )]
     Overtaken,
     /// Unknown: the node stopped while the proposal was pending.
-    #[error("unknown: the node stopped and the command may still take effect; check before retrying")]
+    #[error("outcome unknown: the node stopped and the command may still take effect; check before retrying")]
     Stopped,
     /// Not committed: the node had already stopped.
     #[error("not committed: the node is not running; retry on another node")]
@@ -128,7 +132,7 @@ pub enum StartError {
     #[error("cannot get random numbers from the operating system: {0}")]
     Random(String),
     /// The snapshot could not be restored into the state machine.
-    #[error("the node stopped while loading its snapshot: {0}")]
+    #[error("the node stopped while loading its snapshot: {0}; check that the state machine can read it")]
     Restore(String),
     /// The storage belongs to another node or to a fenced cluster.
     #[error(transparent)]

@@ -108,7 +108,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The backup file cannot be read or written.
-    #[error("backup file {path:?}: {source}")]
+    #[error("cannot access backup file {path:?}: {source}; check the path (`save` needs a new file)")]
     #[non_exhaustive]
     File {
         /// The file.

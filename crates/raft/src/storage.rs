@@ -213,7 +213,7 @@ pub enum StorageError {
     Damaged(String),
     /// This or an earlier operation failed. Unsynced writes may or may not survive. Fix the cause and restart
     /// the node.
-    #[error("Raft storage failed, and unsynced writes may be lost: {0}")]
+    #[error("Raft storage failed, and unsynced writes may be lost (fix the cause and restart the node): {0}")]
     Failed(String),
     /// The storage cannot be opened: it is locked, unreadable or misconfigured. Nothing was changed.
     #[error("cannot open Raft storage: {0}")]

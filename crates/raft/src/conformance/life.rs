@@ -26,7 +26,7 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
         if rng.chance(500_000) {
             subject.arm(rng.next_u64());
         }
-        let Some(candidates) = live(subject, &mut survivor, &mut rng) else { continue };
+        let Some(candidates) = live(subject, &mut survivor, &mut rng, seed) else { continue };
         subject.crash();
         let (storage, seen) = opened(subject, seed);
         drop(storage);
@@ -40,7 +40,12 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
 }
 
 /// Runs until the next crash, and returns the valid recoveries. `None` if the storage failed to open.
-fn live<S: Subject>(subject: &mut S, survivor: &mut Memory, rng: &mut Rng) -> Option<Vec<(Seen, Memory)>> {
+fn live<S: Subject>(
+    subject: &mut S,
+    survivor: &mut Memory,
+    rng: &mut Rng,
+    seed: u64,
+) -> Option<Vec<(Seen, Memory)>> {
     let mut model = survivor.fork();
     let mut candidates = vec![(see(&mut model), model.fork())];
     let opened = subject.open().and_then(|mut storage| storage.recover().map(|_| storage));
@@ -65,9 +70,15 @@ fn live<S: Subject>(subject: &mut S, survivor: &mut Memory, rng: &mut Rng) -> Op
             candidates.drain(..candidates.len() - 1);
         }
         let now = look(&mut storage, &candidates[candidates.len() - 1].0.recovered);
-        let (entries, snapshot) = now.expect("what was written can be read");
+        let (entries, snapshot) = now.unwrap_or_else(|error| {
+            panic!("the storage breaks rule 3: seed {seed}, reading after a write failed: {error}")
+        });
         let expected = &candidates[candidates.len() - 1].0;
-        assert_eq!((&entries, &snapshot), (&expected.entries, &expected.snapshot), "rule 3");
+        assert_eq!(
+            (&entries, &snapshot),
+            (&expected.entries, &expected.snapshot),
+            "the storage breaks rule 3: seed {seed}, a read differs from what was written"
+        );
     }
     Some(candidates)
 }
@@ -81,7 +92,9 @@ fn opened<S: Subject>(subject: &mut S, seed: u64) -> (S::Storage, Seen) {
         Ok(recovered) => recovered,
         Err(error) => panic!("the storage breaks rule 2: seed {seed}, it can't recover: {error}"),
     };
-    let (entries, snapshot) = look(&mut storage, &recovered).expect("what was recovered can be read");
+    let (entries, snapshot) = look(&mut storage, &recovered).unwrap_or_else(|error| {
+        panic!("the storage breaks rule 2: seed {seed}, reading after recovery failed: {error}")
+    });
     (storage, Seen { recovered, entries, snapshot })
 }
 

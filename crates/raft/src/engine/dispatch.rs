@@ -127,7 +127,7 @@ impl Engine {
     fn message_received(&mut self, from: NodeId, header: Option<Header>, message: Message) {
         let Message { term, store, standing, payload } = message;
         if term >= TERM_MAX {
-            return self.refuse(from, "a term that no node can have reached");
+            return self.refuse(from, "a term that is out of range");
         }
         if let Payload::PreVote { last } = payload {
             self.counts(from, store, standing);

@@ -257,7 +257,7 @@ impl Engine {
             return;
         }
         if first.is_some_and(|first| first == 0 || first >= Index::MAX / 2) {
-            return self.refuse(from, "an index that no entry can have");
+            return self.refuse(from, "a log index that is out of range");
         }
         let Some(forwarded) = self.proposals.forwarded.remove(&sequence) else { return };
         let Some(first) = first else {
@@ -273,7 +273,7 @@ impl Engine {
             } else {
                 let displaced = self.proposals.appended.insert((index, forwarded.term), ticket);
                 if let Some(displaced) = displaced {
-                    self.refuse(from, "two commands at one place in the log");
+                    self.refuse(from, "two commands at the same index and term");
                     self.fail(displaced.id, ProposeError::LeaderLost);
                 }
             }

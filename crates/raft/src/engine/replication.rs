@@ -49,7 +49,7 @@ impl Engine {
         let known = entries.iter().take_while(|entry| self.log.contains(entry.id)).count();
         if let Some(first_new) = entries.get(known) {
             if self.log.term(first_new.id.index - 1).is_none_or(|term| term > first_new.id.term) {
-                return self.refuse(from, "an append whose terms go back");
+                return self.refuse(from, "an append with decreasing terms");
             }
             if first_new.id.index <= self.log.last() {
                 self.truncate(first_new.id.index);
@@ -150,7 +150,7 @@ impl Engine {
 
     fn heartbeat_answered(&mut self, from: NodeId, round: u64, last: Index) {
         if self.leader_state().is_some_and(|leader| round > leader.round) {
-            return self.refuse(from, "a confirmation of a round that was never asked for");
+            return self.refuse(from, "a reply to a heartbeat round that was not sent");
         }
         let Some(peer) = self.peer(from) else { return };
         peer.round = peer.round.max(round);

@@ -128,7 +128,7 @@ impl Engine {
                 self.advance_commit();
             }
             SnapshotProgress::Received(next) if next > transfer.total => {
-                self.refuse(from, "more of a snapshot than there is");
+                self.refuse(from, "an acknowledgement beyond the end of the snapshot");
             }
             SnapshotProgress::Received(next) => {
                 if next > transfer.offset {
@@ -171,7 +171,7 @@ impl Engine {
             && end.is_some_and(|end| end <= total);
         let (true, Ok(configuration)) = (is_possible, Configuration::from_membership(&meta.membership))
         else {
-            return self.refuse(from, "a snapshot that contradicts itself");
+            return self.refuse(from, "a snapshot with an invalid position, membership or length");
         };
         if total > self.config.snapshot_bytes_max {
             let progress = SnapshotProgress::Refused;

@@ -148,7 +148,8 @@ impl<D: Disk> Log<D> {
         if let Some(from) = write.truncate_from {
             if from <= self.outline.before_first().index {
                 return Err(StorageError::Failed(format!(
-                    "entry {from} is discarded and can't be truncated"
+                    "cannot truncate from entry {from}: entries up to {} are discarded",
+                    self.outline.before_first().index
                 )));
             }
             if from <= self.outline.last().index {
@@ -159,7 +160,7 @@ impl<D: Disk> Log<D> {
         for entry in &write.entries {
             if !self.outline.accepts(entry.id) {
                 let last = self.outline.last();
-                return Err(StorageError::Failed(format!("entry {} doesn't follow {last}", entry.id)));
+                return Err(StorageError::Failed(format!("entry {} does not follow {last}", entry.id)));
             }
             let (head, payload) = encode_entry(entry);
             // Flush the buffer when a large write would overflow it.
@@ -280,7 +281,7 @@ impl<D: Disk> Log<D> {
                 let entry = decode_entry(index, record).map_err(|error| damaged("an entry", error))?;
                 if !self.outline.accepts(entry.id) {
                     let last = self.outline.last();
-                    return Err(damaged("the log", format!("entry {} doesn't follow {last}", entry.id)));
+                    return Err(damaged("the log", format!("entry {} does not follow {last}", entry.id)));
                 }
                 self.outline.append(&entry);
                 at = index + 1;

@@ -139,7 +139,7 @@ impl Storage for Memory {
     fn write(&mut self, write: &Write) -> Result<(), StorageError> {
         let mut shared = self.usable()?;
         if let Err(reason) = shared.current.take_in(write) {
-            let error = StorageError::Failed(reason.to_owned());
+            let error = StorageError::Failed(reason);
             shared.failure = Some(error.clone());
             return Err(error);
         }
@@ -187,7 +187,7 @@ impl Shared {
 }
 
 impl State {
-    fn take_in(&mut self, write: &Write) -> Result<(), &'static str> {
+    fn take_in(&mut self, write: &Write) -> Result<(), String> {
         if let Some(hard_state) = &write.hard_state {
             self.hard_state = hard_state.clone();
         }
@@ -205,14 +205,17 @@ impl State {
         }
         if let Some(from) = write.truncate_from {
             if from <= self.before_first.index {
-                return Err("cannot truncate discarded entries");
+                return Err(format!(
+                    "cannot truncate from entry {from}: entries up to {} are discarded",
+                    self.before_first.index
+                ));
             }
             self.entries.truncate((from - self.before_first.index - 1) as usize);
         }
         for entry in &write.entries {
             let last = self.entries.back().map_or(self.before_first, |last| last.id);
             if entry.id.index != last.index + 1 || entry.id.term < last.term {
-                return Err("the appended entry does not follow the last one");
+                return Err(format!("entry {} does not follow {last}", entry.id));
             }
             self.entries.push_back(entry.clone());
         }
