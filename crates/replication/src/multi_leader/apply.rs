@@ -149,14 +149,20 @@ impl Node {
         lost.retain(|one| !(is_rewrite(one) && (one.stamp, &one.value) == (winner.stamp, &winner.value)));
         let latest = lost.iter_mut().max_by_key(|version| clocks.rank(version))?;
         if clocks.rank(latest) > clocks.rank(winner) {
-            let dot = Dot::new(self.identity.epochs.current, self.counts.writes + 1)?;
             let stamp = lift(latest.stamp, winner.stamp)?;
-            record.context.raise(dot.actor(), dot.counter()).ok()?;
-            self.counts.writes = dot.counter();
+            self.reissue(latest, &mut record.context)?;
+            latest.stamp = stamp;
             self.counts.latest = self.counts.latest.max(stamp.as_u64());
             std::mem::swap(latest, winner);
-            (winner.dot, winner.stamp) = (dot, stamp);
         }
+        Some(())
+    }
+
+    /// Makes `version` a new write of this site. Returns `None`, changing nothing, if `context` has no room for it.
+    pub(crate) fn reissue(&mut self, version: &mut Version, context: &mut VersionVector) -> Option<()> {
+        let dot = Dot::new(self.identity.epochs.current, self.counts.writes + 1)?;
+        context.raise(dot.actor(), dot.counter()).ok()?;
+        (self.counts.writes, version.dot) = (dot.counter(), dot);
         Some(())
     }
 }

@@ -47,6 +47,8 @@ struct Wanted {
     /// Answers to earlier questions may be older than that.
     since: u64,
     answers: BTreeMap<NodeId, Record>,
+    /// The writes of this site that the previous round of answers covered.
+    covered: Option<VersionVector>,
 }
 
 impl Mending {
@@ -63,7 +65,7 @@ impl Node {
             return;
         }
         let known = self.known_of_key(key);
-        let wanted = Wanted { known, since: self.mending.call + 1, answers: BTreeMap::new() };
+        let wanted = Wanted { known, since: self.mending.call + 1, answers: BTreeMap::new(), covered: None };
         if self.mending.keys.is_empty() {
             self.mending.asked.clear();
         }
@@ -173,13 +175,24 @@ impl Node {
         }
         let is_whole = record.context.descends(&wanted.known);
         // Writes of this site that nobody else has are lost. Those of others will be there again.
-        let mut reflected = record.context.clone();
         let own = wanted.known.iter().filter(|(origin, _)| store_tag(*origin) == store_tag(self.store));
-        own.for_each(|(origin, count)| _ = reflected.raise(origin, count));
-        if !is_whole && (record.versions.is_empty() || !reflected.descends(&wanted.known)) {
+        let own = VersionVector::from_counts(own).unwrap_or_default();
+        let mut reflected = record.context.clone();
+        let _ = reflected.merge(&own);
+        // An answer can overtake this site's writes, so they count as lost only once the peers stop gaining them.
+        let covered = Some(own.meet(&record.context));
+        let is_gaining = std::mem::replace(&mut wanted.covered, covered.clone()) != covered;
+        if !is_whole && (is_gaining || record.versions.is_empty() || !reflected.descends(&wanted.known)) {
             wanted.answers.clear();
             wanted.since = self.mending.call + 1;
             return;
+        }
+        if !is_whole {
+            // A lost write can still surface elsewhere. As new writes, the recovered versions replace it at all sites.
+            record.context = reflected;
+            if record.versions.iter_mut().any(|version| self.reissue(version, &mut record.context).is_none()) {
+                return;
+            }
         }
         self.mending.keys.remove(key);
         record.versions.iter().for_each(|version| self.heard(version.stamp));

@@ -192,10 +192,10 @@ impl Node {
         if !self.accept(from, call, header.as_ref(), &place, &records) {
             return;
         }
+        // Version 0.1.0 may have evicted any delete that it knows.
+        let evicted = header.as_ref().map_or(&known, |header| &header.evicted);
+        self.evicted.inherit(evicted, &self.known(&place.scope));
         if first.is_empty() {
-            // Version 0.1.0 may have evicted any delete that it knows.
-            let evicted = header.as_ref().map_or(&known, |header| &header.evicted);
-            self.evicted.inherit(evicted, &self.known(&place.scope));
             self.upstreams.entry(from).and_modify(|upstream| upstream.starting = None);
             self.event(Event::Comparing { with: from });
         }

@@ -342,8 +342,8 @@ impl Node {
             place.cursor = Some(key);
         }
         if let Some(header) = self.finish(to, &mut place, &records, false) {
-            let evicted = if from.is_empty() { self.evicted.all.clone() } else { VersionVector::new() };
-            known = Header { evicted, ..header }.attach(known);
+            // On each page, because a tombstone ahead of the cursor may have been evicted since the first.
+            known = Header { evicted: self.evicted.all.clone(), ..header }.attach(known);
         }
         self.promise(to, Message::Part { call, place, from, records, known });
     }

@@ -40,6 +40,16 @@ fn a_deleted_version_does_not_return_behind_the_cursor_of_a_resynchronization() 
 }
 
 #[test]
+fn a_write_in_flight_during_the_repair_of_its_record_does_not_split_the_sites() {
+    Seeds::exactly(22_145..22_146, "cargo test").check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
+fn a_tombstone_evicted_ahead_of_a_resynchronization_still_reaches_further_sites() {
+    Seeds::exactly(26_472..26_473, "cargo test").check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }
