@@ -43,14 +43,14 @@ pub struct Redb {
 }
 
 impl Redb {
-    /// Opens the file, or creates it with a random store ID.
+    /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat as wiped.
     ///
     /// # Errors
     ///
     /// Fails if the file cannot be opened, is in use, or is [corrupt](Self#corruption).
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        let create = || Ok(Database::builder().set_check_integrity_on_open(true).create(path)?);
-        Self::verified(guarded("opening", create)?)
+        let create = || Ok(Database::builder().set_check_integrity_on_open(true).create(&path)?);
+        guarded("opening", create).and_then(Self::verified).map_err(|error| at_path(error, path.as_ref()))
     }
 
     /// Uses an open database, which must hold no other data.
@@ -261,6 +261,28 @@ fn failed(doing: &'static str, error: Error) -> StorageError {
         Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => StorageError::Full,
         Error::Corrupted(reason) => StorageError::Damaged { what: "the database".to_owned(), reason },
         error => StorageError::Failed { doing, reason: error.to_string(), outcome: Outcome::Unknown },
+    }
+}
+
+/// Adds the file and the remedy to an error of [`Redb::open`].
+fn at_path(error: StorageError, path: &Path) -> StorageError {
+    let path = path.display();
+    match error {
+        StorageError::Damaged { what, reason } => StorageError::Damaged {
+            what: format!("{what} in {path}"),
+            reason: format!(
+                "{reason}; move the file away, then restore a backup or start with empty storage"
+            ),
+        },
+        StorageError::Failed { doing, reason, .. } => StorageError::Failed {
+            doing,
+            reason: format!(
+                "{path}: {reason}; check that its directory exists and is writable, that it is a redb file, and that \
+                 no other process has it open"
+            ),
+            outcome: Outcome::NotDone,
+        },
+        other => other,
     }
 }
 

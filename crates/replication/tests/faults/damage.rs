@@ -40,6 +40,22 @@ fn opening_a_file_with_a_zeroed_page_does_not_panic() {
     assert!(detected > 0);
 }
 
+#[cfg(feature = "redb")]
+#[test]
+fn a_file_that_cannot_be_opened_is_named_and_left_unchanged() {
+    use quorate_replication::Redb;
+    let directory = tempfile::tempdir().unwrap();
+    let [in_use, foreign, unmounted] =
+        ["in-use", "foreign", "absent/file"].map(|name| directory.path().join(name));
+    let _open = Redb::open(&in_use).unwrap();
+    std::fs::write(&foreign, "notes").unwrap();
+    for path in [&in_use, &foreign, &unmounted] {
+        let error = Redb::open(path).unwrap_err().to_string();
+        assert!(error.contains(path.to_str().unwrap()), "{error}");
+    }
+    assert_eq!(std::fs::read(&foreign).unwrap(), b"notes");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_flipped_bit_in_any_metadata_entry_stops_the_start() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
