@@ -190,7 +190,8 @@ impl Node {
         if !is_whole {
             // A lost write can still surface elsewhere. As new writes, the recovered versions replace it at all sites.
             record.context = reflected;
-            if record.versions.iter_mut().any(|version| self.reissue(version, &mut record.context).is_none()) {
+            if record.versions.iter_mut().any(|version| self.reissue(version, &mut record.context).is_none())
+            {
                 return;
             }
         }

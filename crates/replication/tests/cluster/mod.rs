@@ -14,14 +14,14 @@ use quorate_replication::{
 
 pub(crate) type Outcome = Result<Success, Error>;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) records: BTreeMap<Key, Bytes>,
     pub(crate) states: BTreeMap<StateName, Bytes>,
 }
 
 impl Disk {
-    fn apply(&mut self, batch: &[Write]) {
+    pub(crate) fn apply(&mut self, batch: &[Write]) {
         for write in batch {
             match write {
                 Write::Record { key, record: Some(record) } => {
@@ -37,7 +37,7 @@ impl Disk {
         }
     }
 
-    fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Scanned {
+    pub(crate) fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Scanned {
         let first = Key::new(keyspace, Bytes::copy_from_slice(from));
         let mut scanned = Scanned { records: Vec::new(), ended: true };
         let mut bytes = 0;

@@ -1,31 +1,13 @@
 //! A disk with records, metadata and hints.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng, StoreId};
-use quorate_replication::{HintLog, HintsInMemory, KeptHint, Key, Recovered, StorageError, Write, WriteId};
+use quorate_replication::{HintLog, HintsInMemory, KeptHint, Recovered, StorageError, Write, WriteId};
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Contents {
-    pub(crate) records: BTreeMap<Key, Bytes>,
-    pub(crate) states: BTreeMap<quorate_replication::StateName, Bytes>,
-}
-
-impl Contents {
-    pub(crate) fn apply(&mut self, batch: &[Write]) {
-        for write in batch {
-            match write {
-                Write::Record { key, record: Some(record) } => {
-                    drop(self.records.insert(key.clone(), record.clone()))
-                }
-                Write::Record { key, record: None } => drop(self.records.remove(key)),
-                Write::State { name, value } => drop(self.states.insert(*name, value.clone())),
-            }
-        }
-    }
-}
+use crate::cluster::Disk as Contents;
 
 /// What survives a crash: batches that were synced, and of those behind them the first few.
 #[derive(Clone, Debug)]
@@ -91,22 +73,4 @@ impl Disk {
     pub(crate) fn recovered(&self) -> Recovered {
         Recovered { store: self.store, states: self.durable.states.clone().into_iter().collect() }
     }
-}
-
-pub(crate) fn scan(
-    records: &BTreeMap<Key, Bytes>,
-    from: &Key,
-    bytes_max: usize,
-) -> quorate_replication::Scanned {
-    let mut scanned = quorate_replication::Scanned { records: Vec::new(), ended: true };
-    let mut bytes = 0;
-    for (key, record) in records.range(from.clone()..).filter(|(key, _)| key.keyspace == from.keyspace) {
-        if bytes >= bytes_max {
-            scanned.ended = false;
-            break;
-        }
-        bytes += key.bytes.len() + record.len();
-        scanned.records.push((key.bytes.clone(), record.clone()));
-    }
-    scanned
 }

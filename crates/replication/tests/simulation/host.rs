@@ -12,7 +12,7 @@ use quorate_replication::{
 };
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
 
-use super::disk::{Disk, scan};
+use super::disk::Disk;
 use super::operator::{Board, Mounted};
 use super::options::Options;
 
@@ -162,7 +162,7 @@ impl Host {
                 self.read(Input::Loaded { key, record });
             }
             Output::Scan { id, keyspace, from, bytes_max } => {
-                let scanned = scan(&self.disk.seen.records, &Key::new(keyspace, from), bytes_max);
+                let scanned = self.disk.seen.scan(keyspace, &from, bytes_max);
                 self.read(Input::Scanned { id, scanned });
             }
             Output::KeepHint { id, owner, key, record } => {
