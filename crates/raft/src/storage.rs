@@ -206,10 +206,13 @@ pub struct TermRun {
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// The stored data is corrupt or inconsistent. Nothing was changed. Start the node with an empty
-    /// directory, not with an old copy; see `docs/operations.md`.
+    /// The stored data is corrupt, inconsistent or from a newer release. Nothing was changed. After corruption, start
+    /// the node with an empty directory, not with an old copy; see `docs/operations.md`.
     #[doc(alias = "corruption")]
-    #[error("Raft storage is damaged (while a majority works, start this node on an empty directory): {0}")]
+    #[error(
+        "Raft storage is damaged or unreadable by this release: {0} (if it is corrupt and a majority works, start this \
+         node on an empty directory)"
+    )]
     Damaged(String),
     /// This or an earlier operation failed. Unsynced writes may or may not survive. Fix the cause and restart
     /// the node.
