@@ -127,7 +127,7 @@ pub enum StorageError {
     #[error("the storage holds the data of {0} and was not changed; give each node its own storage")]
     Taken(Tenant),
     /// The storage failed.
-    #[error("the storage failed while {doing}: {reason}")]
+    #[error("the storage failed while {doing} (outcome: {outcome}): {reason}")]
     Failed {
         /// The activity that failed, such as `"writing"`.
         doing: &'static str,

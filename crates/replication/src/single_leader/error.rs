@@ -70,8 +70,9 @@ pub enum Error {
     /// The log position that the read requires was lost in a failover. This log has a different entry there, or a tail
     /// that the new leader lacks.
     #[error(
-        "read failed: the write at log index {} was lost in a failover; repeat the write or read without its mark",
-        .0.index
+        "read failed: the write at log index {} of epoch {} was lost in a failover; repeat the write or read \
+         without its mark",
+        .0.index, .0.epoch.number
     )]
     Lost(Mark),
     /// The node has no log: the leader is unreachable or the group was never [bootstrapped](super::Start::Found).
