@@ -1,0 +1,85 @@
+use std::fmt;
+
+use tokio::sync::{oneshot, watch};
+
+use crate::{Error, Host, Inbox, StopReason};
+
+/// The handle of a running event loop, from [`Builder::start`](crate::Builder::start).
+///
+/// Dropping it starts a [`shutdown`](Self::shutdown). Share it in an `Arc`.
+#[doc(alias("event loop", "actor"))]
+#[must_use = "dropping a driver shuts it down"]
+pub struct Driver<H: Host> {
+    pub(crate) inbox: Inbox<H>,
+    pub(crate) stopped: watch::Receiver<Option<StopReason<H::Error>>>,
+}
+
+impl<H: Host> Driver<H> {
+    /// Queues a request for [`Host::request`] without waiting. It takes one short lock.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Full`] or [`Error::NotRunning`]. The request is dropped.
+    pub fn send(&self, request: H::Request) -> Result<(), Error> {
+        self.inbox.request(request)
+    }
+
+    /// Builds a request around a reply channel, queues it and waits for the reply.
+    ///
+    /// The driver sets no timeout. Give the core a deadline, or use `tokio::time::timeout`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the request stays queued if the future is dropped. The host can see that the channel is closed.
+    ///
+    /// # Errors
+    ///
+    /// As for [`send`](Self::send), and [`Error::Stopped`] if the reply channel is dropped.
+    pub async fn call<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> H::Request) -> Result<T, Error> {
+        let (sender, reply) = oneshot::channel();
+        self.send(request(sender))?;
+        reply.await.map_err(|_| Error::Stopped)
+    }
+
+    /// The driver's inbox.
+    pub fn inbox(&self) -> &Inbox<H> {
+        &self.inbox
+    }
+
+    /// Refuses further requests, has the host [shut down](Host::shutdown), and waits as [`stopped`](Self::stopped)
+    /// does. Requests that are already queued reach the host first.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the shutdown continues if the future is dropped.
+    pub async fn shutdown(&self) -> StopReason<H::Error> {
+        self.inbox.shutdown();
+        self.stopped().await
+    }
+
+    /// Waits until the driver has stopped, and returns the reason.
+    ///
+    /// The host is closed and the storage dropped by then, unless that took longer than
+    /// [`stop_timeout`](crate::Builder::stop_timeout) or the runtime shut down.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn stopped(&self) -> StopReason<H::Error> {
+        let mut stopped = self.stopped.clone();
+        let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        reason.unwrap_or(StopReason::Runtime)
+    }
+}
+
+impl<H: Host> Drop for Driver<H> {
+    fn drop(&mut self) {
+        self.inbox.shutdown();
+    }
+}
+
+impl<H: Host> fmt::Debug for Driver<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Driver").field("inbox", &self.inbox).finish_non_exhaustive()
+    }
+}

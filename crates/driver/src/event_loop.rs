@@ -1,0 +1,169 @@
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+use std::time::Duration;
+
+use quorate_core::{Core, Time};
+use tokio::sync::watch;
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+use crate::error::catch_panic;
+use crate::host::Input;
+use crate::inbox::Batch;
+use crate::storage::Worker;
+use crate::{Context, Host, Inbox, StopReason, Storage};
+
+/// The state of a driver's task.
+pub(crate) struct EventLoop<H: Host, S> {
+    core: H::Core,
+    host: H,
+    worker: Worker<H, S>,
+    jobs: Vec<H::Job>,
+    /// Those of an inline storage. They are buffered so that a panic of the core is not blamed on the storage.
+    completions: Vec<Input<H>>,
+    start: Instant,
+    now: Time,
+    next_tick: Option<Time>,
+    settings: Settings,
+    /// Last, so that a dropped task releases the rest before it reports the stop.
+    exit: Exit<H>,
+}
+
+pub(crate) struct Settings {
+    pub(crate) name: String,
+    pub(crate) tick_interval: Option<Duration>,
+    pub(crate) stop_timeout: Duration,
+}
+
+/// Closes the inbox and publishes a stop reason when dropped, even if the task did not finish.
+pub(crate) struct Exit<H: Host> {
+    pub(crate) inbox: Inbox<H>,
+    pub(crate) stopped: watch::Sender<Option<StopReason<H::Error>>>,
+}
+
+impl<H: Host, S: Storage<H>> EventLoop<H, S> {
+    pub(crate) fn new(core: H::Core, host: H, storage: S, settings: Settings, exit: Exit<H>) -> Self {
+        Self {
+            core,
+            host,
+            worker: Worker::new(storage, &exit.inbox),
+            jobs: Vec::new(),
+            completions: Vec::new(),
+            start: Instant::now(),
+            now: Time::ZERO,
+            next_tick: settings.tick_interval.map(|_| Time::ZERO),
+            settings,
+            exit,
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let reason = self.turns().await;
+        self.exit.inbox.close();
+        let host_closed = self.host.close(&reason);
+        let storage_closed = self.worker.close();
+        let closed = async {
+            host_closed.await;
+            let _ = storage_closed.await;
+        };
+        let Settings { name, stop_timeout, .. } = self.settings;
+        if timeout(stop_timeout, closed).await.is_err() {
+            tracing::error!(
+                node = name, waited = ?stop_timeout,
+                "the storage or a background task is still busy after the stop; the storage may stay open"
+            );
+        }
+        self.exit.stopped.send_replace(Some(reason));
+    }
+
+    async fn turns(&mut self) -> StopReason<H::Error> {
+        let mut batch = Batch::new();
+        let mut timer = pin!(sleep(Duration::ZERO));
+        loop {
+            let deadline = match catch_panic(|| self.turn(&mut batch)) {
+                Ok(Ok(deadline)) => deadline,
+                Ok(Err(reason)) => return reason,
+                Err(message) => return StopReason::Panic(message),
+            };
+            // `Instant` can overflow, so a distant deadline takes several sleeps.
+            let deadline = deadline.map(|at| self.start + at.min(self.now + SLEEP_MAX).since(Time::ZERO));
+            wait(&self.exit.inbox, timer.as_mut(), deadline).await;
+            // Let other tasks add to the batch. Batching saves more than the yield costs.
+            tokio::task::yield_now().await;
+            self.exit.inbox.take(&mut batch);
+        }
+    }
+
+    /// Runs the steps that [`Host`] documents. Returns when the next turn is due without input.
+    fn turn(&mut self, batch: &mut Batch<H>) -> Result<Option<Time>, StopReason<H::Error>> {
+        self.now = self.now.max(Time::ZERO + self.start.elapsed());
+        let Self { core, host, worker, jobs, completions, now, .. } = self;
+        let mut cx = Context { core, now: *now, jobs, stop: batch.stop.take(), dirty: false };
+        if self.next_tick.is_some_and(|tick| tick <= cx.now) {
+            self.next_tick = self.settings.tick_interval.map(|interval| cx.now + interval);
+            host.tick(&mut cx);
+        }
+        for queue in [&mut batch.completions, &mut batch.messages] {
+            queue.drain(..).for_each(|input| cx.handle(input));
+        }
+        for queue in [&mut batch.priority_requests, &mut batch.requests] {
+            queue.drain(..).for_each(|request| host.request(request, &mut cx));
+        }
+        if cx.core.deadline().is_some_and(|deadline| deadline <= cx.now) {
+            cx.handle(H::timer());
+        }
+        if std::mem::take(&mut batch.shutdown) {
+            host.shutdown(&mut cx);
+        }
+        execute_outputs(host, &mut cx, worker, completions)?;
+        host.end_turn(&mut cx);
+        if cx.dirty {
+            execute_outputs(host, &mut cx, worker, completions)?;
+        }
+        cx.stop.map_or_else(|| Ok(cx.core.deadline().into_iter().chain(self.next_tick).min()), Err)
+    }
+}
+
+impl<H: Host> Drop for Exit<H> {
+    fn drop(&mut self) {
+        if self.stopped.borrow().is_none() {
+            self.inbox.close();
+            self.stopped.send_replace(Some(StopReason::Runtime));
+        }
+    }
+}
+
+/// Executes the core's outputs, including those caused by an inline storage's completions.
+fn execute_outputs<H: Host>(
+    host: &mut H,
+    cx: &mut Context<'_, H>,
+    worker: &mut Worker<H, impl Storage<H>>,
+    completions: &mut Vec<Input<H>>,
+) -> Result<(), StopReason<H::Error>> {
+    loop {
+        while let Some(output) = cx.core.poll() {
+            host.output(output, cx);
+        }
+        worker.submit(cx.jobs, completions)?;
+        if completions.is_empty() {
+            cx.dirty = false;
+            return Ok(());
+        }
+        completions.drain(..).for_each(|input| cx.handle(input));
+    }
+}
+
+/// Waits for input or for the deadline. It may return early.
+async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) {
+    // An early wake-up is cheaper than resetting the timer at each heartbeat.
+    if let Some(deadline) = deadline.filter(|deadline| timer.is_elapsed() || *deadline < timer.deadline()) {
+        timer.as_mut().reset(deadline);
+    }
+    poll_fn(|cx| match inbox.poll_ready(cx) {
+        Poll::Pending if deadline.is_some() => timer.as_mut().poll(cx),
+        poll => poll,
+    })
+    .await;
+}
+
+const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);

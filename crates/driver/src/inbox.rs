@@ -1,0 +1,224 @@
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use quorate_core::Core;
+
+use crate::host::Input;
+use crate::{Error, Host, StopReason};
+
+/// A driver's input queues, for the network and for background tasks.
+///
+/// Clones share the queues and do not keep the driver running. The methods take one short lock, and work on any
+/// thread.
+pub struct Inbox<H: Host>(Arc<Mutex<Queues<H>>>);
+
+struct Queues<H: Host> {
+    batch: Batch<H>,
+    limits: Limits,
+    message_bytes: usize,
+    messages_dropped: u64,
+    waker: Option<Waker>,
+    state: State,
+}
+
+pub(crate) struct Limits {
+    pub(crate) requests: usize,
+    pub(crate) messages: usize,
+    pub(crate) message_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Running,
+    /// Refuses requests only.
+    Stopping,
+    Closed,
+}
+
+/// The input of one turn.
+pub(crate) struct Batch<H: Host> {
+    pub(crate) completions: Vec<Input<H>>,
+    pub(crate) messages: Vec<Input<H>>,
+    pub(crate) priority_requests: Vec<H::Request>,
+    pub(crate) requests: Vec<H::Request>,
+    pub(crate) shutdown: bool,
+    pub(crate) stop: Option<StopReason<H::Error>>,
+}
+
+impl<H: Host> Inbox<H> {
+    /// Queues a peer's message, which counts `bytes` towards
+    /// [`message_bytes_max`](crate::Builder::message_bytes_max).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Full`] or [`Error::NotRunning`]. The message is dropped, as a network may drop it.
+    pub fn deliver(&self, message: <H::Core as Core>::Input, bytes: usize) -> Result<(), Error> {
+        let mut queues = self.lock();
+        if queues.state == State::Closed {
+            return Err(Error::NotRunning);
+        }
+        let Limits { messages, message_bytes, .. } = queues.limits;
+        for (used, limit) in [(queues.batch.messages.len(), messages), (queues.message_bytes, message_bytes)]
+        {
+            if used >= limit {
+                queues.messages_dropped += 1;
+                return Err(Error::Full { limit });
+            }
+        }
+        queues.message_bytes = queues.message_bytes.saturating_add(bytes);
+        queues.batch.messages.push(message);
+        wake(queues);
+        Ok(())
+    }
+
+    /// Queues the result of work that the core asked for. It is dropped only if the driver stops.
+    ///
+    /// The core's outstanding work is the only bound on this queue, so do not use it for input from peers or clients.
+    pub fn complete(&self, completion: <H::Core as Core>::Input) {
+        let mut queues = self.lock();
+        if queues.state != State::Closed {
+            queues.batch.completions.push(completion);
+            wake(queues);
+        }
+    }
+
+    /// Refuses further requests, and stops the driver at the end of its next turn. The first reason is kept.
+    ///
+    /// It does not start a [graceful shutdown](Host::shutdown), and cuts short one that is in progress.
+    pub fn stop(&self, reason: StopReason<H::Error>) {
+        let mut queues = self.lock();
+        if queues.state != State::Closed {
+            queues.state = State::Stopping;
+            queues.batch.stop.get_or_insert(reason);
+            wake(queues);
+        }
+    }
+
+    /// The number of messages dropped so far because the queue was full.
+    pub fn messages_dropped(&self) -> u64 {
+        self.lock().messages_dropped
+    }
+
+    pub(crate) fn new(limits: Limits) -> Self {
+        Self(Arc::new(Mutex::new(Queues {
+            batch: Batch::new(),
+            limits,
+            message_bytes: 0,
+            messages_dropped: 0,
+            waker: None,
+            state: State::Running,
+        })))
+    }
+
+    pub(crate) fn configure(&self, change: impl FnOnce(&mut Limits)) {
+        change(&mut self.lock().limits);
+    }
+
+    pub(crate) fn request(&self, request: H::Request) -> Result<(), Error> {
+        let is_priority = H::is_priority(&request);
+        let mut queues = self.lock();
+        if queues.state != State::Running {
+            return Err(Error::NotRunning);
+        }
+        let (limit, queue) = match is_priority {
+            true => (PRIORITY_REQUESTS_MAX, &mut queues.batch.priority_requests),
+            false => (queues.limits.requests, &mut queues.batch.requests),
+        };
+        if queue.len() >= limit {
+            return Err(Error::Full { limit });
+        }
+        queue.push(request);
+        wake(queues);
+        Ok(())
+    }
+
+    pub(crate) fn shutdown(&self) {
+        let mut queues = self.lock();
+        if queues.state == State::Running {
+            queues.state = State::Stopping;
+            queues.batch.shutdown = true;
+            wake(queues);
+        }
+    }
+
+    /// Ready when input is queued. Otherwise the next input wakes the task.
+    pub(crate) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut queues = self.lock();
+        if !queues.batch.is_empty() {
+            return Poll::Ready(());
+        }
+        if !queues.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            queues.waker = Some(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    /// Swaps the queued input with the empty `batch`, reusing its allocations.
+    pub(crate) fn take(&self, batch: &mut Batch<H>) {
+        let mut queues = self.lock();
+        queues.waker = None;
+        queues.message_bytes = 0;
+        std::mem::swap(&mut queues.batch, batch);
+    }
+
+    /// Refuses further input, and rejects the queued requests.
+    pub(crate) fn close(&self) {
+        let mut queues = self.lock();
+        queues.state = State::Closed;
+        queues.waker = None;
+        let batch = std::mem::replace(&mut queues.batch, Batch::new());
+        // The host's code must not run under the lock.
+        drop(queues);
+        batch.priority_requests.into_iter().chain(batch.requests).for_each(H::reject);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queues<H>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<H: Host> Clone for Inbox<H> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<H: Host> fmt::Debug for Inbox<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inbox").field("messages_dropped", &self.messages_dropped()).finish_non_exhaustive()
+    }
+}
+
+impl<H: Host> Batch<H> {
+    pub(crate) fn new() -> Self {
+        Self {
+            completions: Vec::new(),
+            messages: Vec::new(),
+            priority_requests: Vec::new(),
+            requests: Vec::new(),
+            shutdown: false,
+            stop: None,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.completions.is_empty()
+            && self.messages.is_empty()
+            && self.priority_requests.is_empty()
+            && self.requests.is_empty()
+            && !self.shutdown
+            && self.stop.is_none()
+    }
+}
+
+/// Unlocks before waking the task, to avoid contention.
+fn wake<H: Host>(mut queues: MutexGuard<'_, Queues<H>>) {
+    let waker = queues.waker.take();
+    drop(queues);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}
+
+const PRIORITY_REQUESTS_MAX: usize = 256;

@@ -1,0 +1,189 @@
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::Core;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+use crate::error::catch_panic;
+use crate::host::Input;
+use crate::{Host, Inbox, StopReason};
+
+/// Runs a host's storage jobs in batches, so that writes can share a sync (group commit).
+///
+/// A blocking storage occupies a thread of Tokio's blocking pool only while it has jobs. Jobs submitted during a
+/// batch form the next one. `()` is the storage of a host that has no jobs.
+///
+/// ```
+/// use std::{fs::File, io::{self, Write}, sync::Arc};
+/// use quorate_driver::{Core, Host, Storage};
+///
+/// /// Tells the core that the records up to this index are durable.
+/// struct Persisted(u64);
+///
+/// struct Log(File);
+///
+/// impl<H> Storage<H> for Log
+/// where
+///     H: Host<Core: Core<Input: From<Persisted>>, Job = (u64, Vec<u8>), Error = Arc<io::Error>>,
+/// {
+///     fn run(
+///         &mut self,
+///         jobs: impl Iterator<Item = H::Job>,
+///         mut complete: impl FnMut(<H::Core as Core>::Input),
+///     ) -> Result<(), H::Error> {
+///         let mut last = 0;
+///         for (index, record) in jobs {
+///             self.0.write_all(&record)?;
+///             last = index;
+///         }
+///         self.0.sync_data()?;
+///         complete(Persisted(last).into());
+///         Ok(())
+///     }
+/// }
+/// ```
+#[doc(alias("group commit", "disk"))]
+pub trait Storage<H: Host>: Send + 'static {
+    /// Runs a non-empty batch of jobs in order, and passes inputs for the core to `complete`.
+    ///
+    /// Complete a write only after it is synced: the core may act on a completion before this method returns.
+    ///
+    /// # Errors
+    ///
+    /// An error or a panic stops the driver. The storage is dropped, and no later job runs.
+    fn run(
+        &mut self,
+        jobs: impl Iterator<Item = H::Job>,
+        complete: impl FnMut(<H::Core as Core>::Input),
+    ) -> Result<(), H::Error>;
+
+    /// Whether `run` may block. The default is `true`. The driver asks once, at its start.
+    ///
+    /// A storage that does not block runs on the driver's task, and its completions are handled in the same turn.
+    fn blocks(&self) -> bool {
+        true
+    }
+}
+
+impl<H: Host<Job = Infallible>> Storage<H> for () {
+    fn run(&mut self, _: impl Iterator<Item = Infallible>, _: impl FnMut(Input<H>)) -> Result<(), H::Error> {
+        Ok(())
+    }
+
+    fn blocks(&self) -> bool {
+        false
+    }
+}
+
+/// Runs a storage on the driver's task or on the blocking pool.
+pub(crate) enum Worker<H: Host, S> {
+    Inline(S),
+    Pool(Arc<Pool<H, S>>),
+}
+
+pub(crate) struct Pool<H: Host, S> {
+    queue: Mutex<Queue<H::Job, S>>,
+    inbox: Inbox<H>,
+}
+
+struct Queue<J, S> {
+    jobs: Vec<J>,
+    /// `None` while a thread holds the storage, and after a failure.
+    storage: Option<S>,
+    /// Set when the driver stops, and dropped after the storage.
+    closing: Option<oneshot::Sender<()>>,
+    failed: bool,
+}
+
+impl<H: Host, S: Storage<H>> Worker<H, S> {
+    pub(crate) fn new(storage: S, inbox: &Inbox<H>) -> Self {
+        if !storage.blocks() {
+            return Self::Inline(storage);
+        }
+        let queue = Queue { jobs: Vec::new(), storage: Some(storage), closing: None, failed: false };
+        Self::Pool(Arc::new(Pool { queue: Mutex::new(queue), inbox: inbox.clone() }))
+    }
+
+    /// Takes the jobs. An inline storage runs them now and appends to `completions`.
+    pub(crate) fn submit(
+        &mut self,
+        jobs: &mut Vec<H::Job>,
+        completions: &mut Vec<Input<H>>,
+    ) -> Result<(), StopReason<H::Error>> {
+        match self {
+            _ if jobs.is_empty() => {}
+            Self::Inline(storage) => run(storage, jobs, |input| completions.push(input))?,
+            Self::Pool(pool) => {
+                let mut queue = pool.lock();
+                queue.jobs.append(jobs);
+                pool.resume(queue);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the storage after the submitted jobs. The channel closes when that is done.
+    pub(crate) fn close(self) -> oneshot::Receiver<()> {
+        let (closing, closed) = oneshot::channel();
+        if let Self::Pool(pool) = self {
+            let mut queue = pool.lock();
+            if !queue.failed {
+                queue.closing = Some(closing);
+                // Closing files may block too.
+                pool.resume(queue);
+            }
+        }
+        closed
+    }
+}
+
+impl<H: Host, S: Storage<H>> Pool<H, S> {
+    /// Starts a thread if the storage is idle.
+    fn resume(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue<H::Job, S>>) {
+        let storage = queue.storage.take();
+        drop(queue);
+        if let Some(storage) = storage {
+            let pool = Arc::clone(self);
+            spawn_blocking(move || pool.drain(storage));
+        }
+    }
+
+    fn drain(&self, mut storage: S) {
+        let mut jobs = Vec::new();
+        loop {
+            let mut queue = self.lock();
+            std::mem::swap(&mut queue.jobs, &mut jobs);
+            if jobs.is_empty() {
+                match queue.closing.take() {
+                    Some(closing) => drop((queue, storage, closing)),
+                    None => queue.storage = Some(storage),
+                }
+                return;
+            }
+            drop(queue);
+            if let Err(reason) = run(&mut storage, &mut jobs, |input| self.inbox.complete(input)) {
+                // Drop first: a caller that sees the stop may reopen the storage.
+                let _ = catch_panic(|| drop(storage));
+                self.inbox.stop(reason);
+                let mut queue = self.lock();
+                queue.failed = true;
+                let abandoned = (std::mem::take(&mut queue.jobs), queue.closing.take());
+                return drop((queue, abandoned));
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue<H::Job, S>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn run<H: Host>(
+    storage: &mut impl Storage<H>,
+    jobs: &mut Vec<H::Job>,
+    complete: impl FnMut(Input<H>),
+) -> Result<(), StopReason<H::Error>> {
+    let result = catch_panic(|| storage.run(jobs.drain(..), complete));
+    result.map_err(StopReason::StoragePanic)?.map_err(StopReason::Failed)
+}

@@ -1,0 +1,5 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod event_loop;
+mod probe;
+mod storage;
