@@ -1,54 +1,38 @@
-//! Runs the engine on Tokio, and connects it to the links, the storage and the state machine. The driver
+//! Connects the engine to the links, the storage and the state machine, on `quorate-driver`'s event loop. It
 //! makes no protocol decisions.
 
 mod applier;
-mod clock;
 mod disk;
-mod mailbox;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod observer;
 mod stop;
 mod work;
 
-use std::future::poll_fn;
-use std::ops::ControlFlow;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
 
-use quorate_core::Core as _;
-use tokio::runtime::Handle;
+use quorate_driver::{Builder, Context, Driver, Host};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Sleep, timeout};
 
-use self::clock::Clock;
 use self::disk::{Disk, DiskJob};
-use self::mailbox::Batch;
-pub(crate) use self::mailbox::{Mailbox, PushError};
 use self::observer::Observer;
+pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
-use self::stop::panic_text;
 use self::work::{AdminReply, Job, Waiting};
 pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{ProposalId, ReadId};
 use crate::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Event, Input, Output, Status};
-use crate::error::{AdminError, ProposeError, ReadError};
-use crate::links::Links;
+use crate::error::{AdminError, ProposeError, ReadError, StartError};
+use crate::links::{Inbox, Links};
 use crate::state_machine::StateMachine;
 use crate::storage::Storage;
 
-/// The state of the engine's task.
-struct Driver<S: StateMachine> {
-    core: Engine,
-    clock: Clock,
-    mailbox: Arc<Mailbox<S>>,
+/// Executes the engine's outputs, and holds the calls that wait for them.
+pub(crate) struct RaftHost<S: StateMachine> {
     links: Arc<dyn Links>,
-    disk: Disk<S>,
+    applier: JoinHandle<()>,
     jobs: mpsc::UnboundedSender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
     reads: Waiting<ReadJob<S>>,
@@ -57,205 +41,131 @@ struct Driver<S: StateMachine> {
     observer: Observer,
 }
 
-/// The channels through which handles observe the node.
-pub(crate) struct Seen {
+/// A started node, and the channels through which handles observe it.
+pub(crate) struct Running<S: StateMachine> {
+    pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) events: broadcast::Receiver<Event>,
-    /// The stop reason, set after resources are released.
-    pub(crate) ended: watch::Receiver<Option<StopReason>>,
 }
 
-/// Starts the tasks of a node on the current runtime.
-pub(crate) fn spawn<S: StateMachine>(
+/// Starts the links and the tasks of a node on the current runtime.
+pub(crate) fn start<S: StateMachine>(
     config: &Config,
     core: Engine,
     storage: Box<dyn Storage>,
     machine: S,
     links: Arc<dyn Links>,
-    mailbox: Arc<Mailbox<S>>,
-) -> Seen {
+) -> Result<Running<S>, StartError> {
+    let requests_max = config.proposals_max.saturating_add(config.reads_max);
+    let builder = Builder::new().name(config.node).requests_max(requests_max);
+    links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status());
     let (status, events) = (observer.status.subscribe(), observer.events.subscribe());
-    let (ended, ended_seen) = watch::channel(None);
     let (jobs, queue) = mpsc::unbounded_channel();
-    let applier = tokio::spawn(applier::run(machine, queue, Arc::clone(&mailbox)));
-    let end = End { mailbox: Arc::clone(&mailbox), ended };
-    let driver = Driver {
-        core,
-        clock: Clock::start(),
-        disk: Disk::new(storage, Arc::clone(&mailbox), Handle::current()),
-        mailbox,
+    let host = RaftHost {
         links,
+        applier: tokio::spawn(applier::run(machine, queue, builder.inbox().clone())),
         jobs,
         proposals: Waiting::new(),
         reads: Waiting::new(),
         admin: Waiting::new(),
         observer,
     };
-    tokio::spawn(driver.run(applier, end));
-    Seen { status, events, ended: ended_seen }
+    Ok(Running { driver: builder.start(core, host, Disk(storage)), status, events })
 }
 
-impl<S: StateMachine> Driver<S> {
-    async fn run(mut self, applier: JoinHandle<()>, end: End<S>) {
-        let reason = self.turns().await;
-        let node = self.core.status().node;
-        match &reason {
-            StopReason::Shutdown => tracing::info!(%node, "Raft node is shutting down"),
-            reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
-        }
-        end.close();
-        self.links.stop();
-        // Dropping the senders wakes pending callers.
-        let Self { disk, links, jobs, proposals, reads, admin, observer, .. } = self;
-        drop((links, jobs, proposals, reads, admin, observer));
-        let released = disk.release();
-        let settled = async {
-            let _ = applier.await;
-            let _ = released.await;
-        };
-        if timeout(STOP_WAIT_MAX, settled).await.is_err() {
-            tracing::error!(
-                %node, waited = ?STOP_WAIT_MAX,
-                "the storage or the state machine is still busy after the stop; the log may stay locked"
-            );
-        }
-        end.tell(reason);
+impl<S: StateMachine> Host for RaftHost<S> {
+    type Core = Engine;
+    type Request = Request<S>;
+    type Job = DiskJob;
+    type Error = StopReason;
+
+    fn timer() -> EngineInput {
+        Input::Deadline.into()
     }
 
-    /// Processes batches of input until the node stops.
-    async fn turns(&mut self) -> StopReason {
-        let mut batch = Batch::default();
-        let mut alarm = pin!(tokio::time::sleep(Duration::ZERO));
-        loop {
-            let turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut batch)));
-            match turn {
-                Ok(ControlFlow::Continue(())) => {}
-                Ok(ControlFlow::Break(reason)) => return reason,
-                Err(payload) => return StopReason::Bug(panic_text(payload.as_ref())),
-            }
-            self.sleep(alarm.as_mut()).await;
-            // Let other tasks add to the batch. Batching saves more than the yield costs.
-            tokio::task::yield_now().await;
-            self.mailbox.take(&mut batch);
-        }
-    }
-
-    /// Waits for input or for the engine's deadline.
-    async fn sleep(&mut self, mut alarm: Pin<&mut Sleep>) {
-        let deadline = self.core.deadline().map(|deadline| self.clock.instant(deadline));
-        // An early wake-up is cheaper than resetting the timer at each heartbeat, so a later deadline waits
-        // until the timer fires.
-        if let Some(deadline) = deadline {
-            if alarm.is_elapsed() || deadline < alarm.deadline() {
-                alarm.as_mut().reset(deadline);
-            }
-        }
-        poll_fn(|cx| {
-            if self.mailbox.poll_ready(cx).is_ready() {
-                return Poll::Ready(());
-            }
-            if deadline.is_none() { Poll::Pending } else { alarm.as_mut().poll(cx) }
-        })
-        .await;
-    }
-
-    fn turn(&mut self, batch: &mut Batch<S>) -> ControlFlow<StopReason> {
-        let now = self.clock.now();
-        for input in batch.completions.drain(..) {
-            self.core.handle(now, input.into());
-        }
-        for (from, envelope) in batch.messages.drain(..) {
-            self.core.handle(now, EngineInput::Received { from, envelope });
-        }
-        for request in batch.requests.drain(..) {
-            self.request(request);
-        }
-        // Last: a heartbeat that waited in the inbox while the process was stalled still counts.
-        if self.core.deadline().is_some_and(|deadline| deadline <= now) {
-            self.core.handle(now, Input::Deadline.into());
-        }
-        self.outputs()?;
-        self.observer.status(self.core.status());
-        batch.stop.take().map_or(ControlFlow::Continue(()), ControlFlow::Break)
-    }
-
-    fn request(&mut self, request: Request<S>) {
-        let now = self.clock.last();
+    fn request(&mut self, request: Request<S>, cx: &mut Context<'_, Self>) {
         match request {
             Request::Propose { command, reply } => {
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals.increment(1);
                 let id = ProposalId(self.proposals.insert(reply));
-                self.core.handle(now, Input::Propose { id, command }.into());
+                cx.handle(Input::Propose { id, command }.into());
             }
             Request::Read(job) => {
                 let id = ReadId(self.reads.insert(job));
-                self.core.handle(now, Input::Read { id }.into());
+                cx.handle(Input::Read { id }.into());
             }
             Request::Local(job) => self.ask(Job::Read(job)),
             Request::Admin(request, reply) => {
                 let id = self.admin.insert(Some(reply));
-                self.core.handle(now, EngineInput::Admin { id, request });
+                cx.handle(EngineInput::Admin { id, request });
             }
-            Request::Shutdown => {
-                let id = self.admin.insert(None);
-                self.core.handle(now, EngineInput::Admin { id, request: AdminRequest::StepDown });
-            }
-            Request::LocalMembers(reply) => drop(reply.send(self.core.members())),
-            Request::Backup(reply, permit) => self.ask(Job::Backup(self.core.lineage(), reply, permit)),
+            Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
+            Request::Backup(reply, permit) => self.ask(Job::Backup(cx.core().lineage(), reply, permit)),
         }
     }
 
-    /// Executes the engine's outputs, including those caused by inline storage completions.
-    fn outputs(&mut self) -> ControlFlow<StopReason> {
-        loop {
-            while let Some(output) = self.core.poll() {
-                self.engine_output(output);
-            }
-            let (core, now, mut done) = (&mut self.core, self.clock.last(), false);
-            let flushed = self.disk.flush(|input| {
-                core.handle(now, input.into());
-                done = true;
-            });
-            if let Err(reason) = flushed {
-                return ControlFlow::Break(reason);
-            }
-            if !done {
-                return ControlFlow::Continue(());
-            }
-        }
-    }
-
-    fn engine_output(&mut self, output: EngineOutput) {
+    fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
         match output {
-            EngineOutput::Raft(output) => self.output(output),
+            EngineOutput::Raft(output) => self.raft_output(output, cx),
             EngineOutput::Send { to, envelope } => {
                 if let Err(unsent) = self.links.send_envelope(to, envelope) {
-                    self.core.handle(self.clock.last(), EngineInput::Unsent(*unsent));
+                    cx.handle(EngineInput::Unsent(*unsent));
                 }
             }
             EngineOutput::SetAddress { node, address } => self.links.set_address(node, &address),
             EngineOutput::AdminDone { id, result } => match self.admin.remove(id) {
                 Some(Some(reply)) => {
                     // The caller may read the status as soon as it has the answer.
-                    self.observer.status(self.core.status());
+                    self.observer.status(cx.core().status());
                     let _ = reply.send(result);
                 }
-                Some(None) => self.mailbox.stop(StopReason::Shutdown),
+                Some(None) => cx.stop(Stop::Shutdown),
                 None => {}
             },
-            EngineOutput::Stop(problem) => self.mailbox.stop(StopReason::Misconfigured(problem)),
+            EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
         }
     }
 
-    fn output(&mut self, output: Output) {
+    fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        self.observer.status(cx.core().status());
+    }
+
+    fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
+        cx.handle(EngineInput::Admin { id: self.admin.insert(None), request: AdminRequest::StepDown });
+    }
+
+    fn reject(request: Request<S>) {
+        match request {
+            Request::Propose { reply, .. } => reply.send(Err(ProposeError::NotRunning)),
+            Request::Read(job) | Request::Local(job) => job(Err(ReadError::Stopped)),
+            Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
+            Request::LocalMembers(_) | Request::Backup(..) => {}
+        }
+    }
+
+    fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+        let node = self.observer.node;
+        match StopReason::of(stop.clone()) {
+            StopReason::Shutdown => tracing::info!(%node, "Raft node is shutting down"),
+            reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
+        }
+        self.links.stop();
+        // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
+        let applier = self.applier;
+        async { drop(applier.await) }
+    }
+}
+
+impl<S: StateMachine> RaftHost<S> {
+    fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         match output {
             Output::Send { to, message } => self.links.send(to, message),
-            Output::Persist(write) => self.disk.push(DiskJob::Write(write)),
-            Output::Load(request) => self.disk.push(DiskJob::Load(request)),
+            Output::Persist(write) => cx.submit(DiskJob::Write(write)),
+            Output::Load(request) => cx.submit(DiskJob::Load(request)),
             Output::LoadSnapshot { to, offset, max_bytes } => {
-                self.disk.push(DiskJob::LoadSnapshot { to, offset, max_bytes });
+                cx.submit(DiskJob::LoadSnapshot { to, offset, max_bytes });
             }
             Output::Apply(batch) => {
                 let answerable = batch.into_iter().map(|committed| {
@@ -267,7 +177,7 @@ impl<S: StateMachine> Driver<S> {
             }
             Output::Restore(meta) => {
                 let (reply, snapshot) = oneshot::channel();
-                self.disk.push(DiskJob::Restore(reply));
+                cx.submit(DiskJob::Restore(reply));
                 self.ask(Job::Restore(meta, snapshot));
             }
             Output::TakeSnapshot { last } => self.ask(Job::TakeSnapshot(last)),
@@ -298,39 +208,3 @@ impl<S: StateMachine> Driver<S> {
         let _ = self.jobs.send(job);
     }
 }
-
-/// Publishes the stop reason, even if the task is dropped.
-struct End<S: StateMachine> {
-    mailbox: Arc<Mailbox<S>>,
-    ended: watch::Sender<Option<StopReason>>,
-}
-
-impl<S: StateMachine> End<S> {
-    /// Closes the mailbox, and fails queued requests as not done.
-    fn close(&self) {
-        for request in self.mailbox.close().requests {
-            match request {
-                Request::Propose { reply, .. } => reply.send(Err(ProposeError::NotRunning)),
-                Request::Read(job) | Request::Local(job) => job(Err(ReadError::Stopped)),
-                Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
-                Request::LocalMembers(_) | Request::Backup(..) | Request::Shutdown => {}
-            }
-        }
-    }
-
-    fn tell(&self, reason: StopReason) {
-        self.ended.send_replace(Some(reason));
-    }
-}
-
-impl<S: StateMachine> Drop for End<S> {
-    fn drop(&mut self) {
-        if self.ended.borrow().is_none() {
-            self.close();
-            self.tell(StopReason::Runtime);
-        }
-    }
-}
-
-/// How long a stopping node waits for a running storage call or apply.
-pub(crate) const STOP_WAIT_MAX: Duration = Duration::from_secs(10);

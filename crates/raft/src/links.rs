@@ -9,10 +9,12 @@ use std::sync::Arc;
 
 use quorate_core::NodeId;
 
-use crate::driver::{Mailbox, PushError};
+use crate::driver::RaftHost;
+use crate::engine::EngineInput;
+use crate::entry::Entry;
 use crate::envelope::Envelope;
 use crate::error::StartError;
-use crate::message::Message;
+use crate::message::{Message, Payload};
 use crate::state_machine::StateMachine;
 
 pub use memory::{MemoryHub, MemoryLinks};
@@ -136,8 +138,8 @@ impl InboxError {
 }
 
 impl Inbox {
-    pub(crate) fn new<S: StateMachine>(mailbox: Arc<Mailbox<S>>) -> Self {
-        Self(mailbox)
+    pub(crate) fn new<S: StateMachine>(inbox: quorate_driver::Inbox<RaftHost<S>>) -> Self {
+        Self(Arc::new(inbox))
     }
 
     /// Delivers a message without blocking.
@@ -169,11 +171,27 @@ trait Deliver: Send + Sync {
     fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError>;
 }
 
-impl<S: StateMachine> Deliver for Mailbox<S> {
-    fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError> {
-        self.push_message(from, message).map_err(|error| match error {
-            PushError::Full => InboxError::Full,
-            PushError::Closed => InboxError::Stopped,
+impl<S: StateMachine> Deliver for quorate_driver::Inbox<RaftHost<S>> {
+    fn deliver(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
+        let bytes = message_bytes(&envelope);
+        self.deliver(EngineInput::Received { from, envelope }, bytes).map_err(|error| match error {
+            quorate_driver::Error::Full { .. } => InboxError::Full,
+            _ => InboxError::Stopped,
         })
     }
 }
+
+/// A message's size for the byte limit.
+fn message_bytes(envelope: &Envelope) -> usize {
+    let Some(message) = envelope.message() else { return CONTROL_MESSAGE_BYTES };
+    let payload = match &message.payload {
+        Payload::Append { entries, .. } => entries.iter().map(Entry::cost).sum(),
+        Payload::Snapshot { data, .. } => data.len(),
+        Payload::Forward { commands, .. } => commands.iter().map(|command| command.len() + 32).sum(),
+        _ => 0,
+    };
+    payload + 128
+}
+
+/// What a cluster management message counts for: it may hold a configuration.
+const CONTROL_MESSAGE_BYTES: usize = 16 << 10;

@@ -5,15 +5,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use quorate_core::{BootId, NodeId, Time};
+use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
 
 use crate::config::Config;
-use crate::driver::{self, Gauge, Mailbox, PushError, ReadJob, Reply, Request, StopReason};
+use crate::driver::{self, Gauge, RaftHost, ReadJob, Reply, Request, Running, Stop, StopReason};
 use crate::engine::{Engine, Event, Status};
 use crate::error::{ConfigError, ProposeError, ReadError, StartError};
-use crate::links::{Inbox, Links, TransportGroups};
+use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::state_machine::{Command, CommandError, StateMachine};
 use crate::storage::{Recovered, Storage, StorageError};
@@ -67,10 +68,9 @@ pub struct Node<S: StateMachine>(Arc<Shared<S>>);
 
 struct Shared<S: StateMachine> {
     node: NodeId,
-    mailbox: Arc<Mailbox<S>>,
+    driver: Driver<RaftHost<S>>,
     status: watch::Receiver<Status>,
     events: broadcast::Receiver<Event>,
-    ended: watch::Receiver<Option<StopReason>>,
     command_bytes_max: usize,
     proposals: Gauge,
     proposal_bytes: Gauge,
@@ -154,15 +154,12 @@ impl<S: StateMachine> Node<S> {
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
-        let mailbox = Arc::new(Mailbox::new(config.proposals_max.saturating_add(config.reads_max)));
-        links.start(Inbox::new(Arc::clone(&mailbox)))?;
-        let seen = driver::spawn(&config, core, storage, machine, links, Arc::clone(&mailbox));
+        let Running { driver, status, events } = driver::start(&config, core, storage, machine, links)?;
         let node = Self(Arc::new(Shared {
             node: config.node,
-            mailbox,
-            status: seen.status,
-            events: seen.events,
-            ended: seen.ended,
+            driver,
+            status,
+            events,
             command_bytes_max: config.command_bytes_max,
             proposals: Gauge::new(config.proposals_max),
             proposal_bytes: Gauge::new(config.uncommitted_bytes_max),
@@ -208,9 +205,9 @@ impl<S: StateMachine> Node<S> {
         let bytes = self.0.proposal_bytes.acquire(len).ok_or(overloaded("uncommitted_bytes_max"))?;
         let (sender, answer) = oneshot::channel();
         let request = Request::Propose { command, reply: Reply::new(sender, [count, bytes]) };
-        self.0.mailbox.push_request(request).map_err(|(error, _)| match error {
-            PushError::Full => overloaded("proposals_max"),
-            PushError::Closed => ProposeError::NotRunning,
+        self.0.driver.send(request).map_err(|error| match error {
+            DriverError::Full { .. } => overloaded("proposals_max"),
+            _ => ProposeError::NotRunning,
         })?;
         answer.await.unwrap_or(Err(ProposeError::Stopped))
     }
@@ -273,9 +270,9 @@ impl<S: StateMachine> Node<S> {
             // node.
             let _ = catch_unwind(AssertUnwindSafe(|| sender.send(seen)));
         });
-        self.0.mailbox.push_request(request(job)).map_err(|(error, _)| match error {
-            PushError::Full => ReadError::Overloaded,
-            PushError::Closed => ReadError::Stopped,
+        self.0.driver.send(request(job)).map_err(|error| match error {
+            DriverError::Full { .. } => ReadError::Overloaded,
+            _ => ReadError::Stopped,
         })?;
         match answer.await {
             Ok(Ok(Ok(seen))) => Ok(seen),
@@ -323,9 +320,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Dropping the future has no effect.
     pub async fn stopped(&self) -> StopReason {
-        let mut ended = self.0.ended.clone();
-        let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        reason.unwrap_or(StopReason::Runtime)
+        StopReason::of(self.0.driver.stopped().await)
     }
 
     /// Stops the node and waits until it has released its storage.
@@ -339,13 +334,12 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The node stops even if the future is dropped, once it was polled.
     pub async fn shutdown(&self) -> StopReason {
-        self.0.mailbox.shut_down();
-        self.stopped().await
+        StopReason::of(self.0.driver.shutdown().await)
     }
 
     /// The number of peer messages dropped because the [`Inbox`] was full.
     pub fn messages_dropped(&self) -> u64 {
-        self.0.mailbox.messages_dropped()
+        self.0.driver.inbox().messages_dropped()
     }
 
     /// The number of pending proposals and reads, across all handles.
@@ -368,7 +362,8 @@ impl<S: StateMachine> fmt::Debug for Node<S> {
 
 impl<S: StateMachine> Drop for Shared<S> {
     fn drop(&mut self) {
-        self.mailbox.stop(StopReason::Shutdown);
+        // Only an explicit shutdown waits for a leadership transfer.
+        self.driver.inbox().stop(Stop::Shutdown);
     }
 }
 

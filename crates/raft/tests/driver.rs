@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod storages;
+mod uptime;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

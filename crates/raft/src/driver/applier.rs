@@ -2,15 +2,15 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use quorate_driver::Inbox;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
-use super::mailbox::Mailbox;
-use super::stop::{StopReason, panic_text};
+use super::RaftHost;
+use super::stop::{Stop, StopReason, panic_text};
 use super::work::{Answerable, Job};
 use crate::engine::Input;
 use crate::entry::{EntryId, EntryPayload};
@@ -25,9 +25,9 @@ use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 pub(crate) async fn run<S: StateMachine>(
     machine: S,
     jobs: mpsc::UnboundedReceiver<Job<S>>,
-    mailbox: Arc<Mailbox<S>>,
+    inbox: Inbox<RaftHost<S>>,
 ) {
-    let mut served = pin!(serve(machine, jobs, &mailbox));
+    let mut served = pin!(serve(machine, jobs, &inbox));
     // Application destructors run in many places. An uncaught panic in one would end this task silently and
     // hang the node.
     let served = poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
@@ -35,27 +35,27 @@ pub(crate) async fn run<S: StateMachine>(
         Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
     });
     if let Err(reason) = served.await {
-        mailbox.stop(reason);
+        inbox.stop(Stop::Failed(reason));
     }
 }
 
 async fn serve<S: StateMachine>(
     mut machine: S,
     mut jobs: mpsc::UnboundedReceiver<Job<S>>,
-    mailbox: &Mailbox<S>,
+    inbox: &Inbox<RaftHost<S>>,
 ) -> Result<(), StopReason> {
     let mut applied = EntryId::ZERO;
     while let Some(job) = jobs.recv().await {
         match job {
             Job::Apply(batch) => {
                 applied = apply(&mut machine, batch)?;
-                mailbox.push_completion(Input::Applied(applied.index));
+                inbox.complete(Input::Applied(applied.index).into());
             }
             Job::Read(read) => read(Ok(&machine)),
             Job::TakeSnapshot(last) => {
                 let data;
                 (machine, data) = aside(machine, |machine| Ok(machine.snapshot())).await?;
-                mailbox.push_completion(Input::SnapshotTaken { last, data });
+                inbox.complete(Input::SnapshotTaken { last, data }.into());
             }
             Job::Backup(lineage, reply, _permit) => {
                 let data;
@@ -70,7 +70,7 @@ async fn serve<S: StateMachine>(
                     machine.restore(data).map_err(|error| StopReason::StateMachine(error.to_string()))
                 })
                 .await?;
-                mailbox.push_completion(Input::Applied(applied.index));
+                inbox.complete(Input::Applied(applied.index).into());
             }
         }
         // Yield to the engine's task, which may share this thread.

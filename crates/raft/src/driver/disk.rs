@@ -1,12 +1,8 @@
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
 use quorate_core::NodeId;
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::mailbox::Mailbox;
-use super::stop::{StopReason, panic_text};
+use super::{RaftHost, StopReason};
+use crate::engine::EngineInput;
 use crate::engine::io::{Input, LoadRequest};
 use crate::entry::Entry;
 use crate::state_machine::StateMachine;
@@ -21,144 +17,16 @@ pub(crate) enum DiskJob {
 }
 
 /// Runs storage operations, with group commit.
-///
-/// A blocking storage occupies a thread of the blocking pool only while jobs are queued. The thread runs all
-/// queued jobs, syncs once, reports the newest write and repeats. So writes share a sync on a slow disk, and
-/// an idle group needs no thread. A paused clock does not advance while the thread runs. A non-blocking
-/// storage runs inline.
-pub(crate) struct Disk<S: StateMachine> {
-    pending: Vec<DiskJob>,
-    mailbox: Arc<Mailbox<S>>,
-    place: Place,
-}
+pub(super) struct Disk(pub(super) Box<dyn Storage>);
 
-enum Place {
-    Inline(Box<dyn Storage>),
-    Pool(Handle, Arc<Mutex<Queue>>),
-}
-
-#[derive(Default)]
-struct Queue {
-    jobs: Vec<DiskJob>,
-    /// `None` while a worker holds the storage.
-    storage: Option<Box<dyn Storage>>,
-    /// Set at shutdown, and notified once the storage is dropped.
-    released: Option<oneshot::Sender<()>>,
-    /// The storage failed and was dropped.
-    gone: bool,
-}
-
-impl<S: StateMachine> Disk<S> {
-    pub(crate) fn new(storage: Box<dyn Storage>, mailbox: Arc<Mailbox<S>>, runtime: Handle) -> Self {
-        let place = if storage.blocks() {
-            let queue = Queue { storage: Some(storage), ..Queue::default() };
-            Place::Pool(runtime, Arc::new(Mutex::new(queue)))
-        } else {
-            Place::Inline(storage)
-        };
-        Self { pending: Vec::new(), mailbox, place }
-    }
-
-    /// Queues a job for the next flush.
-    pub(crate) fn push(&mut self, job: DiskJob) {
-        self.pending.push(job);
-    }
-
-    /// Submits the queued jobs. An inline storage runs them now and passes completions to `done`.
-    pub(crate) fn flush(&mut self, mut done: impl FnMut(Input)) -> Result<(), StopReason> {
-        if self.pending.is_empty() {
-            return Ok(());
-        }
-        match &mut self.place {
-            Place::Inline(storage) => run(storage.as_mut(), self.pending.drain(..), &mut done),
-            Place::Pool(runtime, queue) => {
-                let mut guard = lock(queue);
-                if guard.gone {
-                    self.pending.clear();
-                    return Ok(());
-                }
-                guard.jobs.append(&mut self.pending);
-                let storage = guard.storage.take();
-                drop(guard);
-                if let Some(storage) = storage {
-                    let (queue, mailbox) = (Arc::clone(queue), Arc::clone(&self.mailbox));
-                    runtime.spawn_blocking(move || work(&queue, storage, &mailbox));
-                }
-                Ok(())
-            }
-        }
-    }
-
-    /// Drops the storage after the submitted jobs finish.
-    pub(crate) fn release(self) -> oneshot::Receiver<()> {
-        let (sender, receiver) = oneshot::channel();
-        match self.place {
-            Place::Inline(storage) => {
-                drop(storage);
-                let _ = sender.send(());
-            }
-            Place::Pool(runtime, queue) => {
-                let mut guard = lock(&queue);
-                if guard.gone {
-                    let _ = sender.send(());
-                } else if let Some(storage) = guard.storage.take() {
-                    // Closing files may block too.
-                    runtime.spawn_blocking(move || {
-                        drop(storage);
-                        let _ = sender.send(());
-                    });
-                } else {
-                    guard.released = Some(sender);
-                }
-            }
-        }
-        receiver
-    }
-}
-
-/// Drains the queue on the blocking pool.
-fn work<S: StateMachine>(queue: &Mutex<Queue>, mut storage: Box<dyn Storage>, mailbox: &Mailbox<S>) {
-    let mut jobs = Vec::new();
-    loop {
-        let mut guard = lock(queue);
-        std::mem::swap(&mut guard.jobs, &mut jobs);
-        if jobs.is_empty() {
-            match guard.released.take() {
-                Some(released) => {
-                    drop(guard);
-                    drop(storage);
-                    let _ = released.send(());
-                }
-                None => guard.storage = Some(storage),
-            }
-            return;
-        }
-        drop(guard);
-        if let Err(reason) =
-            run(storage.as_mut(), jobs.drain(..), &mut |input| mailbox.push_completion(input))
-        {
-            // Drop first: a caller that sees the stop may reopen the storage.
-            drop(storage);
-            let mut guard = lock(queue);
-            guard.gone = true;
-            guard.jobs.clear();
-            let released = guard.released.take();
-            drop(guard);
-            if let Some(released) = released {
-                let _ = released.send(());
-            }
-            return mailbox.stop(reason);
-        }
-    }
-}
-
-/// Runs the jobs in order. If any was a write, syncs once and reports the newest.
-fn run(
-    storage: &mut dyn Storage,
-    jobs: impl Iterator<Item = DiskJob>,
-    done: &mut dyn FnMut(Input),
-) -> Result<(), StopReason> {
-    let outcome = catch_unwind(AssertUnwindSafe(|| {
+impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
+    /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
+    fn run(
+        &mut self,
+        jobs: impl Iterator<Item = DiskJob>,
+        mut complete: impl FnMut(EngineInput),
+    ) -> Result<(), StopReason> {
+        let (storage, done) = (self.0.as_mut(), &mut |input: Input| complete(input.into()));
         let mut newest = None;
         let mut jobs = jobs.peekable();
         while let Some(mut job) = jobs.next() {
@@ -179,10 +47,10 @@ fn run(
             done(Input::Persisted(newest));
         }
         Ok(())
-    }));
-    match outcome {
-        Ok(result) => result.map_err(StopReason::Storage),
-        Err(payload) => Err(StopReason::Storage(StorageError::Failed(panic_text(payload.as_ref())))),
+    }
+
+    fn blocks(&self) -> bool {
+        self.0.blocks()
     }
 }
 
@@ -242,10 +110,6 @@ fn run_one(
         }
     }
     Ok(())
-}
-
-fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
-    queue.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.

@@ -9,7 +9,7 @@ use crate::engine::{Event, Status};
 use crate::membership::Members;
 
 pub(super) struct Observer {
-    node: NodeId,
+    pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
     pub(super) status: watch::Sender<Status>,

@@ -26,6 +26,21 @@ pub enum StopReason {
     Misconfigured(Misconfiguration),
 }
 
+/// The event loop's stop reason.
+pub(crate) type Stop = quorate_driver::StopReason<StopReason>;
+
+impl StopReason {
+    pub(crate) fn of(stop: Stop) -> Self {
+        match stop {
+            Stop::Shutdown => Self::Shutdown,
+            Stop::Failed(reason) => reason,
+            Stop::Panic(text) => Self::Bug(format!("it panicked: {text}")),
+            Stop::StoragePanic(text) => StorageError::Failed(format!("it panicked: {text}")).into(),
+            _ => Self::Runtime,
+        }
+    }
+}
+
 /// The text of a panic, for a [`StopReason`].
 pub(crate) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().copied();

@@ -48,8 +48,6 @@ pub(crate) enum Request<S: StateMachine> {
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
     Backup(oneshot::Sender<Backup>, Permit),
-    /// Transfer leadership, then stop.
-    Shutdown,
 }
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;

@@ -1,10 +1,11 @@
 //! The operator's calls on a [`Node`].
 
 use quorate_core::NodeId;
+use quorate_driver::Error as DriverError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::Node;
-use crate::driver::{PushError, Request};
+use crate::driver::Request;
 use crate::engine::{AdminRequest, Event};
 use crate::error::{AdminError, ReadError};
 use crate::membership::{Change, Members};
@@ -111,11 +112,10 @@ impl<S: StateMachine> Node<S> {
     }
 
     async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request<S>) -> Result<T, AdminError> {
-        let (reply, answer) = oneshot::channel();
-        self.0.mailbox.push_request(request(reply)).map_err(|(error, _)| match error {
-            PushError::Full => AdminError::Overloaded,
-            PushError::Closed => AdminError::NotRunning,
-        })?;
-        answer.await.map_err(|_| AdminError::Stopped)
+        self.0.driver.call(request).await.map_err(|error| match error {
+            DriverError::Full { .. } => AdminError::Overloaded,
+            DriverError::NotRunning => AdminError::NotRunning,
+            _ => AdminError::Stopped,
+        })
     }
 }
