@@ -24,4 +24,6 @@ mod ring;
 mod simulation;
 mod single_leader;
 mod tail;
+#[cfg(feature = "driver")]
+mod uptime;
 mod wire;

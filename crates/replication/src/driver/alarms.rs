@@ -1,3 +1,4 @@
+use std::fmt::Debug;
 use std::mem::{Discriminant, discriminant};
 
 use quorate_core::NodeId;
@@ -8,25 +9,37 @@ pub(crate) enum Alarm {
     Error(String),
 }
 
-/// Tells the log what an operator must hear, even if nobody observes the events.
-///
-/// Of each kind the first, the second, the fourth and so on: a failover can lose thousands of writes at once.
-pub(super) struct Alarms<E>(Vec<(Discriminant<E>, u64)>);
+/// An application's callback for events. It must not block.
+pub(crate) type Observer<E> = Box<dyn FnMut(&E) + Send>;
 
-impl<E> Alarms<E> {
-    pub(super) const fn new() -> Self {
-        Self(Vec::new())
+/// Passes events to the observer, and logs those that an operator must see.
+///
+/// Each kind is logged at powers of two, because a failover can lose thousands of writes at once.
+pub(crate) struct Events<E> {
+    pub(crate) node: NodeId,
+    observer: Observer<E>,
+    counts: Vec<(Discriminant<E>, u64)>,
+}
+
+impl<E: Debug> Events<E> {
+    pub(crate) fn new(node: NodeId, observer: Observer<E>) -> Self {
+        Self { node, observer, counts: Vec::new() }
     }
 
-    pub(super) fn hear(&mut self, node: NodeId, event: &E, alarm: Option<Alarm>) {
-        let Some(alarm) = alarm else { return };
-        let kind = discriminant(event);
-        let known = self.0.iter().position(|(other, _)| *other == kind);
-        let place = known.unwrap_or_else(|| {
-            self.0.push((kind, 0));
-            self.0.len() - 1
+    pub(crate) fn emit(&mut self, event: &E, alarm: Option<Alarm>) {
+        tracing::debug!(node = %self.node, ?event);
+        if let Some(alarm) = alarm {
+            self.log(discriminant(event), alarm);
+        }
+        (self.observer)(event);
+    }
+
+    fn log(&mut self, kind: Discriminant<E>, alarm: Alarm) {
+        let place = self.counts.iter().position(|(other, _)| *other == kind).unwrap_or_else(|| {
+            self.counts.push((kind, 0));
+            self.counts.len() - 1
         });
-        let count = &mut self.0[place].1;
+        let (node, count) = (self.node, &mut self.counts[place].1);
         *count += 1;
         if count.is_power_of_two() {
             match alarm {

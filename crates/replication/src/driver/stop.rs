@@ -1,3 +1,7 @@
+use std::sync::Arc;
+
+use quorate_core::{NodeId, Outcome};
+
 use crate::StorageError;
 
 /// Why a node stopped.
@@ -9,7 +13,7 @@ pub enum StopReason {
     Shutdown,
     /// The storage failed. Writes in flight may or may not have survived. Reopen the storage to restart.
     #[error("{0}")]
-    Storage(std::sync::Arc<StorageError>),
+    Storage(Arc<StorageError>),
     /// The Tokio runtime shut down while the node was running.
     #[error("the Tokio runtime shut down while the node was running")]
     Runtime,
@@ -18,9 +22,28 @@ pub enum StopReason {
     Bug(String),
 }
 
-/// The text of a panic.
-pub(super) fn panic_text(payload: &(dyn std::any::Any + Send)) -> String {
-    let text = payload.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    text.map_or_else(|| "panic without a message".to_owned(), |text| format!("panic: {text}"))
+/// The event loop's stop reason.
+pub(crate) type Stop = quorate_driver::StopReason<Arc<StorageError>>;
+
+impl StopReason {
+    pub(crate) fn of(stop: Stop) -> Self {
+        match stop {
+            Stop::Shutdown => Self::Shutdown,
+            Stop::Failed(error) => Self::Storage(error),
+            Stop::Panic(text) => Self::Bug(format!("panic: {text}")),
+            Stop::StoragePanic(text) => Self::Storage(Arc::new(StorageError::Failed {
+                doing: "handling a request",
+                reason: format!("panic: {text}"),
+                outcome: Outcome::Unknown,
+            })),
+            _ => Self::Runtime,
+        }
+    }
+
+    pub(crate) fn log(&self, node: NodeId) {
+        match self {
+            Self::Shutdown => tracing::info!(%node, "node stopping"),
+            reason => tracing::error!(%node, %reason, "node stopping"),
+        }
+    }
 }

@@ -1,7 +1,10 @@
 //! The async API: a running node and its keyspace handles.
 
+mod commands;
 mod detector;
+mod disk;
 mod handle;
+mod host;
 mod keyspaces;
 mod scan;
 mod session;
@@ -16,17 +19,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
+use quorate_driver::{Driver, Error as DriverError};
 use tokio::sync::{oneshot, watch};
 
-pub(crate) use self::detector::Detector;
+use self::commands::Command;
+use self::detector::Detector;
+use self::host::{Request, StoreHost};
 pub use self::keyspaces::{Causal, Changed, Consensus, LastWriter, Register, Siblings};
 pub use self::scan::Page;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL, StartError};
 #[cfg(feature = "typed")]
 pub use self::typed::Typed;
-use crate::driver::inbox::{Command, PushError};
-use crate::driver::{Inbox, StopReason};
+use crate::driver::StopReason;
 use crate::key::KeyspaceId;
 use crate::leaderless::hints::stored::HINTS;
 use crate::leaderless::io::Input;
@@ -58,13 +63,12 @@ pub struct Store(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
-    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) driver: Driver<StoreHost>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) times: watch::Receiver<AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) storage: WeakStorage,
-    pub(crate) ended: watch::Receiver<Option<StopReason>>,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
 }
@@ -231,9 +235,7 @@ impl Store {
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
         view.validate().map_err(|error| refused(error.reason))?;
-        let (reply, answer) = oneshot::channel();
-        self.0.inbox.command(Command::View { view, reply })?;
-        Ok(answer.await.map_err(|_| StoreError::Stopped)??)
+        self.command(|reply| Command::View { view, reply }).await
     }
 
     /// Waits, without a timeout, until the node has adopted a view of at least this epoch.
@@ -258,13 +260,13 @@ impl Store {
     /// were purged in between can then return.
     #[doc(alias = "accept data loss")]
     pub fn forsake(&self, node: NodeId) {
-        self.0.inbox.input(Input::Forsake(node));
+        self.0.driver.inbox().complete(Input::Forsake(node));
     }
 
     /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
     /// does this automatically.
     pub fn suspect(&self, node: NodeId, suspected: bool) {
-        self.0.inbox.input(Input::Suspicion { node, suspected });
+        self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
     }
 
     /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
@@ -274,8 +276,7 @@ impl Store {
     ///
     /// Once polled, the node stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
-        self.0.inbox.stop(StopReason::Shutdown);
-        self.ended().await
+        StopReason::of(self.0.driver.shutdown().await)
     }
 
     /// Waits until the node stops and returns the reason.
@@ -284,9 +285,15 @@ impl Store {
     ///
     /// Dropping the future has no effect.
     pub async fn ended(&self) -> StopReason {
-        let mut ended = self.0.ended.clone();
-        let reason = ended.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
-        reason.unwrap_or(StopReason::Runtime)
+        StopReason::of(self.0.driver.stopped().await)
+    }
+
+    async fn command<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
+    ) -> Result<T, StoreError> {
+        let answer = self.0.driver.call(|reply| Request::Command(command(reply))).await;
+        Ok(answer.map_err(StoreError::unanswered)??)
     }
 
     /// The keyspace, if it is there and of this manner.
@@ -298,12 +305,6 @@ impl Store {
             }
             Some(_) => Ok(handle::Handle::new(self.clone(), keyspace)),
         }
-    }
-}
-
-impl Drop for Shared {
-    fn drop(&mut self) {
-        self.inbox.stop(StopReason::Shutdown);
     }
 }
 
@@ -331,15 +332,6 @@ pub enum StoreError {
     Codec(String),
 }
 
-impl From<PushError> for StoreError {
-    fn from(error: PushError) -> Self {
-        match error {
-            PushError::Full { limit } => Self::Failed(Error::Overloaded { limit }),
-            PushError::Closed => Self::NotRunning,
-        }
-    }
-}
-
 impl StoreError {
     /// Whether the operation may have taken effect.
     pub const fn outcome(&self) -> Outcome {
@@ -347,6 +339,14 @@ impl StoreError {
             Self::Failed(error) => error.outcome(),
             Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
             Self::Stopped => Outcome::Unknown,
+        }
+    }
+
+    fn unanswered(error: DriverError) -> Self {
+        match error {
+            DriverError::Full { limit, .. } => Self::Failed(Error::Overloaded { limit }),
+            DriverError::NotRunning => Self::NotRunning,
+            _ => Self::Stopped,
         }
     }
 }

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::WallSource;
 use quorate_core::{BootId, NodeId, Time};
+use quorate_driver::Error as DriverError;
 use quorate_transport::{ProtocolId, Transport};
 
-use self::driven::{Call, Driven};
+use self::driven::Call;
 use super::config::Config;
 use super::error::Error;
 use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
 use super::node::{Node, Status};
-use crate::driver::StopReason;
-use crate::driver::host::{Around, Host, Unanswered, fit, recover};
+use crate::driver::host::Running;
+use crate::driver::network::fit;
+use crate::driver::{StopReason, recover};
 use crate::leaderless::store::StartError;
 use crate::{BackupError, ConfigError, Storage, StorageError};
 
@@ -43,7 +44,7 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 /// ```
 #[doc(alias("active-active", "multi-master"))]
 #[derive(Clone)]
-pub struct Site(Arc<Host<Driven>>);
+pub struct Site(Arc<Running<Node>>);
 
 impl Site {
     /// Starts a site. The transport's node ID must equal [`Config::node`].
@@ -85,12 +86,13 @@ impl Site {
         fit(transport.as_ref(), &limits)?;
         let node = config.node;
         let log = |error: &dyn fmt::Display| tracing::error!(%node, %error, "cannot start on this storage");
-        let (storage, recovered) =
-            recover(Box::new(storage), Recovered::read).await.inspect_err(|error| {
-                if matches!(error, StorageError::Damaged { .. }) {
-                    log(error);
-                }
-            })?;
+        let blocks = storage.blocks();
+        let read = move || Recovered::read(&storage).map(|recovered| (Box::new(storage), recovered));
+        let (storage, recovered) = recover(blocks, read).await.inspect_err(|error| {
+            if matches!(error, StorageError::Damaged { .. }) {
+                log(error);
+            }
+        })?;
         let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
         let requests_max = config.requests_max;
         let core = Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| {
@@ -98,10 +100,14 @@ impl Site {
                 log(error);
             }
         })?;
-        let core = Driven(core);
-        let (wall, observer) = (Box::new(WallSource::new()), Box::new(observer));
-        let around = Around { transport, protocol, wall, observer, requests_max };
-        Ok(Self(Arc::new(Host::start(core, storage, around).map_err(StartError::Transport)?)))
+        Ok(Self(Arc::new(Running::start(
+            core,
+            storage,
+            transport,
+            protocol,
+            Box::new(observer),
+            requests_max,
+        )?)))
     }
 
     /// Sets a key, replacing all its versions at this site. Returns when the write is durable here; replication is
@@ -218,7 +224,7 @@ impl Site {
 
     /// Returns the site's status, which can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
-        self.0.status().borrow().clone()
+        self.0.status()
     }
 
     /// Waits, without a timeout, until the status satisfies `reached`.
@@ -231,11 +237,7 @@ impl Site {
     ///
     /// Returns the reason if the node stops first.
     pub async fn until(&self, reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        let mut status = self.0.status();
-        match status.wait_for(reached).await {
-            Ok(status) => Ok(status.clone()),
-            Err(_) => Err(self.0.ended().await),
-        }
+        self.0.until(reached).await
     }
 
     /// Stops the site and waits for its storage to be released.
@@ -244,8 +246,7 @@ impl Site {
     ///
     /// Once polled, the site stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
-        self.0.stop();
-        self.0.ended().await
+        self.0.shutdown().await
     }
 
     async fn write(&self, key: Bytes, value: Option<Bytes>, seen: Option<Box<Context>>) -> Result<(), Error> {
@@ -253,10 +254,10 @@ impl Site {
     }
 
     async fn ask(&self, call: Call) -> Result<Reply, Error> {
-        self.0.ask(call, Duration::MAX).await.map_err(|unanswered| match unanswered {
-            Unanswered::Full { limit } => Error::Overloaded { limit },
-            Unanswered::NotRunning => Error::NotRunning,
-            Unanswered::Stopped => Error::Stopped,
+        self.0.call(call, Duration::MAX).await.map_err(|error| match error {
+            DriverError::Full { limit, .. } => Error::Overloaded { limit },
+            DriverError::NotRunning => Error::NotRunning,
+            _ => Error::Stopped,
         })?
     }
 }

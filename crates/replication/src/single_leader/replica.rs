@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::WallSource;
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{BootId, Core, NodeId, Time};
+use quorate_driver::Error as DriverError;
 use quorate_transport::{ProtocolId, Transport};
 
 use super::config::{Acknowledge, Config};
@@ -14,13 +14,13 @@ use super::error::Error;
 use super::io::{
     CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request, RequestId,
 };
-use super::message::Message;
 use super::node::Node;
 use super::status::Status;
 use super::wire;
-use crate::driver::StopReason;
 use crate::driver::alarms::Alarm;
-use crate::driver::host::{Around, Effect, Host, Hosted, Unanswered, fit, recover};
+use crate::driver::host::{Effect, Hosted, Running};
+use crate::driver::network::fit;
+use crate::driver::{StopReason, recover};
 use crate::leaderless::store::StartError;
 use crate::wire::WireError;
 use crate::work::Finished;
@@ -52,7 +52,7 @@ pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
 #[doc(alias("primary-backup", "follower", "read replica"))]
 #[derive(Clone)]
 pub struct Replica {
-    host: Arc<Host<Node>>,
+    host: Arc<Running<Node>>,
     within: Duration,
     acknowledge: Option<Acknowledge>,
     freshness: Freshness,
@@ -98,15 +98,15 @@ impl Replica {
         fit(transport.as_ref(), &limits)?;
         let node = config.node;
         let log = |error: &dyn fmt::Display| tracing::error!(%node, "node cannot start: {error}");
-        let (storage, recovered) =
-            recover(Box::new(storage), Recovered::read).await.inspect_err(|error| log(error))?;
+        let blocks = storage.blocks();
+        let read = move || Recovered::read(&storage).map(|recovered| (Box::new(storage), recovered));
+        let (storage, recovered) = recover(blocks, read).await.inspect_err(|error| log(error))?;
         let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
         let requests_max = config.writes_max.saturating_add(config.reads_max);
         let core =
             Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| log(error))?;
-        let (wall, observer) = (Box::new(WallSource::new()), Box::new(observer));
-        let around = Around { transport, protocol, wall, observer, requests_max };
-        let host = Arc::new(Host::start(core, storage, around).map_err(StartError::Transport)?);
+        let host =
+            Arc::new(Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?);
         Ok(Self { host, within: WITHIN, acknowledge: None, freshness: Freshness::ANY })
     }
 
@@ -230,7 +230,7 @@ impl Replica {
 
     /// Returns the node's status, which can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
-        self.host.status().borrow().clone()
+        self.host.status()
     }
 
     /// Waits, without a timeout, until the status satisfies `reached`.
@@ -243,11 +243,7 @@ impl Replica {
     ///
     /// Returns the reason if the node stops first.
     pub async fn until(&self, reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        let mut status = self.host.status();
-        match status.wait_for(reached).await {
-            Ok(status) => Ok(status.clone()),
-            Err(_) => Err(self.host.ended().await),
-        }
+        self.host.until(reached).await
     }
 
     /// Stops the node and waits for its storage to be released.
@@ -256,15 +252,14 @@ impl Replica {
     ///
     /// Once polled, the node stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
-        self.host.stop();
-        self.host.ended().await
+        self.host.shutdown().await
     }
 
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
-        self.host.ask(request, self.within).await.map_err(|unanswered| match unanswered {
-            Unanswered::Full { limit } => Error::Overloaded { limit },
-            Unanswered::NotRunning => Error::NotRunning,
-            Unanswered::Stopped => Error::Stopped,
+        self.host.call(request, self.within).await.map_err(|error| match error {
+            DriverError::Full { limit, .. } => Error::Overloaded { limit },
+            DriverError::NotRunning => Error::NotRunning,
+            _ => Error::Stopped,
         })?
     }
 }
@@ -276,29 +271,24 @@ impl fmt::Debug for Replica {
 }
 
 impl Hosted for Node {
-    type Message = Message;
     type Request = Request;
     type Reply = Result<Reply, Error>;
     type Event = Event;
     type Status = Status;
 
-    fn decode(body: Bytes) -> Result<Message, WireError> {
-        wire::decode(body)
-    }
-
-    fn message(from: NodeId, message: Message) -> Input {
-        Input::Message { from, message }
+    fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
+        Ok(Input::Message { from, message: wire::decode(body)? })
     }
 
     fn finished(finished: Finished) -> Input {
         Input::Finished(finished)
     }
 
-    fn request(id: u64, request: Request, deadline: Time) -> Input {
-        Input::Request { id: RequestId(id), request, deadline }
+    fn request(&mut self, now: Time, id: u64, request: Request, deadline: Time) {
+        self.handle(now, Input::Request { id: RequestId(id), request, deadline });
     }
 
-    fn passed() -> Input {
+    fn timer() -> Input {
         Input::Deadline
     }
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_core::Time;
 use tokio::sync::oneshot;
 
+use super::host::Request;
 use super::{Session, Store, StoreError};
-use crate::driver::Request;
 use crate::key::{Key, KeyspaceId};
 use crate::leaderless::level::{Level, Sloppy};
 use crate::leaderless::operation::{Action, Context, Done, Failure, Operation, Success};
@@ -37,8 +37,8 @@ impl Handle {
             session: given.clone(),
         };
         let (reply, answer) = oneshot::channel();
-        let request = Request { operation, within: self.within, reply };
-        self.store.0.inbox.request(request)?;
+        let request = Request::Operate { operation, within: self.within, reply };
+        self.store.0.driver.send(request).map_err(StoreError::unanswered)?;
         let (result, token) = match answer.await.map_err(|_| StoreError::Stopped)? {
             Ok(Success { done, session }) => (Ok(done), session),
             Err(Failure { error, session }) => (Err(error.into()), session),

@@ -5,12 +5,11 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::commands::Command;
 use super::handle::Handle;
 use super::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
-use crate::driver::inbox::Command;
 use crate::{Action, Change, Context, Done, Key};
 
 /// One page of a key scan.
@@ -83,17 +82,11 @@ impl Handle {
         read: Action,
         found: fn(Vec<Bytes>, Context) -> Option<V>,
     ) -> Result<Page<V>, StoreError> {
-        let (started, (reply, answer)) = (Instant::now(), oneshot::channel());
+        let started = Instant::now();
         // No key is longer, so the rest cannot affect the order.
         let from = Key::new(self.keyspace, from.slice(..from.len().min(Key::BYTES_MAX + 1)));
-        self.store.0.inbox.command(Command::List {
-            from,
-            limit,
-            level: self.read,
-            within: self.within,
-            reply,
-        })?;
-        let (keys, next) = answer.await.map_err(|_| StoreError::Stopped)??;
+        let list = |reply| Command::List { from, limit, level: self.read, within: self.within, reply };
+        let (keys, next) = self.store.command(list).await?;
         let mut entries = Vec::with_capacity(keys.len());
         for keys in keys.chunks(READS_MAX) {
             let handle = Self { within: self.within.saturating_sub(started.elapsed()), ..self.clone() };

@@ -3,18 +3,20 @@ use std::sync::Arc;
 
 use quorate_clocks::{TimeSource, WallSource};
 use quorate_core::{BootId, Liveness, Outcome, Time};
-use quorate_transport::{Handler, ProtocolId, Transport};
-use tokio::task::spawn_blocking;
+use quorate_transport::{ProtocolId, Transport};
 
+use super::disk::Disk;
+use super::host::StoreHost;
 use super::{Detector, Shared, Store};
-use crate::driver::{self, Devices, Inbox, Surroundings};
-use crate::io::Recovered;
+use crate::driver;
+use crate::driver::alarms::Events;
+use crate::driver::network::Network;
 use crate::leaderless::hints::stored::{HINTS, HintsInStorage};
 use crate::leaderless::hints::{HintLog, HintsInMemory, Shelf};
-use crate::leaderless::io::Event;
+use crate::leaderless::io::{Event, Input};
 use crate::leaderless::node::Node;
 use crate::storage::shared::SharedStorage;
-use crate::{Config, ConfigError, HintLimits, KeyspaceId, Storage, StorageError, Tenant};
+use crate::{Config, ConfigError, KeyspaceId, Storage, StorageError, Tenant, wire};
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -170,55 +172,32 @@ impl Builder {
             true => Box::new(HintsInMemory::new()),
             false => Box::new(HintsInStorage::new(shared.clone())),
         });
-        let (devices, mut recovered) = recover(Box::new(shared), hints, config.hints).await?;
+        let (blocks, limits) = (shared.blocks() || hints.blocks(), config.hints);
+        let read = move || {
+            let recovered = shared.recover()?;
+            Tenant::Quorums.check(&recovered.states)?;
+            Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered))
+        };
+        let (disk, mut recovered) = driver::recover(blocks, read).await?;
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         let core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
-        let inbox = Arc::new(Inbox::new(config.operations_max));
-        let registration = transport
-            .register(protocol, Arc::clone(&inbox) as Arc<dyn Handler>)
-            .map_err(|error| StartError::Transport(error.to_string()))?;
-        let around =
-            Surroundings { transport, protocol, _registration: registration, wall, liveness, observer };
-        let seen = driver::spawn(core, devices, Arc::clone(&inbox), around);
+        let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
+        let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
+        let network = Network::register(transport, protocol, builder.inbox(), decode)?;
+        let events = Events::new(config.node, observer);
+        let host = StoreHost::new(&core, network, events, wall, liveness, disk.hints.clone());
         Ok(Store(Arc::new(Shared {
             node: config.node,
-            inbox,
-            status: seen.status,
-            view: seen.view,
-            times: seen.times,
-            progress: seen.progress,
+            status: host.status.subscribe(),
+            view: host.view.subscribe(),
+            times: host.times.subscribe(),
+            progress: host.progress.subscribe(),
+            driver: builder.start(core, host, disk),
             storage,
-            ended: seen.ended,
             keyspaces: config.keyspaces,
             operation_max: config.operation_max,
         })))
-    }
-}
-
-/// Reads what a node starts from.
-async fn recover(
-    storage: Box<dyn Storage>,
-    hints: Box<dyn HintLog>,
-    limits: HintLimits,
-) -> Result<(Devices, Recovered), StartError> {
-    let blocks = storage.blocks() || hints.blocks();
-    let read = move || {
-        let recovered = storage.recover()?;
-        Tenant::Quorums.check(&recovered.states)?;
-        let shelf = Shelf::new(hints, limits)?;
-        Ok::<_, StorageError>((Devices::new(storage, shelf), recovered))
-    };
-    if !blocks {
-        return Ok(read()?);
-    }
-    match spawn_blocking(read).await {
-        Ok(read) => Ok(read?),
-        Err(error) => Err(StartError::Storage(StorageError::Failed {
-            doing: "recovering its state",
-            reason: error.to_string(),
-            outcome: Outcome::NotDone,
-        })),
     }
 }
 

@@ -5,85 +5,47 @@ use quorate_core::{Core, NodeId, Time};
 
 use crate::driver::alarms::Alarm;
 use crate::driver::host::{Effect, Hosted};
-use crate::multi_leader::{
-    Error, Event, Input, Message, Node, Output, Reply, Request, RequestId, Status, wire,
-};
+use crate::multi_leader::{Error, Event, Input, Node, Output, Reply, Request, RequestId, Status, wire};
 use crate::wire::WireError;
 use crate::work::Finished;
 
-/// A node that also takes the operator's calls, for which [`Input`] has no variant.
-pub(super) struct Driven(pub(super) Node);
-
-pub(super) enum Call {
+/// A client's request, or an operator's call for which [`Input`] has no variant.
+pub(crate) enum Call {
     Client(Request),
     Merge(NodeId),
 }
 
-#[expect(clippy::large_enum_variant, reason = "it is handled at once, never stored")]
-pub(super) enum Step {
-    Input(Input),
-    Merge(RequestId, NodeId),
-}
-
-impl Core for Driven {
-    type Input = Step;
-    type Output = Output;
-
-    fn handle(&mut self, now: Time, step: Step) {
-        match step {
-            Step::Input(input) => self.0.handle(now, input),
-            Step::Merge(id, peer) => {
-                let result = self.0.merge_with(peer).map(|()| Reply::Written);
-                self.0.out.push_back(Output::Reply { id, result });
-            }
-        }
-    }
-
-    fn poll(&mut self) -> Option<Output> {
-        self.0.poll()
-    }
-
-    fn deadline(&self) -> Option<Time> {
-        self.0.deadline()
-    }
-
-    fn fingerprint(&self) -> u64 {
-        self.0.fingerprint()
-    }
-}
-
-impl Hosted for Driven {
-    type Message = Message;
+impl Hosted for Node {
     type Request = Call;
     type Reply = Result<Reply, Error>;
     type Event = Event;
     type Status = Status;
 
-    fn decode(body: Bytes) -> Result<Message, WireError> {
-        wire::decode(body)
+    fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
+        Ok(Input::Message { from, message: wire::decode(body)? })
     }
 
-    fn message(from: NodeId, message: Message) -> Step {
-        Step::Input(Input::Message { from, message })
+    fn finished(finished: Finished) -> Input {
+        Input::Finished(finished)
     }
 
-    fn finished(finished: Finished) -> Step {
-        Step::Input(Input::Finished(finished))
+    fn timer() -> Input {
+        Input::Deadline
     }
 
-    fn request(id: u64, call: Call, _: Time) -> Step {
+    fn wall(wall: Time) -> Option<Input> {
+        Some(Input::Wall(wall))
+    }
+
+    fn request(&mut self, now: Time, id: u64, call: Call, _: Time) {
+        let id = RequestId(id);
         match call {
-            Call::Client(request) => Step::Input(Input::Request { id: RequestId(id), request }),
-            Call::Merge(peer) => Step::Merge(RequestId(id), peer),
+            Call::Client(request) => self.handle(now, Input::Request { id, request }),
+            Call::Merge(peer) => {
+                let result = self.merge_with(peer).map(|()| Reply::Written);
+                self.out.push_back(Output::Reply { id, result });
+            }
         }
-    }
-
-    fn passed() -> Step {
-        Step::Input(Input::Deadline)
-    }
-
-    fn wall(wall: Time) -> Option<Step> {
-        Some(Step::Input(Input::Wall(wall)))
     }
 
     fn effect(output: Output) -> Effect<Self::Reply, Event> {
@@ -129,6 +91,6 @@ impl Hosted for Driven {
     }
 
     fn status(&self) -> Status {
-        self.0.status()
+        self.status()
     }
 }

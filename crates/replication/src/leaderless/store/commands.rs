@@ -6,11 +6,16 @@ use std::time::Duration;
 use quorate_core::{Core as _, Time};
 use tokio::sync::oneshot::Sender;
 
-use super::inbox::Command;
 use crate::leaderless::scan::Keys;
-use crate::{Error, Input, Node, Refusal, View};
+use crate::{Error, Input, Key, Level, Node, Refusal, View};
 
 type Reply<T> = Sender<Result<T, Error>>;
+
+/// A request other than an operation on one key.
+pub(crate) enum Command {
+    View { view: View, reply: Reply<()> },
+    List { from: Key, limit: usize, level: Level, within: Duration, reply: Reply<Keys> },
+}
 
 #[derive(Default)]
 pub(super) struct Commands {
@@ -20,6 +25,10 @@ pub(super) struct Commands {
 }
 
 impl Commands {
+    pub(super) fn is_empty(&self) -> bool {
+        self.views.is_empty() && self.lists.is_empty()
+    }
+
     pub(super) fn start(&mut self, core: &mut Node, now: Time, command: Command) {
         match command {
             Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
