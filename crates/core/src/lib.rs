@@ -1,5 +1,5 @@
 //! Types shared by the quorate crates: node IDs, time, a seeded RNG and the sans-IO [`Core`] trait.
-//! The crate is `no_std`, has no dependencies, and needs no allocator by default.
+//! The crate is `no_std`. By default it has no dependencies and needs no allocator.
 //!
 //! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
 //!
@@ -17,6 +17,7 @@
 //! | Compute exponential backoff with jitter | [`Backoff`], [`Jitter`] |
 //! | Generate reproducible random numbers | [`Rng`] |
 //! | Hash state identically across runs | [`Fingerprint`] |
+//! | Decode untrusted bytes with bounds checks | [`wire::Reader`] |
 //! | Accept any failure detector | [`Liveness`] |
 //! | Accept any mapping from keys to nodes | `Placement` (feature `alloc`) |
 
@@ -37,6 +38,7 @@ mod placement;
 mod protocol;
 mod rng;
 mod time;
+pub mod wire;
 
 pub use backoff::{Backoff, Jitter};
 pub use fingerprint::Fingerprint;

@@ -3,3 +3,4 @@
 mod backoff;
 mod frozen;
 mod laws;
+mod wire;

@@ -27,7 +27,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Outcome, StoreId};
 
 pub use self::envelope::{decode_envelope, encode_envelope};
-use self::reader::Reader;
+use self::reader::{Reader, ReaderExt};
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::message::{Message, Payload, SnapshotProgress};
 use crate::storage::{SnapshotMeta, Standing};

@@ -14,7 +14,7 @@ mod reader;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::Outcome;
 
-pub(crate) use self::reader::Reader;
+pub(crate) use self::reader::{Reader, ReaderExt};
 pub use crate::leaderless::wire::{decode, encode, encode_whole, record_version};
 
 /// Why bytes could not be decoded. Drivers treat such a message as lost.

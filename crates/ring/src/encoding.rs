@@ -1,3 +1,4 @@
+use quorate_core::wire;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Error, Node, PlacementId};
@@ -55,10 +56,7 @@ impl Writer {
 }
 
 /// Reads what [`Writer`] wrote; the checksum is checked first.
-pub(crate) struct Reader<'a> {
-    bytes: &'a [u8],
-    at: usize,
-}
+pub(crate) struct Reader<'a>(wire::Reader<&'a [u8]>);
 
 impl<'a> Reader<'a> {
     pub(crate) fn open(bytes: &'a [u8], kind: Kind) -> Result<(Self, PlacementId), Error> {
@@ -69,41 +67,38 @@ impl<'a> Reader<'a> {
         if xxh3_64(body) != u64::from_le_bytes(*sum) {
             return error(body.len(), "the checksum differs");
         }
-        let Some(([magic, is, version, low, high], _)) = body.split_first_chunk() else {
+        let mut input = wire::Reader::new(body);
+        let Ok([magic, is, version, low, high]) = input.array() else {
             return error(body.len(), "too short");
         };
-        if (*magic, *is) != (b'Q', kind as u8) {
+        if (magic, is) != (b'Q', kind as u8) {
             return error(0, "not an encoding of this type");
         }
-        if *version != VERSION {
+        if version != VERSION {
             return error(2, "a later version of the format");
         }
-        match PlacementId::from_code(u16::from_le_bytes([*low, *high])) {
-            Some(placement) => Ok((Self { bytes: body, at: 5 }, placement)),
+        match PlacementId::from_code(u16::from_le_bytes([low, high])) {
+            Some(placement) => Ok((Self(input), placement)),
             None => error(3, "a placement that this version does not know"),
         }
     }
 
     pub(crate) fn error(&self, reason: &'static str) -> Error {
-        Error::Encoding { offset: self.at, reason }
+        Error::Encoding { offset: self.0.offset(), reason }
     }
 
     pub(crate) fn number(&mut self) -> Result<u64, Error> {
-        let mut number = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.bytes.get(self.at).ok_or_else(|| self.error("cut short"))?;
-            let bits = u64::from(byte & 0x7f);
-            if bits << shift >> shift != bits {
-                return Err(self.error("a number beyond 64 bits"));
+        let start = self.0.offset();
+        // The offset of an overflow is that of the tenth byte if that byte holds the excess bits.
+        let has_excess_bits = self.0.unread().get(9).is_some_and(|byte| byte & 0x7f > 1);
+        self.0.varint().map_err(|error| match error {
+            wire::Error::VarintOverflow => {
+                let offset = start + if has_excess_bits { 9 } else { 10 };
+                Error::Encoding { offset, reason: "a number beyond 64 bits" }
             }
-            number |= bits << shift;
-            self.at += 1;
-            if byte < 0x80 {
-                // One number has one form, so that equal contents have equal bytes.
-                return if byte == 0 && shift > 0 { Err(self.error("a padded number")) } else { Ok(number) };
-            }
-        }
-        Err(self.error("a number beyond 64 bits"))
+            wire::Error::VarintPadded => self.error("a padded number"),
+            _ => self.error("cut short"),
+        })
     }
 
     pub(crate) fn number_u32(&mut self) -> Result<u32, Error> {
@@ -114,15 +109,14 @@ impl<'a> Reader<'a> {
     /// How many items follow, of at least `bytes` each: never more than `max`, nor than the rest can hold.
     pub(crate) fn count(&mut self, bytes: usize, max: usize) -> Result<usize, Error> {
         let count = self.number()?;
-        let rest = (self.bytes.len() - self.at) / bytes;
         match usize::try_from(count) {
-            Ok(count) if count <= rest && count <= max => Ok(count),
+            Ok(count) if count <= max && self.0.room_for(count, bytes).is_ok() => Ok(count),
             _ => Err(self.error("an item count exceeds the limit or the input")),
         }
     }
 
     pub(crate) fn finish(&self) -> Result<(), Error> {
-        if self.at == self.bytes.len() { Ok(()) } else { Err(self.error("trailing bytes")) }
+        self.0.finish().map_err(|_| self.error("trailing bytes"))
     }
 }
 

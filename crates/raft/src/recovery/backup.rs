@@ -11,7 +11,7 @@ use crate::entry::EntryId;
 use crate::identity::{Identity, Instance};
 use crate::storage::{Snapshot, SnapshotMeta, Storage, Write};
 use crate::wire::configuration::put_instances;
-use crate::wire::reader::Reader;
+use crate::wire::reader::{Reader, ReaderExt};
 
 /// A consistent, checksummed copy of the state machine, from [`Node::backup`](crate::Node::backup).
 ///

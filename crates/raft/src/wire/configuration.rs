@@ -4,10 +4,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
 
 use super::WireError;
-use super::reader::Reader;
+use super::reader::{Reader, ReaderExt};
 use crate::entry::Membership;
 use crate::identity::Instance;
-use crate::membership::{Configuration, Goal, MemberRecord, Voters, is_valid_address};
+use crate::membership::{Configuration, Goal, MemberRecord, Voters};
 
 impl Configuration {
     /// The stored form. The keys are the voters, and the first voter's opaque value holds the rest.
@@ -75,7 +75,7 @@ impl Configuration {
         let configuration = Self {
             instance: Instance::decode(reader.u64()?),
             version: reader.u64()?,
-            members: reader.list(|reader| Ok((reader.node()?, reader.member()?)))?,
+            members: reader.list(|reader| Ok((reader.node()?, read_member(reader)?)))?,
             voters: voters(reader)?,
             outgoing: voters(reader)?,
             format_1_stores: voters(reader)?,
@@ -90,30 +90,15 @@ impl Configuration {
     }
 }
 
-impl Reader {
-    fn member(&mut self) -> Result<MemberRecord, WireError> {
-        Ok(MemberRecord {
-            address: self.address()?,
-            address_is_explicit: self.flag("address flag")?,
-            // A slice would keep the whole message alive.
-            metadata: Bytes::copy_from_slice(&self.counted_bytes()?),
-            goal: self.one_of([Goal::Voter, Goal::Learner, Goal::Removed], "member role")?,
-            pending: self.optional_u64("change token")?,
-        })
-    }
-
-    pub(super) fn address(&mut self) -> Result<String, WireError> {
-        let text = String::from_utf8(self.counted_bytes()?.into()).ok();
-        text.filter(|text| is_valid_address(text)).ok_or(WireError::Field("address"))
-    }
-
-    pub(super) fn store(&mut self) -> Result<Option<StoreId>, WireError> {
-        self.flag("store")?.then(|| self.u128().map(StoreId::new)).transpose()
-    }
-
-    pub(crate) fn instances(&mut self) -> Result<Vec<Instance>, WireError> {
-        self.list(|reader| Instance::decode(reader.u64()?).ok_or(WireError::Field("cluster instance")))
-    }
+fn read_member(reader: &mut Reader) -> Result<MemberRecord, WireError> {
+    Ok(MemberRecord {
+        address: reader.address()?,
+        address_is_explicit: reader.flag("address flag")?,
+        // A slice would keep the whole message alive.
+        metadata: Bytes::copy_from_slice(&reader.counted_bytes()?),
+        goal: reader.one_of(&[Goal::Voter, Goal::Learner, Goal::Removed], "member role")?,
+        pending: reader.optional_u64("change token")?,
+    })
 }
 
 pub(super) fn put_list<T>(

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
 
 use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
-use super::reader::Reader;
+use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
 use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState};
 use crate::identity::Instance;
@@ -44,7 +44,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     let is_control = reader.flag("envelope kind")?;
     let header = Header {
         instance: Instance::decode(reader.u64()?),
-        log: reader.one_of([LogState::Empty, LogState::Unsynced, LogState::Durable], "log state")?,
+        log: reader.one_of(&[LogState::Empty, LogState::Unsynced, LogState::Durable], "log state")?,
         receiver: reader.store()?,
         acknowledged: reader.id()?,
         transfer: reader.flag("transfer flag")?,

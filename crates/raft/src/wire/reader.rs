@@ -1,47 +1,55 @@
-use bytes::{Buf, Bytes};
-use quorate_core::NodeId;
+use bytes::Bytes;
+use quorate_core::{NodeId, StoreId, wire};
 
 use super::WireError;
 use crate::entry::EntryId;
+use crate::identity::Instance;
+use crate::membership::is_valid_address;
 
-/// Reads fields off the front of a buffer, and slices without copying.
-pub(crate) struct Reader(Bytes);
+pub(crate) type Reader = wire::Reader<Bytes, WireError>;
 
-impl Reader {
-    pub(crate) fn new(bytes: Bytes) -> Self {
-        Self(bytes)
-    }
+/// Reads the fields that are specific to Raft's formats.
+pub(crate) trait ReaderExt {
+    fn id(&mut self) -> Result<EntryId, WireError>;
+    fn node(&mut self) -> Result<NodeId, WireError>;
+    fn store(&mut self) -> Result<Option<StoreId>, WireError>;
+    fn address(&mut self) -> Result<String, WireError>;
+    fn instances(&mut self) -> Result<Vec<Instance>, WireError>;
+    fn counted_bytes(&mut self) -> Result<Bytes, WireError>;
+    /// A flag and a number, which is zero if the flag is.
+    fn optional_u64(&mut self, field: &'static str) -> Result<Option<u64>, WireError>;
+    /// One byte that indexes `values`.
+    fn one_of<T: Copy>(&mut self, values: &[T], field: &'static str) -> Result<T, WireError>;
+}
 
-    pub(crate) fn u8(&mut self) -> Result<u8, WireError> {
-        self.0.try_get_u8().map_err(|_| WireError::Short)
-    }
-
-    pub(crate) fn u32(&mut self) -> Result<u32, WireError> {
-        self.0.try_get_u32_le().map_err(|_| WireError::Short)
-    }
-
-    pub(crate) fn u64(&mut self) -> Result<u64, WireError> {
-        self.0.try_get_u64_le().map_err(|_| WireError::Short)
-    }
-
-    pub(crate) fn u128(&mut self) -> Result<u128, WireError> {
-        self.0.try_get_u128_le().map_err(|_| WireError::Short)
-    }
-
-    pub(crate) fn id(&mut self) -> Result<EntryId, WireError> {
+impl ReaderExt for Reader {
+    fn id(&mut self) -> Result<EntryId, WireError> {
         Ok(EntryId::new(self.u64()?, self.u64()?))
     }
 
-    pub(crate) fn flag(&mut self, field: &'static str) -> Result<bool, WireError> {
-        match self.u8()? {
-            0 => Ok(false),
-            1 => Ok(true),
-            _ => Err(WireError::Field(field)),
-        }
+    fn node(&mut self) -> Result<NodeId, WireError> {
+        self.u64().map(NodeId::new)
     }
 
-    /// A flag and a number, which is zero if the flag is.
-    pub(crate) fn optional_u64(&mut self, field: &'static str) -> Result<Option<u64>, WireError> {
+    fn address(&mut self) -> Result<String, WireError> {
+        let text = String::from_utf8(self.counted_bytes()?.into()).ok();
+        text.filter(|text| is_valid_address(text)).ok_or(WireError::Field("address"))
+    }
+
+    fn store(&mut self) -> Result<Option<StoreId>, WireError> {
+        self.flag("store")?.then(|| self.u128().map(StoreId::new)).transpose()
+    }
+
+    fn instances(&mut self) -> Result<Vec<Instance>, WireError> {
+        self.list(|reader| Instance::decode(reader.u64()?).ok_or(WireError::Field("cluster instance")))
+    }
+
+    fn counted_bytes(&mut self) -> Result<Bytes, WireError> {
+        let length = self.count(1)?;
+        self.bytes(length)
+    }
+
+    fn optional_u64(&mut self, field: &'static str) -> Result<Option<u64>, WireError> {
         match (self.flag(field)?, self.u64()?) {
             (true, number) => Ok(Some(number)),
             (false, 0) => Ok(None),
@@ -49,54 +57,18 @@ impl Reader {
         }
     }
 
-    /// A count of things that take at least `bytes_each`: checked against what is left, so that a claim
-    /// allocates nothing.
-    pub(crate) fn count(&mut self, bytes_each: usize) -> Result<usize, WireError> {
-        let count = self.u32()? as usize;
-        if count.checked_mul(bytes_each).is_none_or(|bytes| bytes > self.0.len()) {
-            return Err(WireError::Short);
+    fn one_of<T: Copy>(&mut self, values: &[T], field: &'static str) -> Result<T, WireError> {
+        values.get(usize::from(self.u8()?)).copied().ok_or(WireError::Field(field))
+    }
+}
+
+impl From<wire::Error> for WireError {
+    fn from(error: wire::Error) -> Self {
+        match error {
+            wire::Error::Short => Self::Short,
+            wire::Error::Trailing => Self::Trailing,
+            wire::Error::Field(field) => Self::Field(field),
+            _ => Self::Field("integer"),
         }
-        Ok(count)
-    }
-
-    /// A count and that many items. Memory grows only with the items actually read.
-    pub(crate) fn list<T, C: FromIterator<T>>(
-        &mut self,
-        item: impl Fn(&mut Self) -> Result<T, WireError>,
-    ) -> Result<C, WireError> {
-        (0..self.count(1)?).map(|_| item(self)).collect()
-    }
-
-    /// One byte that indexes `values`.
-    pub(crate) fn one_of<T, const N: usize>(
-        &mut self,
-        values: [T; N],
-        field: &'static str,
-    ) -> Result<T, WireError> {
-        values.into_iter().nth(self.u8()?.into()).ok_or(WireError::Field(field))
-    }
-
-    pub(crate) fn node(&mut self) -> Result<NodeId, WireError> {
-        self.u64().map(NodeId::new)
-    }
-
-    pub(crate) fn counted_bytes(&mut self) -> Result<Bytes, WireError> {
-        let length = self.u32()? as usize;
-        self.bytes(length)
-    }
-
-    pub(crate) fn rest(self) -> Bytes {
-        self.0
-    }
-
-    pub(crate) fn bytes(&mut self, length: usize) -> Result<Bytes, WireError> {
-        if length > self.0.len() {
-            return Err(WireError::Short);
-        }
-        Ok(self.0.split_to(length))
-    }
-
-    pub(crate) fn finish(self) -> Result<(), WireError> {
-        if self.0.is_empty() { Ok(()) } else { Err(WireError::Trailing) }
     }
 }

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 use quorate_core::StoreId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 use crate::{Key, KeyspaceId, StateName, Write};
 
 pub(super) struct BackupWriter<W> {

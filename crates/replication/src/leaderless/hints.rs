@@ -22,7 +22,7 @@ use crate::key::{Key, KeyspaceId};
 use crate::leaderless::config::HintLimits;
 use crate::leaderless::io::HintId;
 use crate::storage::StorageError;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// The hinted-handoff queue, for custom drivers. [`Store`](crate::Store) has one built in.
 ///

@@ -10,7 +10,7 @@ use quorate_core::StoreId;
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 use crate::leaderless::message::{Epoch, Message};
 use crate::leaderless::record::{Record, SUFFIX_BYTES, Traits};
-use crate::wire::{NONE, Reader, WireError, Writer};
+use crate::wire::{NONE, Reader, ReaderExt, WireError, Writer};
 
 /// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB in total
 /// are copied into the head, which is cheaper.

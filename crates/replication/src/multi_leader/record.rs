@@ -5,7 +5,7 @@ use quorate_clocks::{Dot, HybridStamp, VersionVector};
 use quorate_core::StoreId;
 
 use super::conflicts::Conflicts;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// A write that no other write has replaced.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

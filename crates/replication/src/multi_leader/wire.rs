@@ -12,7 +12,7 @@ use quorate_core::StoreId;
 use super::message::{Message, Place};
 use super::record::{Record, put_vector, read_vector};
 use super::scope::Scope;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// Encodes a message.
 pub fn encode(message: &Message) -> Bytes {

@@ -1,7 +1,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::StoreId;
 
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// A leader epoch, in which one leader appends to the log. A newer epoch fences older ones.
 #[doc(alias("leader epoch", "term"))]

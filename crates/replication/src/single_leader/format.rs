@@ -13,7 +13,7 @@ use super::node::{Node, Purpose};
 use crate::key::{Key, KeyspaceId};
 use crate::storage::checksum::{Location, TRAILER_BYTES};
 use crate::storage::{Scanned, Write};
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 use crate::work::Work;
 
 /// The writes that set or remove a record and its checksum.

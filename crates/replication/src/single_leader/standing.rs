@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// What a node lacks. Only a full one is read from, counts for acknowledgements and promotions, and can lead.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -14,7 +14,7 @@ use super::entry::{put_epoch, put_mark, read_epoch, read_mark};
 use super::log::{put_base, read_base};
 use super::message::{Body, Message, Wanted};
 use crate::key::Key;
-use crate::wire::{Reader, WireError, Writer};
+use crate::wire::{Reader, ReaderExt, WireError, Writer};
 
 /// Encodes a message as a head and the payloads that follow it.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {

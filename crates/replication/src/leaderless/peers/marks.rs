@@ -71,7 +71,7 @@ impl Marks {
         let peers = reader.list(|reader| Ok((NodeId::new(reader.u64()?), Mark::decode(reader)?)))?;
         let cluster = reader.list(Reader::u64)?;
         let forsaken = reader.list(|reader| reader.u64().map(NodeId::new))?;
-        Ok(Self { history, peers: peers.into_iter().collect(), cluster, forsaken, ..Self::default() })
+        Ok(Self { history, peers, cluster, forsaken, ..Self::default() })
     }
 
     fn encode(&self) -> Bytes {

@@ -9,7 +9,7 @@ use quorate_core::{BootId, StoreId, Time};
 
 use super::Mark;
 use crate::leaderless::layout::Entry;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 use crate::{Answer, Ask, Body, CallId, Key, KeyspaceId, Manner, Message, Urgency};
 
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@ use super::{Acceptor, Latest, Proposal, Record, Sibling, Tagged};
 use crate::leaderless::session::Dependencies;
 use crate::leaderless::version::{Ordinal, Stamp};
 use crate::manner::Manner;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 impl Record {
     /// The record in bytes: version of the layout, manner, body, and four bytes of checksum, so that damage is found

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Filling, Source};
 use crate::leaderless::config::Config;
 use crate::leaderless::message::Epoch;
-use crate::wire::{Reader, WireError};
+use crate::wire::{Reader, ReaderExt, WireError};
 
 /// What was written of a filling.
 #[derive(Clone, Debug)]

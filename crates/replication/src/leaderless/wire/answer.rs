@@ -3,7 +3,7 @@ use std::time::Duration;
 use bytes::BufMut;
 use quorate_clocks::HybridStamp;
 
-use super::{Reader, WireError, Writer};
+use super::{Reader, ReaderExt, WireError, Writer};
 use crate::error::Refusal;
 use crate::leaderless::message::Answer;
 use crate::leaderless::record::put_ordinal;

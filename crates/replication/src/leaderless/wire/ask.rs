@@ -2,7 +2,7 @@ use bytes::{BufMut, BytesMut};
 use quorate_clocks::VersionVector;
 use quorate_core::{NodeId, StoreId};
 
-use super::{Reader, WireError, Writer};
+use super::{Reader, ReaderExt, WireError, Writer};
 use crate::leaderless::message::Ask;
 use crate::leaderless::record::{put_ordinal, put_writes, read_writes};
 use crate::leaderless::session::Dependencies;

@@ -1,7 +1,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
 
-use super::{NONE, Reader, WireError, Writer, answer, ask};
+use super::{NONE, Reader, ReaderExt, WireError, Writer, answer, ask};
 use crate::key::{Key, KeyspaceId};
 use crate::leaderless::message::{Body, CallId, Roster, Say};
 use crate::leaderless::view::{Member, View, Zone};
