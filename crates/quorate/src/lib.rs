@@ -9,6 +9,10 @@
 pub use quorate_clocks as clocks;
 #[doc(alias("sans-IO"))]
 pub use quorate_core as core;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+#[doc(alias("event loop"))]
+pub use quorate_driver as driver;
 #[cfg(feature = "failure-detector")]
 #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
 #[doc(alias("phi accrual", "failure detection"))]
