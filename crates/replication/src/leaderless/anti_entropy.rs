@@ -4,6 +4,7 @@
 //! [`reconcile`](crate::reconcile) session at a time, with each peer in turn. Only current members take part; joining
 //! members get state transfer.
 
+mod push;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -15,39 +16,42 @@ use bytes::Bytes;
 use quorate_core::{NodeId, StoreId, Time};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use self::session::{Answering, Asked, Asking, Work};
+use self::push::PushQueue;
+use self::session::{Incoming, Outgoing, Question, Work};
 use crate::key::{Key, KeyHasher, KeyMap};
-use crate::leaderless::config::AntiEntropy;
-use crate::leaderless::node::Node;
+use crate::leaderless::context::Ctx;
 use crate::reconcile::{Item, Secret, Summary};
 
-/// What this node has, as others can compare it, and the comparisons under way.
+/// The summaries of this node's records, and the sessions in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Comparing {
-    /// By the owners, in order.
-    sums: BTreeMap<Vec<NodeId>, Summary<Key>>,
+pub(crate) struct AntiEntropy {
+    /// By replica set, sorted.
+    summaries: BTreeMap<Vec<NodeId>, Summary<Key>>,
     changed: Changed,
-    /// What others say while not all is summed up.
-    asked: BTreeMap<NodeId, Asked>,
-    asking: Option<Asking>,
-    /// By who asks.
-    answering: BTreeMap<NodeId, Answering>,
+    /// Questions that wait until the summaries are up to date.
+    asked: BTreeMap<NodeId, Question>,
+    outgoing: Option<Outgoing>,
+    /// By initiator.
+    incoming: BTreeMap<NodeId, Incoming>,
     work: Work,
     sessions: u64,
-    /// With whom this node has compared last, and which sum.
+    /// The replica set and peer of the last session.
     last: Option<(Vec<NodeId>, NodeId)>,
     next: Time,
+    /// Whether the storage scan has reported all records.
+    is_enabled: bool,
+    pub(super) push: PushQueue,
 }
 
-/// What has changed since it was summed up.
+/// Changes that are not in the summaries yet.
 #[derive(Clone, Debug)]
 struct Changed {
     versions: KeyMap<Versions>,
-    /// Which came first.
+    /// Oldest first.
     order: VecDeque<Key>,
 }
 
-/// The version of a record that was, and the one that is now.
+/// A record's version in the summary, and its current one.
 #[derive(Clone, Copy, Debug)]
 struct Versions {
     before: Option<u128>,
@@ -64,162 +68,164 @@ impl Changed {
     }
 }
 
-impl Comparing {
+impl AntiEntropy {
     pub(crate) fn new(store: StoreId) -> Self {
         let versions = KeyMap::with_hasher(KeyHasher::new(store));
         Self {
-            sums: BTreeMap::new(),
+            summaries: BTreeMap::new(),
             changed: Changed { versions, order: VecDeque::new() },
             asked: BTreeMap::new(),
-            asking: None,
-            answering: BTreeMap::new(),
+            outgoing: None,
+            incoming: BTreeMap::new(),
             work: Work::default(),
             sessions: 0,
             last: None,
             next: Time::ZERO,
+            is_enabled: false,
+            push: PushQueue::default(),
         }
     }
-}
 
-impl Node {
-    /// What was summed up is to be summed up anew.
-    pub(crate) fn forget_sums(&mut self) {
-        let (sessions, next) = (self.comparing.sessions, self.now);
-        self.comparing = Comparing { sessions, next, ..Comparing::new(self.store) };
+    /// Drops the summaries and sessions, and pauses until [`enable`](Self::enable).
+    pub(crate) fn reset(&mut self, cx: &Ctx) {
+        let push = std::mem::take(&mut self.push);
+        *self = Self { sessions: self.sessions, next: cx.now, push, ..Self::new(cx.store) };
     }
 
-    /// Takes note that a record has changed. It is summed up when somebody compares: many writes of a key cost as much as one.
-    pub(crate) fn sum_up(&mut self, key: &Key, before: Option<u128>, after: Option<u128>) {
-        if self.config.anti_entropy.is_none() || before == after {
+    pub(crate) fn enable(&mut self) {
+        self.is_enabled = true;
+    }
+
+    /// Queues a change. Summaries are updated when a session needs them, so repeated writes of a key cost one update.
+    pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, before: Option<u128>, after: Option<u128>) {
+        if cx.config.anti_entropy.is_none() || before == after {
             return;
         }
-        if let Some(versions) = self.comparing.changed.versions.get_mut(key) {
+        if let Some(versions) = self.changed.versions.get_mut(key) {
             versions.after = after;
             return;
         }
-        // Copied, or it would keep a whole buffer of the network with it.
+        // Copy, so that the key does not pin a network buffer.
         let own = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
-        self.comparing.changed.order.push_back(own.clone());
-        self.comparing.changed.versions.insert(own, Versions { before, after });
-        if self.comparing.changed.len() > CHANGED_MAX {
-            self.sum_changes(2);
+        self.changed.order.push_back(own.clone());
+        self.changed.versions.insert(own, Versions { before, after });
+        if self.changed.len() > CHANGED_MAX {
+            self.apply_changes(cx, 2);
         }
     }
 
-    /// Sums up so many changes. Whether that was all.
-    fn sum_changes(&mut self, count: usize) -> bool {
+    /// Applies up to `count` queued changes. Returns whether none is left.
+    fn apply_changes(&mut self, cx: &Ctx, count: usize) -> bool {
         for _ in 0..count {
-            let Some((key, Versions { before, after })) = self.comparing.changed.pop() else { break };
-            self.sum_change(key, before, after);
+            let Some((key, Versions { before, after })) = self.changed.pop() else { break };
+            self.apply_change(cx, key, before, after);
         }
-        self.comparing.changed.len() == 0
+        self.changed.len() == 0
     }
 
-    /// Takes the change of a record into the sum that it belongs to.
-    fn sum_change(&mut self, key: Key, before: Option<u128>, after: Option<u128>) {
-        let Some(config) = self.config.anti_entropy.filter(|_| before != after) else { return };
-        let owners = self.view.owners(&*self.config.strategy, &key);
-        if owners.current.len() < 2 || !owners.has_current(self.config.node) {
+    fn apply_change(&mut self, cx: &Ctx, key: Key, before: Option<u128>, after: Option<u128>) {
+        let Some(config) = cx.config.anti_entropy.filter(|_| before != after) else { return };
+        let owners = cx.owners(&key);
+        if owners.current.len() < 2 || !owners.has_current(cx.config.node) {
             return;
         }
         let mut set: Vec<NodeId> = owners.current.iter().map(|member| member.node).collect();
         set.sort_unstable();
         let secret = Secret::new(config.secret);
-        let Some(sum) = self.sum(set) else { return };
+        let Some(summary) = self.summary(cx, set) else { return };
         if let Some(before) = before {
-            sum.remove(item(secret, &key, before));
+            summary.remove(item(secret, &key, before));
         }
         if let Some(after) = after {
-            sum.insert(item(secret, &key, after), key);
+            summary.insert(item(secret, &key, after), key);
         }
     }
 
-    /// The sum of a set of owners, new if there is none yet.
-    fn sum(&mut self, set: Vec<NodeId>) -> Option<&mut Summary<Key>> {
-        let config = self.config.anti_entropy?;
-        if self.comparing.sums.len() >= SUMS_MAX && !self.comparing.sums.contains_key(&set) {
+    /// The summary of a replica set, created on demand.
+    fn summary(&mut self, cx: &Ctx, set: Vec<NodeId>) -> Option<&mut Summary<Key>> {
+        let config = cx.config.anti_entropy?;
+        if self.summaries.len() >= SUMMARIES_MAX && !self.summaries.contains_key(&set) {
             return None;
         }
-        let symbols = symbols(config.sums_bytes, self.view.members.len(), self.view.replicas.into());
+        let symbols = symbols(config.sums_bytes, cx.view.members.len(), cx.view.replicas.into());
         let new = || Summary::with_symbols(Secret::new(config.secret), symbols);
-        Some(self.comparing.sums.entry(set).or_insert_with(new))
+        Some(self.summaries.entry(set).or_insert_with(new))
     }
 
-    pub(crate) fn compare_next(&self) -> Option<Time> {
-        [self.compare_begins(), self.compare_goes_on()].into_iter().flatten().min()
+    pub(crate) fn deadline(&self, cx: &Ctx) -> Option<Time> {
+        [self.session_deadline(cx), self.work_deadline(), self.push.deadline()].into_iter().flatten().min()
     }
 
-    /// When the next comparison begins, or one is given up.
-    fn compare_begins(&self) -> Option<Time> {
-        if !self.comparing.asked.is_empty() {
-            return Some(self.now);
+    /// When the next session starts, or the current one times out.
+    fn session_deadline(&self, cx: &Ctx) -> Option<Time> {
+        if !self.asked.is_empty() {
+            return Some(cx.now);
         }
-        if let Some(asking) = &self.comparing.asking {
-            return Some(asking.until);
+        if let Some(outgoing) = &self.outgoing {
+            return Some(outgoing.until);
         }
-        let has_any = !self.comparing.sums.is_empty() || self.comparing.changed.len() > 0;
-        let is_settled = self.comparing.work.is_done() && !self.sending.is_busy();
-        (has_any && self.can_compare() && is_settled).then_some(self.comparing.next)
+        let has_any = !self.summaries.is_empty() || self.changed.len() > 0;
+        let is_settled = self.work.is_done() && !self.push.is_busy();
+        (has_any && self.can_compare(cx) && is_settled).then_some(self.next)
     }
 
-    fn can_compare(&self) -> bool {
-        self.config.anti_entropy.is_some() && self.standing.is_full && self.survey.is_done()
+    fn can_compare(&self, cx: &Ctx) -> bool {
+        cx.config.anti_entropy.is_some() && cx.standing.is_full && self.is_enabled
     }
 
-    /// Goes on with what is under way, and begins the next comparison if it is time.
-    pub(crate) fn wake_comparing(&mut self) {
-        self.go_on_comparing();
-        if !self.comparing.asked.is_empty() {
-            if !self.sum_changes(AT_ONCE) {
+    /// Continues the sessions in progress, and starts the next one if it is due.
+    pub(crate) fn wake(&mut self, cx: &mut Ctx) {
+        self.continue_sessions(cx);
+        if !self.asked.is_empty() {
+            if !self.apply_changes(cx, CHANGES_PER_TURN) {
                 return;
             }
-            for (from, asked) in std::mem::take(&mut self.comparing.asked) {
-                self.compare_asked(from, asked);
+            for (from, asked) in std::mem::take(&mut self.asked) {
+                self.question_received(cx, from, asked);
             }
         }
-        if self.comparing.asking.as_ref().is_some_and(|asking| asking.until <= self.now) {
+        if self.outgoing.as_ref().is_some_and(|outgoing| outgoing.until <= cx.now) {
             // No answer came to the last question.
-            self.comparing.asking = None;
+            self.outgoing = None;
         }
-        if self.compare_begins().is_none_or(|next| next > self.now) {
+        if self.session_deadline(cx).is_none_or(|next| next > cx.now) {
             return;
         }
-        // A few at a time, so that nothing else waits for long: the next turn goes on.
-        if !self.sum_changes(AT_ONCE) {
+        // A few per turn, so that other work does not wait long.
+        if !self.apply_changes(cx, CHANGES_PER_TURN) {
             return;
         }
-        let Some(AntiEntropy { every, .. }) = self.config.anti_entropy else { return };
-        let (this, suspected) = (self.config.node, &self.suspected);
+        let Some(every) = cx.config.anti_entropy.map(|config| config.every) else { return };
+        let (this, suspected) = (cx.config.node, &cx.suspected);
         let peers = |set: &[NodeId]| -> Vec<NodeId> {
             set.iter().copied().filter(|node| *node != this && !suspected.contains(node)).collect()
         };
-        let pairs =
-            self.comparing.sums.keys().flat_map(|set| peers(set).into_iter().map(move |peer| (set, peer)));
+        let pairs = self.summaries.keys().flat_map(|set| peers(set).into_iter().map(move |peer| (set, peer)));
         let (mut count, mut first, mut following) = (0_u32, None, None);
         for pair in pairs {
             count += 1;
             first = first.or(Some(pair));
-            let is_later = self.comparing.last.as_ref().is_none_or(|(set, peer)| pair > (set, *peer));
+            let is_later = self.last.as_ref().is_none_or(|(set, peer)| pair > (set, *peer));
             if is_later && following.is_none() {
                 following = Some(pair);
             }
         }
-        // Each pair has its turn once in the whole time, and either of the two asks every other time. Both must: one that has
-        // nothing yet doesn't know that there is something to compare.
-        self.comparing.next = self.now + (2 * every / count.max(1)).max(Duration::from_millis(1));
+        // Each pair compares once per interval, and its nodes take turns to start. Both must, because an empty replica
+        // does not know that there is something to compare.
+        self.next = cx.now + (2 * every / count.max(1)).max(Duration::from_millis(1));
         let Some((set, peer)) = following.or(first).map(|(set, peer)| (set.clone(), peer)) else { return };
-        self.comparing.last = Some((set.clone(), peer));
-        self.ask_peer(peer, set);
+        self.last = Some((set.clone(), peer));
+        self.start_session(cx, peer, set);
     }
 }
 
-/// What stands for a version of a key.
+/// The set element for one version of a key.
 fn item(secret: Secret, key: &Key, version: u128) -> Item {
     let position = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
     secret.item(position, &key.bytes, version ^ u128::from(key.keyspace.get()))
 }
 
-/// How many coded symbols each sum has: the fewer, the more sums there can be.
+/// The number of coded symbols per summary, so that all possible summaries fit in `bytes`.
 fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
     // The sets that hold this node: the others chosen from all other members.
     let (others, chosen) = (members.saturating_sub(1) as u64, replicas.min(members).saturating_sub(1) as u64);
@@ -227,11 +233,10 @@ fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
     (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<Key>::SYMBOLS as u64) as usize
 }
 
-/// How many changes may wait to be summed up. Beyond it, each new one has two old ones done.
+/// The maximum number of queued changes. Beyond it, each new change applies two old ones.
 const CHANGED_MAX: usize = 1 << 16;
-/// How many are summed up in one go: about half a millisecond.
-const AT_ONCE: usize = 256;
-/// How many sums a node keeps. Keys of further sets of owners are not compared.
-const SUMS_MAX: usize = 1 << 14;
-/// What a coded symbol takes.
+/// The number of changes applied in one turn, which takes about half a millisecond.
+const CHANGES_PER_TURN: usize = 256;
+/// The maximum number of summaries. Keys of further replica sets are not compared.
+const SUMMARIES_MAX: usize = 1 << 14;
 const SYMBOL_BYTES: u64 = 16;

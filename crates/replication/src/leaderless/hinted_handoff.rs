@@ -4,217 +4,177 @@
 //! hint counts toward a [`Sloppy`](crate::Sloppy) write, but not toward a [`Level`](crate::Level).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
+use super::config::{HandOff, reply_timeout};
+use super::context::Ctx;
+use super::hints::Delivery;
+use super::io::{HintId, Output};
+use super::message::{Answer, Ask, CallId, Request};
+use super::peers::Peers;
 use crate::error::Refusal;
 use crate::io::Urgency;
 use crate::key::Key;
-use crate::leaderless::config::{HandOff, reply_timeout};
-use crate::leaderless::coordinator::is_final;
-use crate::leaderless::hints::Delivery;
-use crate::leaderless::io::{HintId, Output};
-use crate::leaderless::message::{Answer, Ask, Body, CallId, Epoch};
-use crate::leaderless::node::Node;
 use crate::manner::Manner;
 
-/// Hints that are being kept, and writes whose owners have not all answered.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Handing {
-    last: u64,
-    /// Who waits to hear that a hint is kept.
-    keeping: BTreeMap<HintId, (NodeId, CallId)>,
-    /// Writes that are answered, by the operation's number.
-    lingering: BTreeMap<u64, Box<Lingering>>,
-    /// Hints on their way to their owner, by the number of their request.
+pub(super) struct HintedHandoff {
+    last_hint: u64,
+    /// The requests to answer when the driver has stored their hints.
+    storing: BTreeMap<HintId, (NodeId, CallId)>,
+    /// Writes that become hints at the given time, by operation number.
+    partial: BTreeMap<u64, Box<(PartialWrite, Time)>>,
+    /// Hints in flight, by request number.
     replays: BTreeMap<u64, Replay>,
     timers: BTreeSet<(Time, u64)>,
 }
 
+/// A write that has met its level, and that some replicas have not acknowledged.
 #[derive(Clone, Debug)]
-struct Lingering {
-    key: Key,
-    record: Bytes,
-    lacking: Vec<NodeId>,
-    /// When they were asked.
-    asked: Time,
-    until: Time,
+pub(super) struct PartialWrite {
+    pub(super) number: u64,
+    pub(super) key: Key,
+    pub(super) record: Bytes,
+    pub(super) lacking: Vec<NodeId>,
+    pub(super) sent_at: Time,
 }
 
 #[derive(Clone, Debug)]
 struct Replay {
     id: HintId,
-    /// Who has not answered of those that it was sent to.
+    /// The recipients that have not answered.
     owners: Vec<NodeId>,
     until: Time,
     /// Until then, the wait is extended while the link is busy.
     deadline: Time,
 }
 
-impl Handing {
-    pub(crate) fn wake(&self) -> Option<Time> {
+impl HintedHandoff {
+    pub(super) fn deadline(&self) -> Option<Time> {
         self.timers.first().map(|(time, _)| *time)
     }
-}
 
-impl Node {
-    #[expect(clippy::too_many_arguments, reason = "they are the fields of one message")]
-    /// Another node can't reach an owner, and asks this one to keep a record for it.
-    pub(crate) fn hint_requested(
-        &mut self,
-        from: NodeId,
-        epoch: Epoch,
-        call: CallId,
-        key: Key,
-        manner: Manner,
-        owner: NodeId,
-        record: Bytes,
-    ) {
-        let refusal = if epoch != self.epoch {
-            Some(self.refuse_epoch(from, epoch))
-        } else {
-            match self.manner_of(key.keyspace) {
-                None => Some(Refusal::Keyspace),
-                Some(known) if known != manner => Some(Refusal::Manner(known)),
-                Some(_) if manner == Manner::Consensus => Some(Refusal::Manner(manner)),
-                Some(_) if record.len() > self.config.record_bytes_max => Some(Refusal::TooLarge),
-                Some(_) if !self.view.owners(&*self.config.strategy, &key).has(owner) => {
-                    Some(Refusal::NotOwner)
-                }
-                Some(_) if self.handing.keeping.len() >= self.config.requests_max => {
-                    Some(Refusal::Overloaded)
-                }
-                Some(_) => None,
-            }
-        };
-        if let Some(refusal) = refusal {
-            self.send(from, Body::Reply { call, answer: Answer::Refused(refusal) }, Urgency::Normal);
-            return;
+    /// Stores a hint for a coordinator that cannot reach `owner`.
+    pub(super) fn requested(&mut self, cx: &mut Ctx, request: Request, owner: NodeId, record: Bytes) {
+        let Request { from, epoch, call, key, manner } = request;
+        let admitted = cx.check_epoch(from, epoch).and_then(|()| match cx.manner_of(key.keyspace) {
+            None => Err(Refusal::Keyspace),
+            Some(known) if known != manner || known == Manner::Consensus => Err(Refusal::Manner(known)),
+            Some(_) if record.len() > cx.config.record_bytes_max => Err(Refusal::TooLarge),
+            Some(_) if !cx.owners(&key).has(owner) => Err(Refusal::NotOwner),
+            Some(_) if self.storing.len() >= cx.config.requests_max => Err(Refusal::Overloaded),
+            Some(_) => Ok(()),
+        });
+        if let Err(refusal) = admitted {
+            return cx.reply(from, call, Answer::Refused(refusal));
         }
-        let id = self.keep_hint(owner, key, record);
-        self.handing.keeping.insert(id, (from, call));
+        let id = self.store(cx, owner, key, record);
+        self.storing.insert(id, (from, call));
     }
 
-    fn keep_hint(&mut self, owner: NodeId, key: Key, record: Bytes) -> HintId {
-        self.handing.last += 1;
-        let id = HintId(self.handing.last);
-        self.outbox.push(Output::KeepHint { id, owner, key, record });
+    fn store(&mut self, cx: &mut Ctx, owner: NodeId, key: Key, record: Bytes) -> HintId {
+        self.last_hint += 1;
+        let id = HintId(self.last_hint);
+        cx.outbox.push(Output::KeepHint { id, owner, key, record });
         id
     }
 
-    pub(crate) fn hint_kept(&mut self, id: HintId, kept: bool) {
-        let Some((to, call)) = self.handing.keeping.remove(&id) else { return };
-        let answer = if kept { Answer::Done } else { Answer::Refused(Refusal::Overloaded) };
-        self.send(to, Body::Reply { call, answer }, Urgency::Normal);
+    pub(super) fn stored(&mut self, cx: &mut Ctx, id: HintId, kept: bool) {
+        let Some((to, call)) = self.storing.remove(&id) else { return };
+        cx.reply(to, call, if kept { Answer::Done } else { Answer::Refused(Refusal::Overloaded) });
     }
 
-    /// A kept hint is to go to its owner.
-    pub(crate) fn replay(&mut self, id: HintId, owner: NodeId, key: Key, record: Bytes) {
-        let manner = self.manner_of(key.keyspace).filter(|manner| *manner != Manner::Consensus);
-        let Some(manner) = manner else {
-            // Its keyspace was taken out of the configuration.
-            return self.outbox.push(Output::Replayed { id, delivered: Delivery::Refused });
+    /// Sends a stored hint to its target.
+    pub(super) fn replay(&mut self, cx: &mut Ctx, id: HintId, owner: NodeId, key: &Key, record: Bytes) {
+        let Some(manner) = cx.manner_of(key.keyspace).filter(|manner| *manner != Manner::Consensus) else {
+            // Its keyspace was removed from the configuration.
+            return cx.outbox.push(Output::Replayed { id, delivered: Delivery::Refused });
         };
-        if self.handing.replays.len() >= REPLAYS_MAX {
-            return self.outbox.push(Output::Replayed { id, delivered: Delivery::Unanswered });
+        if self.replays.len() >= REPLAYS_MAX {
+            return cx.outbox.push(Output::Replayed { id, delivered: Delivery::Unanswered });
         }
-        let today = self.view.owners(&*self.config.strategy, &key);
-        // If it owns the key no more, the hint may still be the only copy: the owners of today get it.
-        let owners: Vec<NodeId> = if today.has(owner) {
+        // The hint may be the only copy. If its target no longer replicates the key, the current replicas get it.
+        let current = cx.owners(key);
+        let owners = if current.has(owner) {
             vec![owner]
         } else {
-            today.all().into_iter().map(|member| member.node).collect()
+            current.all().iter().map(|member| member.node).collect()
         };
-        let number = self.coordinator.number();
-        let until = self.now + reply_timeout(self.config.resend_after, record.len());
-        let deadline = self.now + self.config.operation_max;
-        self.handing.replays.insert(number, Replay { id, owners: owners.clone(), until, deadline });
-        self.handing.timers.insert((until, number));
-        let call = CallId { boot: self.boot, operation: number, attempt: 0 };
-        for owner in owners {
-            let (key, ask) = (key.clone(), Ask::Write { record: record.clone() });
-            self.send(owner, Body::Request { call, key, manner, ask }, Urgency::Bulk);
+        let call = cx.new_call();
+        for owner in &owners {
+            cx.send_bulk_request(*owner, call, key, manner, Ask::Write { record: record.clone() });
+        }
+        let until = cx.now + reply_timeout(cx.config.resend_after, record.len());
+        let deadline = cx.now + cx.config.operation_max;
+        self.replays.insert(call.operation, Replay { id, owners, until, deadline });
+        self.timers.insert((until, call.operation));
+    }
+
+    /// Stores hints for the replicas that do not acknowledge the write within the configured delay.
+    pub(super) fn track(&mut self, cx: &Ctx, write: PartialWrite) {
+        let HandOff::After(delay) = cx.config.hand_off else { return };
+        if self.partial.len() < cx.config.operations_max {
+            self.timers.insert((cx.now + delay, write.number));
+            self.partial.insert(write.number, Box::new((write, cx.now + delay)));
         }
     }
 
-    /// A write is answered; whoever has not acknowledged it by then gets a hint.
-    pub(crate) fn linger(
+    /// Handles a reply to a replay or a partial write. Returns the response time of the latter.
+    pub(super) fn answered(
         &mut self,
+        cx: &mut Ctx,
+        from: NodeId,
         number: u64,
-        key: &Key,
-        record: Bytes,
-        lacking: Vec<NodeId>,
-        asked: Time,
-    ) {
-        let HandOff::After(pause) = self.config.hand_off else { return };
-        if lacking.is_empty() || self.handing.lingering.len() >= self.config.operations_max {
-            return;
-        }
-        let until = self.now + pause;
-        self.handing.timers.insert((until, number));
-        let key = key.clone();
-        let lingering = Lingering { key, record, lacking, asked, until };
-        self.handing.lingering.insert(number, Box::new(lingering));
-    }
-
-    /// An answer to something that no operation waits for any more.
-    pub(crate) fn answered_late(&mut self, from: NodeId, number: u64, answer: &Answer) {
-        if let Some(replay) =
-            self.handing.replays.get_mut(&number).filter(|replay| replay.owners.contains(&from))
-        {
+        answer: &Answer,
+    ) -> Option<Duration> {
+        if let Some(replay) = self.replays.get_mut(&number).filter(|replay| replay.owners.contains(&from)) {
             replay.owners.retain(|owner| *owner != from);
             let delivered = match answer {
                 Answer::Done => Delivery::Done,
-                Answer::Refused(refusal) if is_final(*refusal) => Delivery::Refused,
+                Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
                 _ => Delivery::Unanswered,
             };
             if delivered == Delivery::Done || replay.owners.is_empty() {
-                let (id, until) = (replay.id, replay.until);
-                self.handing.replays.remove(&number);
-                self.handing.timers.remove(&(until, number));
-                self.outbox.push(Output::Replayed { id, delivered });
+                cx.outbox.push(Output::Replayed { id: replay.id, delivered });
+                self.timers.remove(&(replay.until, number));
+                self.replays.remove(&number);
             }
         }
-        let Some(lingering) = self.handing.lingering.get_mut(&number) else { return };
-        if *answer == Answer::Done && lingering.lacking.contains(&from) {
-            lingering.lacking.retain(|node| *node != from);
-            self.tail.times.written(self.now.since(lingering.asked));
+        let (write, until) = &mut **self.partial.get_mut(&number).filter(|_| *answer == Answer::Done)?;
+        write.lacking.remove(write.lacking.iter().position(|node| *node == from)?);
+        let took = cx.now.since(write.sent_at);
+        if write.lacking.is_empty() {
+            self.timers.remove(&(*until, number));
+            self.partial.remove(&number);
         }
-        if lingering.lacking.is_empty() {
-            let until = lingering.until;
-            self.handing.lingering.remove(&number);
-            self.handing.timers.remove(&(until, number));
-        }
+        Some(took)
     }
 
-    pub(crate) fn wake_handing(&mut self) {
-        while let Some((time, number)) = self.handing.timers.first().copied() {
-            if time > self.now {
-                return;
-            }
-            self.handing.timers.remove(&(time, number));
-            if let Some(replay) = self.handing.replays.remove(&number) {
-                if self.now < replay.deadline
-                    && replay.owners.iter().any(|owner| self.probe(*owner, Urgency::Bulk))
-                {
-                    let until = self.now + self.config.resend_after.saturating_mul(5);
-                    self.handing.timers.insert((until, number));
-                    self.handing.replays.insert(number, Replay { until, ..replay });
+    pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) {
+        while let Some(&(time, number)) = self.timers.first().filter(|(time, _)| *time <= cx.now) {
+            self.timers.remove(&(time, number));
+            if let Some(replay) = self.replays.remove(&number) {
+                let may_wait = cx.now < replay.deadline;
+                if may_wait && replay.owners.iter().any(|owner| peers.probe(cx, *owner, Urgency::Bulk)) {
+                    let until = cx.now + cx.config.resend_after.saturating_mul(5);
+                    self.timers.insert((until, number));
+                    self.replays.insert(number, Replay { until, ..replay });
                 } else {
-                    self.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
+                    cx.outbox.push(Output::Replayed { id: replay.id, delivered: Delivery::Unanswered });
                 }
             }
-            if let Some(lingering) = self.handing.lingering.remove(&number) {
-                let Lingering { key, record, lacking, .. } = *lingering;
-                let this = self.config.node;
-                for owner in lacking.into_iter().filter(|owner| *owner != this) {
-                    self.keep_hint(owner, key.clone(), record.clone());
+            if let Some((write, _)) = self.partial.remove(&number).as_deref() {
+                let this = cx.config.node;
+                for owner in write.lacking.iter().filter(|owner| **owner != this) {
+                    self.store(cx, *owner, write.key.clone(), write.record.clone());
                 }
             }
         }
     }
 }
 
-/// How many hints may be on their way to their owners.
+/// The maximum number of hints in flight.
 const REPLAYS_MAX: usize = 1024;

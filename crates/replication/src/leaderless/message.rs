@@ -55,6 +55,20 @@ pub struct CallId {
     pub attempt: u32,
 }
 
+impl CallId {
+    /// The read before a tombstone purge counts its attempts from here, so that replicas can recognise it.
+    pub(crate) const PURGE_ATTEMPT: u32 = 1 << 31;
+}
+
+/// The sender and header of a [`Body::Request`].
+pub(crate) struct Request {
+    pub(crate) from: NodeId,
+    pub(crate) epoch: Epoch,
+    pub(crate) call: CallId,
+    pub(crate) key: Key,
+    pub(crate) manner: Manner,
+}
+
 /// The payload of a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {
@@ -217,4 +231,15 @@ pub enum Answer {
     },
     /// The replica rejected the request.
     Refused(Refusal),
+}
+
+impl Refusal {
+    /// Whether the replica would refuse a retry too.
+    pub(crate) fn is_final(self) -> bool {
+        use Refusal::*;
+        match self {
+            Manner(_) | Keyspace | TooLarge | Malformed | Context | Drift | Damaged | Changed => true,
+            StaleView | OwnerBehind | StaleRoster | Filling | NotOwner | Overloaded | Behind => false,
+        }
+    }
 }

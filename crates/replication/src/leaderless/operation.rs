@@ -13,17 +13,6 @@ use crate::leaderless::session::Token;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OperationId(pub u64);
 
-/// What a node does by itself.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Errand {
-    /// Has all owners confirm that they have the same tombstone, and then remove it.
-    Purge,
-    /// Has all owners accept what is chosen of a consensus register, under a new ballot.
-    Settle,
-    /// Takes from the other owners what is damaged here.
-    Rebuild,
-}
-
 /// A client operation for the sans-IO node. It gets exactly one reply, by its deadline.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operation {

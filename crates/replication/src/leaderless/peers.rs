@@ -9,23 +9,22 @@ mod marks;
 pub(crate) mod message;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use self::flight::Flight;
-pub(crate) use self::flight::Transfer;
-pub(crate) use self::marks::{Mark, Marks};
+use self::flight::{Flight, Transfer};
+use self::marks::Mark;
+pub(super) use self::marks::Marks;
 use self::message::{Extension, Hello};
+use super::context::Ctx;
+use super::context::metadata::Leftovers;
+use super::io::{Event, Output};
+use super::message::{Body, Message};
+use super::view::View;
+use super::wire::put_view;
 use crate::io::Urgency;
-use crate::leaderless::io::Event;
-use crate::leaderless::message::{Body, Message};
-use crate::leaderless::node::Node;
-use crate::leaderless::survey::Leftovers;
-use crate::leaderless::view::View;
-use crate::leaderless::wire::put_view;
 
 /// What this process incarnation knows about other nodes.
 #[derive(Clone, Debug)]
@@ -35,6 +34,7 @@ pub(crate) struct Peers {
     held: VecDeque<(Time, NodeId, Message)>,
     /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
     starting: Option<(Time, Time)>,
+    marks: Marks,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -47,8 +47,6 @@ struct Link {
     greet_at: Time,
     /// The store ID that a peer on wire format 1 knows this node by. It answers no other.
     alias: Option<StoreId>,
-    /// The local time of the last handshake, and the peer's wall clock then.
-    clock: Option<(Time, Time)>,
     /// The counters of this node's latest marks that were sent and acknowledged.
     sent: u64,
     acknowledged: u64,
@@ -66,16 +64,17 @@ enum State {
 }
 
 impl Peers {
-    pub(crate) fn new(now: Time, wait: Duration) -> Self {
-        Self { links: BTreeMap::new(), held: VecDeque::new(), starting: Some((now, now + wait)) }
+    pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
+        let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
+        Self { links: BTreeMap::new(), held: VecDeque::new(), starting, marks }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
         self.starting.is_some()
     }
 
-    pub(crate) fn wake(&self) -> Option<Time> {
-        self.starting.map(|(greet, end)| greet.min(end))
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.starting.map(|(greet, end)| greet.min(end)).into_iter().chain(self.marks.deadline()).min()
     }
 
     /// The setting for which a peer is rejected, if it is.
@@ -96,230 +95,217 @@ impl Peers {
     fn state(&self, peer: NodeId) -> State {
         self.links.get(&peer).map_or(State::Unknown, |link| link.state)
     }
-}
 
-impl Node {
-    /// Handles a message from the network, or holds it until the sender is verified.
-    pub(crate) fn receive(&mut self, from: NodeId, message: Message) {
-        if self.peers.links.len() > 4 * View::MEMBERS_MAX {
-            self.peers.links.retain(|peer, _| self.view.member(*peer).is_some());
-        }
-        match Extension::decode(&message) {
-            Some(Ok(Extension::Hello(hello))) => self.hello_received(from, message.epoch.view, &hello),
-            Some(Ok(Extension::Unsupported)) => {
-                self.peers.links.insert(from, Link { state: State::Legacy, ..Link::default() });
-                self.release_held();
+    /// Releases the queued messages to the driver, with the hellos and pings that must accompany them.
+    pub(crate) fn flush(&mut self, cx: &mut Ctx) {
+        while let Some(output) = cx.outbox.pop_unreleased() {
+            let Output::Send { to, ref message, urgency } = output else {
+                cx.outbox.release(output);
+                continue;
+            };
+            let transfer = Transfer::of(&message.body, urgency);
+            if self.before_send(cx, to, transfer) {
+                cx.outbox.release(output);
             }
-            Some(Ok(Extension::Ping(ping))) => self.ping_received(from, message.store, ping),
-            Some(Ok(Extension::Pong(ping))) => self.pong_received(from, ping),
-            Some(Err(_)) => self.refuse(from, "malformed protocol extension"),
-            _ if !self.is_verified(from, &message) => self.hold(from, message),
-            Some(Ok(Extension::List(list))) => self.list_requested(from, message.epoch, list),
-            Some(Ok(Extension::Listed(listed))) => self.listed(from, message.epoch, listed),
-            None => self.message(from, message),
+            if transfer.is_some() {
+                self.probe(cx, to, urgency);
+            }
         }
     }
 
-    fn is_verified(&self, from: NodeId, message: &Message) -> bool {
-        let Some(link) = self.peers.links.get(&from).filter(|_| !self.peers.is_starting()) else {
+    /// Bounds the state kept for non-members.
+    pub(crate) fn prune(&mut self, cx: &mut Ctx) {
+        if self.links.len() > 4 * View::MEMBERS_MAX {
+            self.links.retain(|peer, _| cx.view.member(*peer).is_some());
+            cx.peer_clocks.retain(|peer, _| self.links.contains_key(peer));
+        }
+    }
+
+    /// The peer has rejected a hello, so it runs 0.1.0.
+    pub(crate) fn legacy_detected(&mut self, cx: &mut Ctx, peer: NodeId) {
+        self.links.insert(peer, Link { state: State::Legacy, ..Link::default() });
+        cx.peer_clocks.remove(&peer);
+    }
+
+    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Message) -> bool {
+        let Some(link) = self.links.get(&from).filter(|_| !self.is_starting()) else {
             return false;
         };
         // A message of another epoch counts for nothing, but makes the nodes exchange their views.
-        let is_agreed = link.agreed == self.view.epoch || message.epoch.view != self.view.epoch;
+        let is_agreed = link.agreed == cx.view.epoch || message.epoch.view != cx.view.epoch;
         link.state == State::Legacy || (link.state == State::Verified(message.store) && is_agreed)
     }
 
-    fn hold(&mut self, from: NodeId, message: Message) {
-        let link = self.peers.links.entry(from).or_default();
+    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Message) {
+        let link = self.links.entry(from).or_default();
         if let Body::Roster(roster) = &message.body {
-            link.alias = roster.known(self.config.node).map(|(_, store)| store);
+            link.alias = roster.known(cx.config.node).map(|(_, store)| store);
         }
         if link.state != State::Rejected {
-            if self.peers.held.len() >= HELD_MAX {
-                self.peers.held.pop_front();
+            if self.held.len() >= HELD_MAX {
+                self.held.pop_front();
             }
-            self.peers.held.push_back((self.now, from, message));
+            self.held.push_back((cx.now, from, message));
         }
-        self.greet(from);
+        self.greet(cx, from);
     }
 
-    /// Ends the start if all peers have answered, and handles the held messages that may now pass.
-    fn release_held(&mut self) {
-        if let Some((_, end)) = self.peers.starting {
-            let states: Vec<State> = self.peers().into_iter().map(|peer| self.peers.state(peer)).collect();
-            if self.now < end && states.contains(&State::Unknown) {
-                return;
-            }
-            self.peers.starting = None;
-            if self.marks.has_run_before() && !states.iter().all(|state| matches!(state, State::Verified(_)))
-            {
-                // A silent peer may hold dots that this storage has forgotten.
-                self.change_actor();
-            }
+    /// Ends the start if all peers have answered or the wait is over. Returns whether the actor ID must change, because
+    /// a silent peer may hold dots that this storage has forgotten.
+    pub(crate) fn end_start(&mut self, cx: &Ctx) -> bool {
+        let Some((_, end)) = self.starting else { return false };
+        let states: Vec<State> = cx.peers().into_iter().map(|peer| self.state(peer)).collect();
+        if cx.now < end && states.contains(&State::Unknown) {
+            return false;
         }
-        let patience = 2 * self.config.handshake_wait();
-        for (arrived, from, message) in std::mem::take(&mut self.peers.held) {
-            if self.now.since(arrived) > patience {
-                continue;
-            }
-            if self.is_verified(from, &message) {
-                self.receive(from, message);
-            } else {
-                self.peers.held.push_back((arrived, from, message));
-            }
-        }
+        self.starting = None;
+        self.marks.has_run_before && !states.iter().all(|state| matches!(state, State::Verified(_)))
     }
 
-    pub(crate) fn wake_peers(&mut self) {
-        let Some((_, end)) = self.peers.starting.filter(|(greet, end)| *greet.min(end) <= self.now) else {
-            return;
+    /// The number of [`next_held`](Self::next_held) calls that examine each held message once.
+    pub(crate) fn releasable(&self) -> usize {
+        if self.is_starting() { 0 } else { self.held.len() }
+    }
+
+    /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is too old.
+    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Message)> {
+        let patience = 2 * cx.config.handshake_wait();
+        let (arrived, from, message) =
+            self.held.pop_front().filter(|(at, ..)| cx.now.since(*at) <= patience)?;
+        if self.is_verified(cx, from, &message) {
+            return Some((from, message));
+        }
+        self.held.push_back((arrived, from, message));
+        None
+    }
+
+    /// Greets the silent peers during the start. Returns whether that was due.
+    pub(crate) fn wake_start(&mut self, cx: &mut Ctx) -> bool {
+        let Some((_, end)) = self.starting.filter(|(greet, end)| *greet.min(end) <= cx.now) else {
+            return false;
         };
-        self.peers.starting = Some((self.now + self.config.handshake_wait() / 5, end));
-        for peer in self.peers() {
-            if self.peers.state(peer) == State::Unknown {
-                self.greet(peer);
+        self.starting = Some((cx.now + cx.config.handshake_wait() / 5, end));
+        for peer in cx.peers() {
+            if self.state(peer) == State::Unknown {
+                self.greet(cx, peer);
             }
         }
-        self.release_held();
+        true
     }
 
     /// Compares a new view with the peers.
-    pub(crate) fn greet_all(&mut self) {
-        for peer in self.peers() {
-            if self.peers.state(peer) != State::Legacy {
-                self.peers.links.entry(peer).or_default().greet_at = self.now;
-                self.greet(peer);
+    pub(crate) fn view_changed(&mut self, cx: &mut Ctx) {
+        for peer in cx.peers() {
+            if !self.is_starting() && self.state(peer) != State::Legacy {
+                self.links.entry(peer).or_default().greet_at = cx.now;
+                self.greet(cx, peer);
             }
         }
     }
 
     /// Starts a handshake, unless one was started recently.
-    pub(crate) fn greet(&mut self, peer: NodeId) {
-        let link = self.peers.links.entry(peer).or_default();
-        if link.greet_at <= self.now {
-            link.greet_at = self.now + self.config.handshake_wait() / 5;
-            let store = link.alias.unwrap_or(self.store);
-            let hello = Hello { asks: true, ..self.hello(peer) };
+    pub(crate) fn greet(&mut self, cx: &mut Ctx, peer: NodeId) {
+        let link = self.links.entry(peer).or_default();
+        if link.greet_at <= cx.now {
+            link.greet_at = cx.now + cx.config.handshake_wait() / 5;
+            let store = link.alias.unwrap_or(cx.store);
+            let hello = Hello { asks: true, ..self.hello(cx, peer) };
             let body = Extension::Hello(Box::new(hello)).encode();
-            self.emit(peer, Message { store, epoch: self.epoch, body }, Urgency::Normal);
+            let message = Message { store, epoch: cx.epoch, body };
+            cx.outbox.release(Output::Send { to: peer, message, urgency: Urgency::Normal });
         }
     }
 
-    pub(crate) fn send_extension(&mut self, to: NodeId, extension: &Extension, urgency: Urgency) {
-        self.emit(to, Message { store: self.store, epoch: self.epoch, body: extension.encode() }, urgency);
-    }
-
-    fn hello(&self, peer: NodeId) -> Hello {
+    fn hello(&self, cx: &Ctx, peer: NodeId) -> Hello {
         let mut view = BytesMut::new();
-        put_view(&self.view, &mut view);
+        put_view(&cx.view, &mut view);
         let hash = |(node, (_, store)): (&NodeId, &(u32, StoreId))| {
             xxh3_64_with_seed(&store.get().to_le_bytes(), node.get())
         };
         Hello {
             asks: false,
-            boot: self.boot,
+            boot: cx.boot,
             answers: None,
-            store: self.store,
+            store: cx.store,
             mark: self.marks.of(peer),
-            registered: self.roster.known(peer),
+            registered: cx.roster.known(peer),
             has_forsaken: self.marks.forsaken.contains(&peer),
-            is_refilling: !self.standing.is_full && self.standing.leftovers != Leftovers::Everything,
-            wall: self.clock.time(self.now),
+            is_refilling: !cx.standing.is_full && cx.standing.leftovers != Leftovers::Everything,
+            wall: cx.clock.time(cx.now),
             view: xxh3_64(&view),
             // Too short to reveal the secret.
-            secret: self.config.anti_entropy.map(|entropy| xxh3_64(&entropy.secret) as u16),
-            grace: self.config.tombstones_after.as_secs(),
-            stores: match self.has_cluster() {
-                true => self.roster.stores.iter().map(hash).collect(),
+            secret: cx.config.anti_entropy.map(|entropy| xxh3_64(&entropy.secret) as u16),
+            grace: cx.config.tombstones_after.as_secs(),
+            stores: match cx.has_cluster() {
+                true => cx.roster.stores.iter().map(hash).collect(),
                 false => self.marks.cluster.clone(),
             },
-            keyspaces: self.layout.joint().to_vec(),
+            keyspaces: cx.layout.joint().to_vec(),
         }
     }
 
-    fn hello_received(&mut self, from: NodeId, epoch: u64, theirs: &Hello) {
-        let is_same_epoch = epoch == self.view.epoch;
-        let ours = self.hello(from);
+    /// Compares settings with a peer and answers it. Returns whether the two nodes are compatible.
+    pub(crate) fn hello_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: u64, theirs: &Hello) -> bool {
+        let is_same_epoch = epoch == cx.view.epoch;
+        let ours = self.hello(cx, from);
         let conflict = ours.conflict(theirs, is_same_epoch);
         let mismatch = conflict.or_else(|| ours.difference(theirs));
-        let link = self.peers.links.entry(from).or_default();
+        let link = self.links.entry(from).or_default();
         let verified = State::Verified(theirs.store);
         link.state = match conflict {
             Some(_) => State::Rejected,
-            None if theirs.answers == Some(self.boot) || link.state == verified => verified,
+            None if theirs.answers == Some(cx.boot) || link.state == verified => verified,
             None => State::Unknown,
         };
         link.agreed = if is_same_epoch && conflict.is_none() { epoch } else { 0 };
-        link.clock = theirs.wall.map(|wall| (self.now, wall));
+        match theirs.wall {
+            Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
+            None => cx.peer_clocks.remove(&from),
+        };
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
         if let Some(field) = mismatch.filter(|_| is_news) {
-            self.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() });
+            cx.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() });
         }
         if theirs.asks {
             let answer = Hello { asks, answers: Some(theirs.boot), ..ours };
-            self.send_extension(from, &Extension::Hello(Box::new(answer)), Urgency::Normal);
+            Extension::Hello(Box::new(answer)).send(cx, from, Urgency::Normal);
         }
-        if conflict.is_none() {
-            self.compare_histories(from, theirs);
-            if epoch < self.view.epoch {
-                self.send(from, Body::View(self.view.clone()), Urgency::Normal);
-            }
+        // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
+        let may_adopt = conflict.is_none() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
+        if may_adopt && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
+            self.marks.cluster.clone_from(&theirs.stores);
+            self.write_marks(cx);
         }
-        self.release_held();
+        conflict.is_none()
     }
 
-    /// Learns from a compatible peer which cluster this is, and whether this node's storage is out of date.
-    fn compare_histories(&mut self, from: NodeId, theirs: &Hello) {
-        // A delayed hello may come from a process that has long gone.
-        let is_fresh = theirs.answers == Some(self.boot);
-        if is_fresh && !self.has_cluster() && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores
-        {
-            self.marks.cluster.clone_from(&theirs.stores);
-            self.write_marks();
+    /// Remembers that this node catches up without a peer, whose records may then be the only copies.
+    pub(crate) fn forsake(&mut self, cx: &mut Ctx, peer: NodeId) {
+        if !self.marks.forsaken.contains(&peer) {
+            self.marks.forsaken.push(peer);
+            self.write_marks(cx);
         }
-        self.check_mark(from, theirs.mark);
-        // New storage learns this from the roster, which also lists the cluster's stores.
-        if let Some(registered) = theirs.registered.filter(|_| self.has_cluster()) {
-            self.rejoin_if_replaced(from, registered);
-        }
-        if theirs.has_forsaken && self.standing.leftovers == Leftovers::Everything {
-            self.keep_records();
-        }
-        if is_fresh && theirs.is_refilling && self.marks.forsaken.contains(&from) {
-            self.marks.forsaken.retain(|node| *node != from);
-            self.write_marks();
+    }
+
+    /// Forgets a forsaken peer that has nothing left to erase.
+    pub(crate) fn clear_forsaken(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) {
+        if hello.answers == Some(cx.boot) && hello.is_refilling && self.marks.forsaken.contains(&peer) {
+            self.marks.forsaken.retain(|node| *node != peer);
+            self.write_marks(cx);
         }
     }
 
     /// Whether a forsaken peer has yet to learn that it must keep its records. It is sent a hello.
-    pub(crate) fn must_keep(&mut self, peer: NodeId) -> bool {
-        let must_keep = self.marks.forsaken.contains(&peer) && self.peers.state(peer) != State::Legacy;
+    pub(crate) fn must_keep(&mut self, cx: &mut Ctx, peer: NodeId) -> bool {
+        let must_keep = self.marks.forsaken.contains(&peer) && self.state(peer) != State::Legacy;
         if must_keep {
-            self.greet(peer);
+            self.greet(cx, peer);
         }
         must_keep
-    }
-
-    /// Whether a time is so far ahead that it comes from a broken clock, according to this node and most of its peers.
-    pub(crate) fn is_implausible(&self, time: Time) -> bool {
-        let Some(limit) = self.clock.time(self.now).map(|wall| wall + self.config.drift_max + CLOCK_ERROR)
-        else {
-            return false;
-        };
-        if time <= limit {
-            return false;
-        }
-        let clocks = self.peers.links.values().filter_map(|link| link.clock);
-        let (ahead, agreeing): (Vec<Time>, Vec<Time>) = clocks
-            .map(|(then, wall)| wall + self.now.since(then))
-            .partition(|wall| *wall + CLOCK_ERROR / 2 > limit);
-        agreeing.len() >= ahead.len().max(1)
     }
 }
 
 /// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
 const HELD_MAX: usize = 1024;
-/// How far beyond the configured skew a clock must be ahead to count as broken.
-const CLOCK_ERROR: Duration = Duration::from_secs(60);

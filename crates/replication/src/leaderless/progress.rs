@@ -2,11 +2,11 @@
 
 use quorate_core::NodeId;
 
-use crate::{Event, Node};
+use super::io::Event;
 
 /// The progress of hinted handoff, repair and state transfer on one node. Totals count from the node's start.
 ///
-/// A sans-IO [`Node`] reports zero hints, because its driver holds them in a [`Shelf`](crate::Shelf).
+/// A sans-IO [`Node`](crate::Node) reports zero hints, because its driver holds them in a [`Shelf`](crate::Shelf).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Progress {
@@ -45,19 +45,6 @@ impl Progress {
             Event::Compared { ours, theirs, .. } => self.differences += (ours + theirs) as u64,
             Event::Repaired { .. } => self.read_repairs += 1,
             _ => {}
-        }
-    }
-}
-
-impl Node {
-    /// Returns the progress of repair and state transfer.
-    pub fn progress(&self) -> Progress {
-        Progress {
-            repairs_queued: self.sending.len(),
-            damaged: self.damage.len(),
-            is_cleaning: self.standing.leftovers != crate::leaderless::survey::Leftovers::Nothing,
-            mismatches: self.peers.mismatches(),
-            ..self.counts.clone()
         }
     }
 }

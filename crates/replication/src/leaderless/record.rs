@@ -5,7 +5,7 @@ mod doubles;
 mod stored;
 
 pub(crate) use codec::{put_ordinal, put_proposal, put_writes, read_proposal, read_writes};
-pub(crate) use doubles::{find, living, name, writes};
+pub(crate) use doubles::{find, living, write_id, writes};
 pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};

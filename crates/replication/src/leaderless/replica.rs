@@ -2,44 +2,56 @@
 
 mod apply;
 mod arrivals;
+mod counters;
 mod held;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use quorate_core::{Fingerprint, NodeId, StoreId, Time};
+use quorate_core::{Fingerprint, NodeId};
 
-pub(crate) use self::apply::write_of;
 use self::arrivals::Arrivals;
-use self::held::Held;
+pub(super) use self::counters::Counters;
+use self::held::{Change, Held};
+use super::context::metadata::Leftovers;
+use super::context::{Ctx, Deferred};
+use super::io::{Event, Output};
+use super::message::{Answer, Ask, CallId, Epoch, Request};
+use super::record::{Record, Stored, Traits};
 use crate::error::Refusal;
-use crate::io::Urgency;
-use crate::key::{Key, KeyHasher, KeyMap, KeyspaceId};
-use crate::leaderless::io::{Event, Output};
-use crate::leaderless::message::{Answer, Ask, Body, CallId, Epoch};
-use crate::leaderless::node::Node;
-use crate::leaderless::outbox::Promise;
-use crate::leaderless::record::{Stored, Takeover};
+use crate::key::{Key, KeyHasher, KeyMap};
 use crate::manner::Manner;
 use crate::storage::Write;
 
-/// The keys that are being worked on.
-///
-/// A key's record is read once, and stays here until all that was changed of it is durable. Requests on it are carried out
-/// one after another on what stands here, and no answer goes out before everything that it tells of is durable.
+/// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order, and a reply
+/// waits until the state that it reports is durable.
 #[derive(Clone, Debug)]
-pub(crate) struct Replica {
+pub(super) struct Replica {
     slots: KeyMap<Slot>,
-    /// Keys with writes that may be durable by now, by the sequence of the write.
+    /// Written keys, by batch.
     unpersisted: VecDeque<(u64, Key)>,
     /// Requests that wait for a record, or whose answer waits for a write.
     waiting: usize,
     minted: Minted,
     arrivals: Arrivals,
+    counters: Counters,
 }
 
-/// The latest requests for dots, and why those were refused that were.
+/// Follows what happens to the records. The replica calls it synchronously and lends it the keys.
+pub(super) trait Observer {
+    fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits);
+    /// A loaded record is corrupt or has a wrong timestamp.
+    fn damaged(&mut self, cx: &mut Ctx, key: &Key);
+    /// A [`Job::Rebuild`] has ended.
+    fn repaired(&mut self, key: &Key);
+    /// Another node proposes on this consensus key.
+    fn contended(&mut self, key: &Key);
+    /// The record for a [`Job::Push`], and the batch that makes it durable.
+    fn push(&mut self, cx: &mut Ctx, to: NodeId, key: &Key, record: Option<(&Record, &Bytes)>, batch: u64);
+}
+
+/// Recent requests for dots, and the refusals among them.
 #[derive(Clone, Debug, Default)]
 struct Minted {
     known: BTreeMap<CallId, Option<Refusal>>,
@@ -47,7 +59,7 @@ struct Minted {
 }
 
 impl Minted {
-    /// What has become of a request that comes again; `None` if it is new.
+    /// The outcome of a repeated request; `None` if it is new.
     fn note(&mut self, call: CallId) -> Option<Option<Refusal>> {
         if let Some(outcome) = self.known.get(&call) {
             return Some(*outcome);
@@ -75,55 +87,251 @@ impl Minted {
 
 #[derive(Clone, Debug)]
 enum Slot {
-    /// The record is being read, since this epoch, for this job and those that have come since.
+    /// The record is being read: the epoch at the start, the first job, and the later ones.
     Loading(Epoch, Job, Vec<Job>),
     Held(Held),
 }
 
-/// Something to be done with a record.
+/// Work on one record.
 #[derive(Clone, Debug)]
-pub(crate) enum Job {
-    /// A request.
+pub(super) enum Job {
+    /// Answer a coordinator.
     Request { from: NodeId, call: CallId, ask: Ask },
-    /// A record that was pulled.
-    Pulled { fill: u64, record: Bytes },
-    /// What the other owners have of a record that is damaged here.
+    /// Merge a record from state transfer.
+    Transferred { transfer: u64, record: Bytes },
+    /// Replace a damaged record with that of the other replicas.
     Rebuild { record: Option<Bytes> },
-    /// Another owner lacks it.
-    Send { to: NodeId },
-    /// It must not count any more.
+    /// Read the record for a stale replica.
+    Push { to: NodeId },
+    /// Delete a leftover.
     Remove,
 }
 
 impl Replica {
-    pub(crate) fn new(store: StoreId, now: Time) -> Self {
-        let slots = KeyMap::with_hasher(KeyHasher::new(store));
-        let arrivals = Arrivals::new(store, now);
-        Self { slots, unpersisted: VecDeque::new(), waiting: 0, minted: Minted::default(), arrivals }
+    pub(super) fn new(cx: &Ctx, counters: Counters) -> Self {
+        let slots = KeyMap::with_hasher(KeyHasher::new(cx.store));
+        let arrivals = Arrivals::new(cx.store, cx.now);
+        Self {
+            slots,
+            unpersisted: VecDeque::new(),
+            waiting: 0,
+            minted: Minted::default(),
+            arrivals,
+            counters,
+        }
     }
 
-    /// How many requests wait for a record, or for a write to be durable.
-    pub(crate) fn waiting(&self) -> usize {
+    /// The number of requests that wait for a read or a sync.
+    pub(super) fn waiting(&self) -> usize {
         self.waiting
     }
 
-    pub(crate) fn is_working_on(&self, key: &Key) -> bool {
-        self.slots.contains_key(key)
+    /// Continues under a new actor ID, so that dots which this store has lost are not assigned again.
+    pub(super) fn change_actor(&mut self, cx: &mut Ctx) {
+        self.counters.change_actor(cx);
     }
 
-    /// An answer went out.
-    pub(crate) fn answered(&mut self) {
-        self.waiting = self.waiting.saturating_sub(1);
+    /// Advances the counter that peers use to detect a rollback.
+    pub(super) fn new_mark(&mut self, cx: &mut Ctx) {
+        self.counters.new_mark(cx);
     }
 
-    /// Lets go of records whose changes are durable.
-    pub(crate) fn persisted(&mut self, persisted: u64) {
-        while let Some((sequence, key)) = self.unpersisted.front() {
-            if *sequence > persisted {
-                return;
+    pub(super) fn write_counters(&mut self, cx: &mut Ctx) {
+        self.counters.write_floor(cx);
+        self.counters.new_mark(cx);
+    }
+
+    pub(super) fn requested(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        request: Request,
+        ask: Ask,
+    ) {
+        let Request { from, call, .. } = request;
+        let is_mint = matches!(ask, Ask::Mint { .. });
+        // A repeated request for a dot gets the same answer, because a second dot would be a second write.
+        let known = if is_mint { self.minted.note(call) } else { None };
+        if let Some(refusal) = known.flatten().or_else(|| self.admit(cx, &request, &ask).err()) {
+            match known {
+                // The first request succeeded, whatever has changed since.
+                Some(None) => return,
+                None if is_mint => self.minted.refuse(call, refusal),
+                _ => {}
             }
-            let is_done = matches!(self.slots.get(key), Some(Slot::Held(held)) if held.sequence <= persisted);
-            if is_done {
+            return cx.reply(from, call, Answer::Refused(refusal));
+        }
+        // The record shows the first request's value, or what has replaced it.
+        let ask = if known.is_some() { Ask::Read } else { ask };
+        self.waiting += 1;
+        self.submit(cx, observer, request.key, Job::Request { from, call, ask });
+    }
+
+    fn admit(&self, cx: &mut Ctx, request: &Request, ask: &Ask) -> Result<(), Refusal> {
+        cx.check_epoch(request.from, request.epoch)?;
+        let manner = cx.manner_of(request.key.keyspace).ok_or(Refusal::Keyspace)?;
+        if manner != request.manner {
+            return Err(Refusal::Manner(manner));
+        }
+        if self.waiting >= cx.config.requests_max {
+            return Err(Refusal::Overloaded);
+        }
+        // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on. It can
+        // still store writes. A joining replica may answer, because a quorum of the current ones is asked too.
+        let is_behind = may_store(cx, &request.key)? && !cx.standing.is_full;
+        if is_behind && !matches!(ask, Ask::Write { .. }) {
+            return Err(Refusal::Filling);
+        }
+        Ok(())
+    }
+
+    /// Runs a job as soon as the key's record is in memory.
+    pub(super) fn submit(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: Key, job: Job) {
+        match self.slots.get_mut(&key) {
+            Some(Slot::Loading(.., later)) => later.push(job),
+            Some(Slot::Held(held)) => {
+                let mut held = std::mem::take(held);
+                self.run(cx, observer, &key, &mut held, job);
+                self.slots.insert(key, Slot::Held(held));
+            }
+            None => {
+                self.slots.insert(key.clone(), Slot::Loading(cx.epoch, job, Vec::new()));
+                cx.outbox.push(Output::Load { key });
+            }
+        }
+    }
+
+    /// Deletes a leftover without reading it. If the record was in memory, returns what it was.
+    pub(super) fn erase(&mut self, cx: &mut Ctx, key: &Key) -> Option<Traits> {
+        match self.slots.get_mut(key) {
+            Some(Slot::Loading(.., later)) => later.push(Job::Remove),
+            Some(Slot::Held(held)) if held.bytes.is_some() => {
+                let before = held.traits();
+                let removed = self.store(cx, key, Change::removed());
+                self.slots.insert(key.clone(), Slot::Held(removed));
+                return Some(before);
+            }
+            Some(Slot::Held(_)) => {}
+            None => _ = cx.outbox.write(Write::Record { key: key.clone(), record: None }),
+        }
+        None
+    }
+
+    pub(super) fn loaded(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: Key,
+        bytes: Option<Bytes>,
+    ) {
+        let (epoch, first, later) = match self.slots.remove(&key) {
+            Some(Slot::Loading(epoch, first, later)) => (epoch, first, later),
+            Some(held) => return drop(self.slots.insert(key, held)),
+            None => return,
+        };
+        let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
+        held.is_damaged |= held.bytes.as_ref().is_some_and(|bytes| cx.is_void(bytes));
+        if held.is_damaged {
+            observer.damaged(cx, &key);
+        }
+        // The key may have moved during the read. A write now could land behind the scan that deletes leftovers.
+        let moved = if epoch == cx.epoch { None } else { may_store(cx, &key).err() };
+        for (place, job) in std::iter::once(first).chain(later).enumerate() {
+            let refusal = match &job {
+                // It may repeat a request for a dot that was just refused. The record would pass for a success.
+                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.minted.refusal(call),
+                Job::Request { ask: Ask::Read, .. } | Job::Push { .. } | Job::Remove => None,
+                Job::Request { .. } | Job::Transferred { .. } | Job::Rebuild { .. } => moved,
+            };
+            match refusal {
+                Some(refusal) => {
+                    self.finish(cx, observer, &key, held.sequence, job, Answer::Refused(refusal))
+                }
+                None => self.run(cx, observer, &key, &mut held, job),
+            }
+        }
+        // An unchanged record need not stay in memory.
+        if held.sequence != 0 {
+            self.slots.insert(key, Slot::Held(held));
+        }
+    }
+
+    fn run(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: &Key, held: &mut Held, job: Job) {
+        if let Job::Push { to } = job {
+            let _ = held.read();
+            return observer.push(cx, to, key, held.record.as_ref().zip(held.bytes.as_ref()), held.sequence);
+        }
+        let answer = match self.apply(cx, observer, key, held, &job) {
+            Ok((answer, Some(change))) => {
+                let before = held.traits();
+                *held = self.store(cx, key, change);
+                observer.changed(cx, key, before, held.traits());
+                answer
+            }
+            Ok((answer, None)) => answer,
+            Err(refusal) => {
+                if let Job::Transferred { .. } = job {
+                    cx.event(Event::Damaged { key: key.clone() });
+                }
+                Answer::Refused(refusal)
+            }
+        };
+        self.finish(cx, observer, key, held.sequence, job, answer);
+    }
+
+    /// Adds a change to the open batch.
+    fn store(&mut self, cx: &mut Ctx, key: &Key, change: Change) -> Held {
+        let mut held = Held::changed(change, cx.write_time());
+        if held.manner == Some(Manner::LastWriter) {
+            self.arrivals.note(key, cx.now);
+        }
+        let record =
+            held.bytes.clone().map(|record| Stored { record, written: held.written }.encode(key.into()));
+        held.sequence = cx.outbox.write(Write::Record { key: key.clone(), record });
+        self.counters.count_batch(cx, held.sequence);
+        cx.use_keyspace(key.keyspace);
+        self.unpersisted.push_back((held.sequence, key.clone()));
+        held
+    }
+
+    /// Reports a job's result once `batch` is durable.
+    fn finish(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: &Key,
+        batch: u64,
+        job: Job,
+        answer: Answer,
+    ) {
+        match job {
+            Job::Request { from, call, ask } => {
+                if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
+                    self.minted.refuse(call, *refusal);
+                }
+                self.answer(cx, batch, from, call, answer);
+            }
+            Job::Transferred { transfer, .. } => cx.outbox.defer(batch, Deferred::Transferred { transfer }),
+            Job::Rebuild { .. } => observer.repaired(key),
+            Job::Push { .. } | Job::Remove => {}
+        }
+    }
+
+    /// Replies once `batch` is durable, and also the epoch that the reply will carry.
+    pub(super) fn answer(&mut self, cx: &mut Ctx, batch: u64, to: NodeId, call: CallId, answer: Answer) {
+        if let Some(batch) = [batch, cx.outbox.fence].into_iter().find(|batch| !cx.outbox.is_durable(*batch))
+        {
+            return cx.outbox.defer(batch, Deferred::Answer { to, call, answer });
+        }
+        self.waiting = self.waiting.saturating_sub(1);
+        cx.reply(to, call, answer);
+    }
+
+    /// Drops the records whose changes are durable from memory.
+    pub(super) fn evict_durable(&mut self, cx: &Ctx) {
+        while let Some((_, key)) = self.unpersisted.front().filter(|(batch, _)| cx.outbox.is_durable(*batch))
+        {
+            if matches!(self.slots.get(key), Some(Slot::Held(held)) if cx.outbox.is_durable(held.sequence)) {
                 self.slots.remove(key);
             }
             self.unpersisted.pop_front();
@@ -141,188 +349,19 @@ impl Hash for Replica {
             }
             hasher.finish()
         });
-        // They are in no order.
+        // The sum does not depend on the order of the map.
         (slots.fold(0, u64::wrapping_add), self.waiting).hash(state);
     }
 }
 
-impl Node {
-    pub(crate) fn requested(
-        &mut self,
-        from: NodeId,
-        epoch: Epoch,
-        call: CallId,
-        key: Key,
-        manner: Manner,
-        ask: Ask,
-    ) {
-        if let Ask::Hint { owner, record } = ask {
-            return self.hint_requested(from, epoch, call, key, manner, owner, record);
-        }
-        let is_mint = matches!(ask, Ask::Mint { .. });
-        // A request for a dot that comes twice gets the answer again: a second dot would be a second write.
-        let known = if is_mint { self.replica.minted.note(call) } else { None };
-        let refusal = match known.flatten() {
-            Some(refusal) => Some(refusal),
-            None => self.admit(from, epoch, &key, manner, &ask).err(),
-        };
-        if let Some(refusal) = refusal {
-            match known {
-                // It was done, whatever has changed since.
-                Some(None) => return,
-                Some(Some(_)) => {}
-                None if is_mint => self.replica.minted.refuse(call, refusal),
-                None => {}
-            }
-            return self.send(from, Body::Reply { call, answer: Answer::Refused(refusal) }, Urgency::Normal);
-        }
-        // The record tells what the first request has put into it, or what has replaced that.
-        let ask = if known.is_some() { Ask::Read } else { ask };
-        self.replica.waiting += 1;
-        self.work(key, Job::Request { from, call, ask });
-    }
-
-    /// Whether a request may be carried out here and now.
-    fn admit(
-        &mut self,
-        from: NodeId,
-        epoch: Epoch,
-        key: &Key,
-        manner: Manner,
-        ask: &Ask,
-    ) -> Result<(), Refusal> {
-        if epoch != self.epoch {
-            return Err(self.refuse_epoch(from, epoch));
-        }
-        let keyspace = self.config.keyspaces.get(&key.keyspace).ok_or(Refusal::Keyspace)?;
-        if keyspace.manner != manner {
-            return Err(Refusal::Manner(keyspace.manner));
-        }
-        if self.replica.waiting >= self.config.requests_max {
-            return Err(Refusal::Overloaded);
-        }
-        let is_current = self.may_keep(key)?;
-        // What was lost may have been a promise, or the only copy that a quorum relies on. A write, however, is a copy
-        // like any other; and an owner to be is asked beside a whole set of old ones.
-        let lacks = !self.standing.is_full && is_current;
-        if lacks && !matches!(ask, Ask::Write { .. }) {
-            return Err(Refusal::Filling);
-        }
-        Ok(())
-    }
-
-    /// Refuses a key of which nothing may be stored here now. True if this node owns it already, and is not merely to.
-    fn may_keep(&self, key: &Key) -> Result<bool, Refusal> {
-        let (is_owner, is_current) = self.view.owns(&*self.config.strategy, key, self.config.node);
-        if !is_owner {
-            return Err(Refusal::NotOwner);
-        }
-        if self.is_clean(is_current) { Ok(is_current) } else { Err(Refusal::Filling) }
-    }
-
-    /// Carries a job out as soon as the key's record is here.
-    pub(crate) fn work(&mut self, key: Key, job: Job) {
-        match self.replica.slots.get_mut(&key) {
-            Some(Slot::Loading(.., later)) => later.push(job),
-            Some(Slot::Held(held)) => {
-                let mut held = std::mem::take(held);
-                self.carry_out(&key, &mut held, job);
-                self.replica.slots.insert(key, Slot::Held(held));
-            }
-            None => {
-                self.replica.slots.insert(key.clone(), Slot::Loading(self.epoch, job, Vec::new()));
-                self.outbox.push(Output::Load { key });
-            }
-        }
-    }
-
-    pub(crate) fn loaded(&mut self, key: Key, bytes: Option<Bytes>) {
-        let (epoch, first, later) = match self.replica.slots.remove(&key) {
-            Some(Slot::Loading(epoch, first, later)) => (epoch, first, later),
-            Some(held) => return drop(self.replica.slots.insert(key, held)),
-            None => return,
-        };
-        let mut held = Held::load(bytes.map(|bytes| Stored::decode((&key).into(), bytes)));
-        held.is_damaged |= held.bytes.as_ref().is_some_and(|bytes| self.is_void(bytes));
-        if held.is_damaged {
-            self.damaged(&key);
-        }
-        // The key may have gone to others meanwhile. What was written now, the survey that removes leftovers would miss.
-        let gone = if epoch == self.epoch { None } else { self.may_keep(&key).err() };
-        for (place, job) in std::iter::once(first).chain(later).enumerate() {
-            let refusal = match &job {
-                // It may repeat a request for a dot that was refused just now: the record would pass for its success.
-                Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.replica.minted.refusal(call),
-                Job::Request { ask: Ask::Read, .. } | Job::Send { .. } | Job::Remove => None,
-                Job::Request { .. } | Job::Pulled { .. } | Job::Rebuild { .. } => gone,
-            };
-            match refusal {
-                Some(refusal) => self.end_job(&key, held.sequence, job, Answer::Refused(refusal)),
-                None => self.carry_out(&key, &mut held, job),
-            }
-        }
-        // Unless something was changed, there is nothing to wait for.
-        if held.sequence != 0 {
-            self.replica.slots.insert(key, Slot::Held(held));
-        }
-    }
-
-    fn carry_out(&mut self, key: &Key, held: &mut Held, job: Job) {
-        if let Job::Send { to } = job {
-            let _ = held.read();
-            return self.send_record(to, key, held.record.as_ref(), held.bytes.as_ref(), held.sequence);
-        }
-        let answer = match self.apply(key, held, &job) {
-            Ok((answer, Some(change))) => {
-                let before = held.traits();
-                *held = Held::changed(change, self.write_time());
-                if held.manner == Some(Manner::LastWriter) {
-                    self.replica.arrivals.note(key, self.now);
-                }
-                self.changed(key, before, held.traits());
-                let stored = |record| Stored { record, written: held.written }.encode(key.into());
-                let write = Write::Record { key: key.clone(), record: held.bytes.clone().map(stored) };
-                held.sequence = self.outbox.write(write);
-                self.count_batch(held.sequence);
-                self.use_keyspace(key.keyspace);
-                self.replica.unpersisted.push_back((held.sequence, key.clone()));
-                answer
-            }
-            Ok((answer, None)) => answer,
-            Err(refusal) => {
-                if let Job::Pulled { .. } = job {
-                    self.event(Event::Damaged { key: key.clone() });
-                }
-                Answer::Refused(refusal)
-            }
-        };
-        self.end_job(key, held.sequence, job, answer);
-    }
-
-    /// Tells whoever waits for a job, once the write of this sequence is durable.
-    fn end_job(&mut self, key: &Key, sequence: u64, job: Job, answer: Answer) {
-        match job {
-            Job::Request { from, call, ask } => {
-                if let (Ask::Mint { .. }, Answer::Refused(refusal)) = (ask, &answer) {
-                    self.replica.minted.refuse(call, *refusal);
-                }
-                self.promise(sequence, Promise::Answer { to: from, call, answer })
-            }
-            Job::Pulled { fill, .. } => self.promise(sequence, Promise::FillStored { fill }),
-            Job::Rebuild { .. } => self.damage.mended(key),
-            Job::Send { .. } | Job::Remove => {}
-        }
-    }
-
-    pub(crate) fn takeover(&self, key: &Key) -> Takeover {
-        let (_, is_current) = self.view.owns(&*self.config.strategy, key, self.config.node);
-        if self.standing.is_full && is_current { Takeover::Late } else { Takeover::Whole }
-    }
-
-    pub(crate) fn manner_of(&self, keyspace: KeyspaceId) -> Option<Manner> {
-        self.config.keyspaces.get(&keyspace).map(|keyspace| keyspace.manner)
+/// Refuses a key that may not be stored here now. Returns whether this node is a current replica, not a joining one.
+fn may_store(cx: &Ctx, key: &Key) -> Result<bool, Refusal> {
+    match (cx.owns(key), cx.standing.leftovers) {
+        ((false, _), _) => Err(Refusal::NotOwner),
+        (_, Leftovers::Everything) | ((_, false), Leftovers::Unowned) => Err(Refusal::Filling),
+        ((_, is_current), _) => Ok(is_current),
     }
 }
 
-/// How many requests for dots are remembered, so that one that the network doubles makes one dot.
+/// How many requests for dots are remembered, so that a duplicated message gets no second dot.
 const MINTED_MAX: usize = 16_384;

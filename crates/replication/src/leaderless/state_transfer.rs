@@ -6,8 +6,8 @@
 //!
 //! It also pulls from all other members that answer, because a write at level ONE may be on just one.
 
-mod keyspaces;
-mod progress;
+mod checkpoint;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,432 +15,297 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
-pub(crate) use self::progress::Progress;
-use crate::error::Refusal;
+pub(super) use self::checkpoint::Checkpoint;
+pub(super) use self::source::TransferSource;
+use super::context::metadata::Standing;
+use super::context::{Ctx, Deferred};
+use super::io::{Event, STATE_FILLING, STATE_STANDING};
+use super::message::{Body, Epoch, Message};
+use super::peers::Peers;
+use super::record::Record;
 use crate::io::Urgency;
-use crate::key::after;
-use crate::key::{Key, KeyspaceId};
-use crate::leaderless::io::{Event, Output, STATE_FILLING, ScanId};
-use crate::leaderless::message::{Body, Epoch, Message};
-use crate::leaderless::node::{Node, Standing};
-use crate::leaderless::outbox::Promise;
-use crate::leaderless::record::{Record, Stored};
-use crate::leaderless::replica::Job;
-use crate::storage::Scanned;
-use crate::storage::checksum::Location;
+use crate::key::Key;
 
-/// A filling under way.
+/// The receiving side of state transfer.
 #[derive(Clone, Debug)]
-pub(crate) struct Filling {
-    number: u64,
-    sources: BTreeMap<NodeId, Source>,
-    /// How many sources may be left out if they are silent.
-    spare: usize,
-    /// From whom a part is being pulled.
-    pulling: Option<NodeId>,
-    /// Records that were pulled and are not stored yet.
-    storing: usize,
-    /// When to pull on: later if the last part was large, or if there was no answer.
-    wake: Time,
-    /// When it is written down next how far it is.
-    note: Time,
-    /// There is nothing to pull: the others only have to confirm that they know the node by no other store.
-    is_founding: bool,
+pub(super) struct StateTransfer {
+    active: Option<Transfer>,
+    /// The progress that was stored before this process started.
+    recovered: Option<Checkpoint>,
+    /// Sources that the operator has given up on.
+    forsaken: BTreeSet<NodeId>,
+    last_id: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Pull,
     /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
-    is_probe: bool,
+    Probe,
+}
+
+#[derive(Clone, Debug)]
+struct Transfer {
+    id: u64,
+    mode: Mode,
+    /// There is nothing to pull: the others only confirm that they know this node by no other store.
+    is_bootstrap: bool,
+    sources: BTreeMap<NodeId, Cursor>,
+    /// How many silent sources may be skipped.
+    spare: usize,
+    /// The source of the pull in flight.
+    pulling: Option<NodeId>,
+    /// The number of received records that are not durable yet.
+    storing: usize,
+    pull_at: Time,
+    checkpoint_at: Time,
     /// Records from the far future that only one source has sent, and that were not stored.
     doubted: BTreeMap<Key, NodeId>,
     is_done: bool,
 }
 
-/// How far a source has been pulled.
-#[derive(Clone, Debug)]
-struct Source {
-    /// Which keyspace, by its place among the configured ones.
+/// The position reached at one source.
+#[derive(Clone, Debug, Default)]
+struct Cursor {
+    /// An index into the configured keyspaces.
     keyspace: usize,
     from: Bytes,
-    /// How many pulls in a row it has not answered.
+    /// The number of consecutive unanswered pulls.
     silences: u32,
     is_done: bool,
 }
 
-/// Scans of this node's storage for others.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Scans {
-    last: u64,
-    pending: BTreeMap<ScanId, Scan>,
-    checks: BTreeMap<NodeId, keyspaces::Check>,
-}
-
-#[derive(Clone, Debug)]
-struct Scan {
-    to: NodeId,
-    epoch: Epoch,
-    fill: u64,
-    keyspace: KeyspaceId,
-    from: Bytes,
-    /// The batch that the scan sees last.
-    sequence: u64,
-}
-
-impl Scans {
-    pub(crate) fn number(&mut self) -> ScanId {
-        self.last += 1;
-        ScanId(self.last)
-    }
-}
-
-impl Filling {
-    pub(crate) fn wake(&self) -> Option<Time> {
-        (!self.is_done && self.storing == 0).then_some(self.wake)
+impl StateTransfer {
+    pub(super) fn new(cx: &Ctx, recovered: Option<Checkpoint>) -> Self {
+        // Answers to an earlier process incarnation must not match.
+        Self { active: None, recovered, forsaken: BTreeSet::new(), last_id: cx.boot.get() }
     }
 
-    /// Whether it has pulled from as many as it must, and from all that answer.
-    fn is_enough(&self) -> bool {
-        let mut lacking = self.sources.values().filter(|source| !source.is_done);
-        lacking.clone().count() <= self.spare
-            && (self.is_founding || self.is_probe || lacking.all(|source| source.silences >= SILENCES_MAX))
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let transfer = self.active.as_ref()?;
+        (!transfer.is_done && transfer.storing == 0).then_some(transfer.pull_at)
     }
 
-    /// Which sources are not done.
-    pub(crate) fn lacks(&self) -> Vec<NodeId> {
-        self.sources.iter().filter(|(_, source)| !source.is_done).map(|(node, _)| *node).collect()
+    pub(super) fn unfinished_sources(&self) -> Vec<NodeId> {
+        self.active.iter().flat_map(Transfer::unfinished).map(|(node, _)| *node).collect()
     }
-}
 
-impl Node {
-    /// Begins to fill this node, if it lacks anything that it is to own.
-    pub(crate) fn start_filling(&mut self) {
-        self.filling = None;
-        let this = self.config.node;
-        let is_lost = self.view.is_member(this) && !self.standing.is_full;
-        let joins = self.view.next.as_ref().is_some_and(|next| next.iter().any(|member| member.node == this));
-        if !is_lost && (!joins || self.standing.filled >= self.view.epoch) {
+    /// Whether a transfer could bring back this node's records if it erased them.
+    pub(super) fn can_restore(&self, cx: &Ctx) -> bool {
+        self.forsaken.is_empty() && cx.view.replicas > 1 && cx.view.members.len() > 1
+    }
+
+    pub(super) fn rewrite_checkpoint(&self, cx: &mut Ctx) {
+        if let Some(checkpoint) = &self.recovered {
+            cx.outbox.write_state(STATE_FILLING, &checkpoint.encode());
+        }
+    }
+
+    /// Drops the active transfer, and starts another if the node lacks keys that are assigned to it.
+    pub(super) fn restart(&mut self, cx: &mut Ctx, mode: Mode) {
+        self.active = None;
+        let this = cx.config.node;
+        let is_lost = cx.is_member() && !cx.standing.is_full;
+        let joins = cx.view.next.iter().flatten().any(|member| member.node == this);
+        if !is_lost && (!joins || cx.standing.filled >= cx.view.epoch) {
             return;
         }
-        let source = |node: NodeId| {
-            let earlier = self.filled_before.as_ref();
-            let earlier = earlier.and_then(|progress| progress.source(node, self.epoch, &self.config));
-            earlier.unwrap_or(Source { keyspace: 0, from: Bytes::new(), silences: 0, is_done: false })
-        };
-        // Who owned everything before has everything that it is to own.
-        let owns_all = !is_lost
-            && self.standing.is_full
-            && self.view.is_member(this)
-            && self.view.members.len() <= usize::from(self.view.replicas);
-        let others = self.view.members.iter().map(|member| member.node);
-        let others = others.filter(|node| *node != this && !owns_all && !self.forsaken.contains(node));
-        let sources: BTreeMap<NodeId, Source> = others.map(|node| (node, source(node))).collect();
-        let owners = usize::from(self.view.replicas).min(self.view.members.len());
-        let majority = owners / 2 + 1;
-        // What a majority had acknowledged is, without this store, on one fewer than a majority.
-        let spare = if is_lost { majority.saturating_sub(2) } else { majority - 1 };
-        self.fillings = self.fillings.wrapping_add(1);
-        let number = self.fillings;
-        let (pulling, storing) = (None, 0);
-        let is_founding = self.standing.is_founding && is_lost;
-        let (wake, note) = (self.now, self.now + NOTE_EACH);
-        self.filling = Some(Filling {
-            number,
-            sources,
-            spare,
-            pulling,
-            storing,
-            wake,
-            note,
-            is_founding,
-            is_probe: self.survey.is_blocked(),
+        let replicas = usize::from(cx.view.replicas).min(cx.view.members.len());
+        // A node that replicates all keys has nothing to pull.
+        let has_all = cx.is_member() && cx.standing.is_full && cx.view.members.len() == replicas;
+        let cursor = |node| self.recovered.as_ref().and_then(|checkpoint| checkpoint.cursor(cx, node));
+        let others = cx.view.members.iter().map(|member| member.node);
+        let others = others.filter(|node| *node != this && !has_all && !self.forsaken.contains(node));
+        let is_bootstrap = cx.standing.is_founding && is_lost;
+        self.last_id = self.last_id.wrapping_add(1);
+        self.active = Some(Transfer {
+            id: self.last_id,
+            mode,
+            is_bootstrap,
+            sources: others.map(|node| (node, cursor(node).unwrap_or_default())).collect(),
+            // Without the lost store, an acknowledged write is on one node fewer than a majority.
+            spare: (replicas / 2).saturating_sub(is_lost.into()),
+            pulling: None,
+            storing: 0,
+            pull_at: cx.now,
+            checkpoint_at: cx.now + CHECKPOINT_INTERVAL,
             doubted: BTreeMap::new(),
             is_done: false,
         });
-        if !is_founding {
-            self.register();
+        if !is_bootstrap {
+            register(cx);
         }
     }
 
-    /// Goes on without a node that has lost its storage, too.
-    pub(crate) fn forsake(&mut self, node: NodeId) {
-        let Some(filling) = &mut self.filling else { return };
+    /// Stops waiting for a source that has also lost its storage.
+    pub(super) fn forsake(&mut self, cx: &mut Ctx, peers: &mut Peers, node: NodeId) {
+        let Some(transfer) = &mut self.active else { return };
         self.forsaken.insert(node);
-        filling.sources.remove(&node);
-        if filling.pulling == Some(node) {
-            filling.pulling = None;
-        }
-        filling.wake = self.now;
-        if !self.standing.is_full && self.view.is_member(node) && !self.marks.forsaken.contains(&node) {
-            self.marks.forsaken.push(node);
-            self.write_marks();
+        transfer.sources.remove(&node);
+        transfer.pulling.take_if(|source| *source == node);
+        transfer.pull_at = cx.now;
+        if !cx.standing.is_full && cx.view.is_member(node) {
+            peers.forsake(cx, node);
         }
     }
 
-    /// Another node knows this one by its present store.
-    pub(crate) fn confirmed(&mut self, by: NodeId) {
-        let Some(filling) = self.filling.as_mut().filter(|filling| filling.is_founding) else { return };
-        if let Some(source) = filling.sources.get_mut(&by).filter(|source| !source.is_done) {
-            source.is_done = true;
-            // Not again for one that has confirmed before: two founders would go on asking each other without a pause.
-            filling.wake = self.now;
+    /// Another initial member knows this node by its present store.
+    pub(super) fn bootstrap_confirmed(&mut self, cx: &Ctx, by: NodeId) {
+        let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.is_bootstrap) else { return };
+        // Only the first confirmation wakes the transfer, or two nodes would ask each other without a pause.
+        if let Some(cursor) = transfer.sources.get_mut(&by).filter(|cursor| !cursor.is_done) {
+            (cursor.is_done, transfer.pull_at) = (true, cx.now);
         }
     }
 
-    /// Tells the others which store this node has now.
-    fn register(&mut self) {
-        let generation = self.standing.generation;
-        for peer in self.peers() {
-            self.send(peer, Body::Register { generation }, Urgency::Normal);
+    /// Sends the next pull if it is due. Returns `true` when a [`Mode::Probe`] has heard from enough sources.
+    pub(super) fn wake(&mut self, cx: &mut Ctx) -> bool {
+        let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
+        let Some(transfer) = self.active.as_mut().filter(|_| is_due) else { return false };
+        // The last source did not answer. It may be down, or not know this store yet.
+        let silent = transfer.pulling.take();
+        if let Some(cursor) = silent.and_then(|silent| transfer.sources.get_mut(&silent)) {
+            cursor.silences += 1;
         }
-    }
-
-    /// Pulls on, if it is time.
-    pub(crate) fn wake_filling(&mut self) {
-        let may_pull = self.may_pull();
-        let Some(filling) = self.filling.as_mut().filter(|_| may_pull) else { return };
-        if filling.is_done || filling.storing > 0 || self.now < filling.wake {
-            return;
-        }
-        // No answer came from the last one: it may be down, or not know this store yet.
-        let silent = filling.pulling.take();
-        if let Some(source) = silent.and_then(|silent| filling.sources.get_mut(&silent)) {
-            source.silences += 1;
-        }
-        if filling.is_enough() {
-            return if filling.is_probe { self.unblock_survey() } else { self.complete_filling() };
-        }
-        if filling.is_founding {
-            filling.wake = self.now + self.config.resend_after;
-            return self.register();
-        }
-        let open: BTreeSet<NodeId> =
-            filling.sources.iter().filter(|(_, source)| !source.is_done).map(|(node, _)| *node).collect();
-        let after = silent.and_then(|silent| open.range(silent..).find(|node| **node > silent));
-        let Some(node) = after.or_else(|| open.first()).copied() else { return };
-        filling.pulling = Some(node);
-        filling.wake = self.now + self.config.resend_after.saturating_mul(PULL_PATIENCE);
-        if silent.is_some() {
-            self.register();
-        }
-        self.pull(node);
-    }
-
-    fn pull(&mut self, node: NodeId) {
-        let Some(filling) = &self.filling else { return };
-        let Some(source) = filling.sources.get(&node) else { return };
-        let Some(keyspace) = self.config.keyspaces.keys().nth(source.keyspace).copied() else { return };
-        let (fill, from, bytes_max) = (filling.number, source.from.clone(), self.config.fill_bytes_max);
-        self.send(node, Body::Pull { fill, keyspace, from, bytes_max }, Urgency::Bulk);
-    }
-
-    pub(crate) fn pull_requested(
-        &mut self,
-        to: NodeId,
-        epoch: Epoch,
-        fill: u64,
-        keyspace: KeyspaceId,
-        from: Bytes,
-        bytes_max: u32,
-    ) {
-        if epoch != self.epoch {
-            // It sends what the other lacks, or else the other will hear of what this node lacks.
-            if self.refuse_epoch(to, epoch) == Refusal::OwnerBehind {
-                let view = self.view.clone();
-                self.send(to, Body::View(view), Urgency::Normal);
+        if transfer.has_enough() {
+            if transfer.mode == Mode::Probe {
+                return true;
             }
-            return;
+            transfer.is_done = true;
+            // The node serves only once the new standing is durable.
+            let sequence = cx.outbox.write_state(STATE_STANDING, &caught_up(cx).encode());
+            cx.outbox.defer(sequence, Deferred::CaughtUp { epoch: cx.epoch });
+        } else if transfer.is_bootstrap {
+            transfer.pull_at = cx.now + cx.config.resend_after;
+            register(cx);
+        } else {
+            transfer.pull(cx, silent);
         }
-        let Some((_, store)) = self.view.member(to).and(self.roster.known(to)) else {
-            return self.refuse(to, "state transfer to a non-member; add nodes with a joint view");
-        };
-        if !self.config.keyspaces.contains_key(&keyspace) {
-            return self.refuse(to, keyspaces::MISMATCH);
-        }
-        let body = Body::Pull { fill, keyspace, from: from.clone(), bytes_max };
-        // What is not complete here would pass for complete there.
-        let is_complete = self.standing.is_full && self.view.is_member(self.config.node);
-        if !is_complete
-            || self.must_keep(to)
-            || !self.check_keyspaces(to, fill, Message { store, epoch, body })
-            || self.scans.pending.len() >= SCANS_MAX
-        {
-            return;
-        }
-        let id = self.scans.number();
-        // The scan has to see all that has been acknowledged.
-        let sequence = self.outbox.seal();
-        self.scans.pending.insert(id, Scan { to, epoch, fill, keyspace, from: from.clone(), sequence });
-        let bytes_max = (bytes_max as usize).clamp(1, PULL_BYTES_MAX);
-        self.outbox.push(Output::Scan { id, keyspace, from, bytes_max });
+        false
     }
 
-    pub(crate) fn scanned(&mut self, id: ScanId, scanned: Scanned) {
-        if self.survey.is_reading(id) {
-            return self.surveyed(scanned);
-        }
-        if self.lists.is_serving(id) {
-            return self.list_scanned(id, scanned);
-        }
-        let Some(Scan { to, epoch, fill, keyspace, from, sequence }) = self.scans.pending.remove(&id) else {
-            return;
-        };
-        if epoch != self.epoch {
-            return;
-        }
-        let next = match scanned.records.last() {
-            Some((last, _)) if !scanned.ended => Some(after(last)),
-            _ => None,
-        };
-        let owned = |bytes: &Bytes| {
-            let key = Key { keyspace, bytes: bytes.clone() };
-            self.view.owners(&*self.config.strategy, &key).has(to)
-        };
-        let records = scanned.records.into_iter().filter(|(key, _)| owned(key)).filter_map(|(key, bytes)| {
-            let record = Stored::decode(Location::record(keyspace, &key), bytes).record;
-            (!self.is_void(&record)).then_some((key, record))
-        });
-        let (records, corrupt): (Vec<_>, Vec<_>) =
-            records.partition(|(_, record)| Record::check(record).is_ok());
-        for (key, _) in corrupt {
-            let key = Key::new(keyspace, key);
-            self.damaged(&key);
-            // A joining node may skip the other copy's holder, so it waits for the repair. A wiped node cannot wait,
-            // because the repair needs its answer; it skips no holder.
-            if !self.view.owns(&*self.config.strategy, &key, to).1 {
-                return;
-            }
-        }
-        // The scan sees what was written, which need not be durable yet. What goes out must be: a dot that is lost here in a
-        // crash is made again. So must the registration of the other's store.
-        let body = Body::Pulled { fill, keyspace, from, records, next };
-        self.promise(self.fence.max(sequence), Promise::Send { to, epoch, body: Box::new(body) });
-    }
-
-    #[expect(clippy::too_many_arguments, reason = "they are the fields of one message")]
-    pub(crate) fn pulled(
+    /// Handles a [`Body::Pulled`], and returns the records to store.
+    pub(super) fn page_received(
         &mut self,
+        cx: &mut Ctx,
         from: NodeId,
-        epoch: Epoch,
-        fill: u64,
-        keyspace: KeyspaceId,
-        first: Bytes,
-        records: Vec<(Bytes, Bytes)>,
-        next: Option<Bytes>,
-    ) {
-        let is_current = epoch == self.epoch;
-        let count = self.config.keyspaces.len();
-        let Some(filling) = &mut self.filling else { return };
+        message: Message,
+    ) -> Vec<(Bytes, Bytes)> {
         // A page is accepted even if it is overdue, because a slow link would deliver no page in time.
-        if !is_current || filling.number != fill || filling.is_done {
-            return;
+        let transfer = self.active.as_mut().filter(|transfer| message.epoch == cx.epoch && !transfer.is_done);
+        transfer.and_then(|transfer| transfer.accept_page(cx, from, message.body)).unwrap_or_default()
+    }
+
+    /// A received record is durable. It may belong to an earlier transfer.
+    pub(super) fn record_stored(&mut self, cx: &mut Ctx, id: u64) {
+        let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
+        transfer.storing = transfer.storing.saturating_sub(1);
+        if transfer.storing == 0 && cx.now >= transfer.checkpoint_at && transfer.doubted.is_empty() {
+            transfer.checkpoint_at = cx.now + CHECKPOINT_INTERVAL;
+            cx.outbox.write_state(STATE_FILLING, &Checkpoint::new(cx, &transfer.sources).encode());
         }
-        let Some(source) = filling.sources.get_mut(&from).filter(|source| !source.is_done) else { return };
-        let asked = self.config.keyspaces.keys().nth(source.keyspace);
-        if asked != Some(&keyspace)
-            || source.from != first
-            || next.as_ref().is_some_and(|next| *next <= first)
-        {
-            return;
+    }
+
+    /// The new standing is durable. If the cluster has changed since, reverts it and returns `false`.
+    pub(super) fn finish(&mut self, cx: &mut Ctx, epoch: Epoch) -> bool {
+        if self.active.take_if(|transfer| epoch == cx.epoch && transfer.is_done).is_none() {
+            cx.write_standing();
+            return false;
         }
-        let is_owned = |(key, _): &(Bytes, Bytes)| {
-            self.view.owns(&*self.config.strategy, &Key::new(keyspace, key.clone()), self.config.node).0
-        };
-        if !records.iter().all(is_owned) {
-            return self
-                .refuse(from, "state transfer is blocked: the sender has a different `Config::strategy`");
+        cx.standing = caught_up(cx);
+        self.forsaken.clear();
+        cx.event(Event::Filled { epoch: cx.view.epoch });
+        true
+    }
+}
+
+impl Transfer {
+    fn unfinished(&self) -> impl Iterator<Item = (&NodeId, &Cursor)> {
+        self.sources.iter().filter(|(_, cursor)| !cursor.is_done)
+    }
+
+    /// Whether it has pulled from the required number of sources, and from all that answer.
+    fn has_enough(&self) -> bool {
+        let are_silent = self.unfinished().all(|(_, cursor)| cursor.silences >= SILENCES_MAX);
+        self.unfinished().count() <= self.spare
+            && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
+    }
+
+    /// Pulls from the first unfinished source, or from the one after a silent source.
+    fn pull(&mut self, cx: &mut Ctx, silent: Option<NodeId>) {
+        let next = self.unfinished().find(|(node, _)| Some(**node) > silent);
+        let Some((&node, cursor)) = next.or_else(|| self.unfinished().next()) else { return };
+        if silent.is_some() {
+            register(cx);
         }
-        if filling.is_probe {
-            (source.is_done, filling.pulling, filling.wake) = (true, None, self.now);
-            return;
+        if let Some(&keyspace) = cx.config.keyspaces.keys().nth(cursor.keyspace) {
+            let (from, bytes_max) = (cursor.from.clone(), cx.config.fill_bytes_max);
+            cx.send(node, Body::Pull { fill: self.id, keyspace, from, bytes_max }, Urgency::Bulk);
         }
-        source.silences = 0;
-        match next {
-            Some(next) => source.from = next,
-            None => {
-                // One keyspace after another.
-                source.keyspace += 1;
-                source.from = Bytes::new();
-                source.is_done = source.keyspace >= count;
-            }
+        self.pulling = Some(node);
+        self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_PATIENCE);
+    }
+
+    fn accept_page(&mut self, cx: &mut Ctx, from: NodeId, page: Body) -> Option<Vec<(Bytes, Bytes)>> {
+        let Body::Pulled { fill, keyspace, from: first, mut records, next } = page else { return None };
+        let cursor = self.sources.get_mut(&from).filter(|cursor| fill == self.id && !cursor.is_done)?;
+        let is_expected =
+            cx.config.keyspaces.keys().nth(cursor.keyspace) == Some(&keyspace) && cursor.from == first;
+        if !is_expected || next.as_ref().is_some_and(|next| *next <= first) {
+            return None;
         }
-        filling.pulling = None;
-        filling.storing += records.len();
-        let bytes: usize = records.iter().map(|(key, record)| key.len() + record.len()).sum();
-        let pause = bytes as u64 * 1_000_000_000 / self.config.fill_bytes_per_second;
-        filling.wake = self.now + Duration::from_nanos(pause);
-        for (bytes, record) in records {
-            let key = Key { keyspace, bytes };
-            self.counts.transferred += 1;
-            if self.doubts(from, &key, &record) {
-                self.refuse(
+        if !records.iter().all(|(key, _)| cx.owns(&Key::new(keyspace, key.clone())).0) {
+            cx.refuse(from, "state transfer is blocked: the sender has a different `Config::strategy`");
+            return None;
+        }
+        self.pulling = None;
+        if self.mode == Mode::Probe {
+            (cursor.is_done, self.pull_at) = (true, cx.now);
+            return None;
+        }
+        let index = cursor.keyspace + usize::from(next.is_none());
+        let is_done = index >= cx.config.keyspaces.len();
+        *cursor = Cursor { keyspace: index, from: next.unwrap_or_default(), silences: 0, is_done };
+        self.pull_at = cx.throttle(records.iter().map(|(key, record)| key.len() + record.len()).sum());
+        cx.counts.transferred += records.len() as u64;
+        records.retain(|(key, record)| {
+            // A timestamp from the far future would hide later writes. It needs a second source.
+            let is_future = Record::stamp(record).is_some_and(|stamp| cx.is_implausible(stamp.hybrid.time()));
+            let is_doubted = is_future
+                && cx.view.replicas > 1
+                && self.doubted.len() < DOUBTED_MAX
+                && *self.doubted.entry(Key::new(keyspace, Bytes::copy_from_slice(key))).or_insert(from)
+                    == from;
+            if is_doubted {
+                cx.refuse(
                     from,
                     "state transfer skipped a record from the far future; check the sender's clock",
                 );
-                self.fill_stored(fill);
-            } else {
-                self.work(key, Job::Pulled { fill, record });
             }
-        }
+            !is_doubted
+        });
+        self.storing += records.len();
+        Some(records)
     }
+}
 
-    /// Whether to skip a record whose timestamp would hide later writes. A second source vouches for it.
-    fn doubts(&mut self, from: NodeId, key: &Key, record: &[u8]) -> bool {
-        let is_future = Record::stamp(record).is_some_and(|stamp| self.is_implausible(stamp.hybrid.time()));
-        let Some(filling) = self.filling.as_mut().filter(|_| is_future && self.view.replicas > 1) else {
-            return false;
-        };
-        let key = Key::new(key.keyspace, Bytes::copy_from_slice(&key.bytes));
-        filling.doubted.len() < DOUBTED_MAX && *filling.doubted.entry(key).or_insert(from) == from
+/// Tells the peers this node's store ID.
+fn register(cx: &mut Ctx) {
+    for peer in cx.peers() {
+        cx.send(peer, Body::Register { generation: cx.standing.generation }, Urgency::Normal);
     }
+}
 
-    /// A record that was pulled is durable. It may have been for an earlier filling.
-    pub(crate) fn fill_stored(&mut self, fill: u64) {
-        if let Some(filling) = self.filling.as_mut().filter(|filling| filling.number == fill) {
-            filling.storing = filling.storing.saturating_sub(1);
-            if filling.storing == 0 && self.now >= filling.note && filling.doubted.is_empty() {
-                filling.note = self.now + NOTE_EACH;
-                let progress = Progress::of(filling, self.epoch, &self.config);
-                self.write_state(STATE_FILLING, &progress.encode());
-            }
-        }
-    }
-
-    fn complete_filling(&mut self) {
-        if let Some(filling) = &mut self.filling {
-            filling.is_done = true;
-        }
-        let before = self.standing;
-        self.standing = self.filled_standing();
-        let sequence = self.write_standing();
-        // Until it is durable, the node's word doesn't count.
-        self.standing = before;
-        self.promise(sequence, Promise::Filled { epoch: self.epoch });
-    }
-
-    fn filled_standing(&self) -> Standing {
-        let is_full = self.standing.is_full || self.view.is_member(self.config.node);
-        Standing { is_full, is_founding: false, filled: self.view.epoch, ..self.standing }
-    }
-
-    pub(crate) fn filled(&mut self, epoch: Epoch) {
-        if epoch != self.epoch || self.filling.as_ref().is_none_or(|filling| !filling.is_done) {
-            // The cluster has changed since; what was stored is stored anew with the next filling.
-            self.write_standing();
-            return self.start_filling();
-        }
-        self.standing = self.filled_standing();
-        self.filling = None;
-        self.forsaken.clear();
-        self.event(Event::Filled { epoch: self.view.epoch });
-    }
+/// The node's standing after a finished transfer.
+fn caught_up(cx: &Ctx) -> Standing {
+    let is_full = cx.standing.is_full || cx.is_member();
+    Standing { is_full, is_founding: false, filled: cx.view.epoch, ..cx.standing }
 }
 
 /// Beyond this many doubted records, further ones are stored.
 const DOUBTED_MAX: usize = 1 << 16;
-/// How often it is written down how far a filling is.
-const NOTE_EACH: Duration = Duration::from_secs(1);
-/// How many resend pauses a pull may take before another source is tried.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// How many resend intervals a pull may take before another source is tried.
 const PULL_PATIENCE: u32 = 5;
-/// How many pulls in a row a source may leave unanswered before the filling can do without it.
+/// How many consecutive pulls a source must leave unanswered before it may be skipped.
 const SILENCES_MAX: u32 = 3;
-/// How many scans for others may be under way. More pulls are dropped, and come again.
-const SCANS_MAX: usize = 16;
-/// The most bytes of records in one answer to a pull.
-const PULL_BYTES_MAX: usize = 512 << 10;

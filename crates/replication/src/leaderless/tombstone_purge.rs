@@ -13,46 +13,67 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::Time;
 
+use super::context::Ctx;
+use super::coordinator::{Background, Coordinator};
 use crate::key::Key;
-use crate::leaderless::node::Node;
-use crate::leaderless::operation::Errand;
-use crate::leaderless::survey::Noted;
 use crate::manner::Manner;
 
-/// The tombstones of which this node is the first owner.
+/// The tombstones whose first replica is this node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tombstones {
+pub(super) struct TombstonePurge {
     keys: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
-    /// Not before: as many are being removed as may be at a time.
-    pause: Time,
-    /// There were more than can be remembered: another survey finds them.
-    has_forgotten: bool,
+    paused_until: Time,
+    /// Some tombstones did not fit, so another storage scan must find them.
+    has_overflowed: bool,
 }
 
-impl Tombstones {
-    pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+impl TombstonePurge {
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.due.first().map(|(time, _)| (*time).max(self.paused_until))
     }
 
-    pub(crate) fn wake(&self) -> Option<Time> {
-        self.due.first().map(|(time, _)| (*time).max(self.pause))
-    }
-
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.keys.len()
     }
 
-    fn remove(&mut self, key: &Key) {
+    /// Schedules a purge for when the tombstone has outlived the grace period.
+    pub(super) fn schedule(&mut self, cx: &Ctx, key: &Key, age: Duration) {
+        if cx.owners(key).current.first().is_some_and(|first| first.node == cx.config.node) {
+            let key = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
+            self.insert(key, cx.now + cx.config.tombstones_after.saturating_sub(age));
+        }
+    }
+
+    pub(super) fn cancel(&mut self, key: &Key) {
         if let Some(time) = self.keys.remove(key) {
             self.due.remove(&(time, key.clone()));
         }
     }
 
+    /// Starts the purges that are due. Returns whether the storage must be scanned again.
+    pub(super) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) -> bool {
+        while self.deadline().is_some_and(|deadline| deadline <= cx.now) {
+            let Some((_, key)) = self.due.first().cloned() else { break };
+            // During a membership change, some replicas are still catching up.
+            if cx.view.next.is_none() && cx.standing.is_full {
+                let is_consensus = cx.manner_of(key.keyspace) == Some(Manner::Consensus);
+                let task = if is_consensus { Background::Settle } else { Background::Purge };
+                if !coordinator.run_background(cx, key.clone(), task) {
+                    self.paused_until = cx.now + PAUSE;
+                    return false;
+                }
+            }
+            // A successful purge cancels this retry.
+            self.insert(key, cx.now + cx.config.tombstones_after / 2);
+        }
+        std::mem::take(&mut self.has_overflowed)
+    }
+
     fn insert(&mut self, key: Key, time: Time) {
-        self.remove(&key);
+        self.cancel(&key);
         if self.keys.len() >= TOMBSTONES_MAX {
-            self.has_forgotten = true;
+            self.has_overflowed = true;
             return;
         }
         self.keys.insert(key.clone(), time);
@@ -60,66 +81,6 @@ impl Tombstones {
     }
 }
 
-impl Node {
-    /// `deleted` is when, in seconds by the wall clock of whoever did it; zero if that is not known. It counts only for what
-    /// was there before: what is deleted now is as old as this node knows it to be.
-    pub(crate) fn note_tombstone(&mut self, key: &Key, deleted: Option<u32>, noted: Noted) {
-        let Some(deleted) = deleted else { return self.tombstones.remove(key) };
-        let owners = self.view.owners(&*self.config.strategy, key);
-        if owners.current.first().is_some_and(|first| first.node == self.config.node) {
-            let age = match self.clock.seconds(self.now) {
-                Some(now) if noted == Noted::Found && deleted > 0 => now.saturating_sub(deleted).into(),
-                _ => 0,
-            };
-            let left = self.config.tombstones_after.saturating_sub(Duration::from_secs(age));
-            let key = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
-            self.tombstones.insert(key, self.now + left);
-        }
-    }
-
-    /// The write time to store with a record. It is coarse, so that replicas usually store identical bytes.
-    pub(crate) fn write_time(&self) -> u32 {
-        let now = u64::from(self.clock.seconds(self.now).unwrap_or(0));
-        (now - now % self.write_time_step().as_secs()) as u32
-    }
-
-    fn write_time_step(&self) -> Duration {
-        Duration::from_secs((self.config.tombstones_after.as_secs() / 16).clamp(1, 3600))
-    }
-
-    /// An upper bound on the age of a record, unless its write time is unknown or from a wrong clock.
-    pub(crate) fn age(&self, written: u32) -> Option<Duration> {
-        let now = self.clock.seconds(self.now)?;
-        let is_plausible = written > 0 && written <= now.saturating_add(60);
-        is_plausible.then(|| Duration::from_secs(now.saturating_sub(written).into()))
-    }
-
-    pub(crate) fn may_purge(&self, written: u32) -> bool {
-        self.age(written).is_none_or(|age| age >= self.config.tombstones_after / 2 + self.write_time_step())
-    }
-
-    pub(crate) fn wake_tombstones(&mut self) {
-        while self.tombstones.wake().is_some_and(|wake| wake <= self.now) {
-            let Some((_, key)) = self.tombstones.due.first().cloned() else { return };
-            // During a change there are owners that are being filled.
-            if self.view.next.is_none() && self.standing.is_full {
-                let is_consensus = self.manner_of(key.keyspace) == Some(Manner::Consensus);
-                let errand = if is_consensus { Errand::Settle } else { Errand::Purge };
-                if !self.run_errand(key.clone(), errand) {
-                    self.tombstones.pause = self.now + PAUSE;
-                    return;
-                }
-            }
-            // Unless it is removed, it is looked at again after a while.
-            self.tombstones.insert(key, self.now + self.config.tombstones_after / 2);
-        }
-        if std::mem::take(&mut self.tombstones.has_forgotten) {
-            self.start_survey();
-        }
-    }
-}
-
-/// How long to wait if as many errands are under way as may be.
+/// The wait when the coordinator has no room for another background operation.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How many tombstones are remembered.
 const TOMBSTONES_MAX: usize = 1 << 20;

@@ -77,6 +77,23 @@ pub fn decode(bytes: Bytes) -> Result<Message, WireError> {
     Ok(Message { store, epoch, body })
 }
 
+pub(crate) fn put_optional<T>(out: &mut BytesMut, value: Option<T>, put: impl FnOnce(T, &mut BytesMut)) {
+    out.put_u8(value.is_some().into());
+    if let Some(value) = value {
+        put(value, out);
+    }
+}
+
+pub(crate) fn put_list<T>(
+    out: &mut BytesMut,
+    items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+    put: impl Fn(T, &mut BytesMut),
+) {
+    let items = items.into_iter();
+    out.put_u32_le(items.len() as u32);
+    items.for_each(|item| put(item, out));
+}
+
 const VERSION: u8 = 1;
 /// Up to so many bytes, byte strings are copied behind the head.
 const COPIED_MAX: usize = 1024;

@@ -8,7 +8,7 @@ use super::session::STEPS_MAX;
 use super::*;
 use crate::reconcile::Steps;
 use crate::{
-    Action, Config, Context, Event, HandOff, Input, KeyspaceId, Level, Member, Message, Operation,
+    Action, Config, Context, Event, HandOff, Input, KeyspaceId, Level, Member, Message, Node, Operation,
     OperationId, Output, Recovered, Scanned, Start, StateName, View, Write,
 };
 
@@ -51,7 +51,7 @@ impl Pair {
                 (config.start, config.hand_off) = (Start::Found, HandOff::Never);
                 let every = Duration::from_millis(500);
                 config.anti_entropy =
-                    Some(AntiEntropy { every, bytes_per_second: 1 << 30, ..AntiEntropy::default() });
+                    Some(crate::AntiEntropy { every, bytes_per_second: 1 << 30, ..Default::default() });
                 let states = self.disks[at as usize].states.iter();
                 let states = states.map(|(name, value)| (*name, value.clone())).collect();
                 let recovered = Recovered { store: StoreId::new(at.into()), states };
@@ -67,7 +67,8 @@ impl Pair {
     fn handle(&mut self, at: usize, input: Input) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let count = |node: &Node| (node.comparing.work.since, node.comparing.work.steps.taken());
+            let count =
+                |node: &Node| (node.anti_entropy().0.work.since, node.anti_entropy().0.work.steps.taken());
             let (since, before) = count(&self.nodes[at]);
             self.nodes[at].handle(self.now, input);
             // They are counted anew after each pause.
@@ -131,7 +132,7 @@ impl Pair {
     }
 
     fn is_up(&self) -> bool {
-        self.nodes.iter().all(|node| node.can_compare())
+        self.nodes.iter().map(Node::anti_entropy).all(|(anti_entropy, cx)| anti_entropy.can_compare(cx))
     }
 }
 

@@ -1,24 +1,28 @@
+//! The state of one operation.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::{NodeId, StoreId, Time};
 
+use super::Background;
 use super::overtaken::Overtaken;
 use super::round::{Entry, Round, State};
 use crate::error::{Error, Refusal};
 use crate::key::Key;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::level::{Level, Sloppy};
-use crate::leaderless::message::Epoch;
-use crate::leaderless::operation::{Action, Context, Errand, OperationId, Seen};
+use crate::leaderless::message::{Ask, Epoch};
+use crate::leaderless::operation::{Action, Context, OperationId, Seen};
 use crate::leaderless::record::{Proposal, Record};
-use crate::leaderless::session::Token;
+use crate::leaderless::session::{Settled, Token};
 use crate::leaderless::version::Ordinal;
 use crate::leaderless::view::Owners;
 use crate::manner::Manner;
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(super) struct Pending {
     pub(super) number: u64,
     pub(super) origin: Origin,
     pub(super) key: Key,
@@ -28,43 +32,43 @@ pub(crate) struct Pending {
     pub(super) session: Option<Token>,
     pub(super) level: Level,
     pub(super) sloppy: Option<Sloppy>,
-    /// Nodes that are no owners, and keep the write for one.
+    /// Fallback nodes that have stored a hint.
     pub(super) stood_in: BTreeSet<NodeId>,
     pub(super) owners: Owners,
-    /// In which epoch the round is counted.
+    /// The epoch in which the round is counted.
     pub(super) epoch: Epoch,
-    /// Counts rounds.
+    /// The number of the current round.
     pub(super) attempt: u32,
     pub(super) phase: Phase,
     pub(super) round: Round,
-    /// It waits for a stamp or an ordinal.
+    /// Whether it waits for a reservation of timestamps or ordinals.
     pub(super) wants_number: bool,
     /// A change that was proposed, and may or may not have taken effect.
     pub(super) proposed: Option<Proposed>,
-    /// A write or a request for a dot was sent before, or a dot was made: an owner may have stored the write though it refuses now.
+    /// Whether an earlier request may have stored the write, even if its replica refuses now.
     pub(super) maybe_written: bool,
-    /// Of a last-writer value: who had a later one.
+    /// For a last-writer-wins write, the replicas that had a later value.
     pub(super) overtaken: Overtaken,
-    /// How often it was outbid.
+    /// How often it was preempted by a higher ballot.
     pub(super) outbid: u32,
-    /// Under which time it stands in the timers.
+    /// Its entry in the timer queue.
     pub(super) timer: Option<Time>,
 }
 
-/// Who wants an operation.
+/// The source of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Origin {
     /// The application, which is to be answered.
     Application(OperationId),
     /// The node itself.
-    Errand(Errand),
+    Background(Background),
 }
 
 /// A change of a consensus register that may have been accepted somewhere.
 #[derive(Clone, Debug)]
 pub(super) struct Proposed {
-    /// Every ballot under which it was proposed. Any of them may come to light yet, however many came after it, until a
-    /// quorum has accepted a later proposal of this node.
+    /// The ballots under which it was proposed. Any of them can still be chosen until a quorum accepts a later proposal
+    /// of this node.
     pub(super) ballots: Vec<Ordinal>,
     /// The value that it made.
     pub(super) value: Option<Bytes>,
@@ -72,7 +76,7 @@ pub(super) struct Proposed {
 
 /// Where an operation is.
 #[derive(Clone, Debug)]
-pub(crate) enum Phase {
+pub(super) enum Phase {
     /// It has to wait its turn, or for a number.
     Waiting,
     /// It asks for records, and digests of them.
@@ -97,7 +101,7 @@ pub(crate) enum Phase {
 
 /// What an owner has answered to a read.
 #[derive(Clone, Debug)]
-pub(crate) struct Reply {
+pub(super) struct Reply {
     /// Of its record; zero if it has none.
     pub(super) digest: u128,
     /// The record, and as it is stored. `None` if there is none, or if only the digest is known.
@@ -129,7 +133,7 @@ impl Phase {
 }
 
 impl Pending {
-    /// When it next wants to be looked at.
+    /// When it is next due.
     pub(super) fn wake(&self) -> Time {
         match self.phase {
             Phase::Pause { until } => until.min(self.deadline),
@@ -141,8 +145,8 @@ impl Pending {
         }
     }
 
-    /// A last-writer value that was not acknowledged may be found yet: what the session writes next must be stamped later. Not
-    /// if an owner found the stamp too far ahead, or the session could write no more until the clocks have come that far.
+    /// Makes the session's next write later than this unacknowledged one, which may still appear. A timestamp that a
+    /// replica found too far ahead is skipped, because it would block the session.
     pub(super) fn remember_attempt(&mut self) {
         let (Phase::Write { context, .. }, Some(token)) = (&self.phase, &mut self.session) else { return };
         let has_drifted = |entry: &Entry| entry.state == State::Refused(Refusal::Drift);
@@ -151,7 +155,52 @@ impl Pending {
         }
     }
 
-    /// What the application is told if it ends here.
+    /// The replicas in the order to ask them: this node, its zone, the others, then suspects.
+    pub(super) fn by_preference(&self, cx: &Ctx) -> Vec<NodeId> {
+        let local = cx.zone();
+        let mut owners = self.owners.all();
+        owners.sort_by_key(|member| {
+            (cx.is_suspected(member.node), member.node != cx.config.node, member.zone != local)
+        });
+        owners.into_iter().map(|member| member.node).collect()
+    }
+
+    /// The same request for each replica, in order of preference.
+    pub(super) fn ask_all(&self, cx: &Ctx, ask: Ask) -> Vec<(NodeId, Ask)> {
+        self.by_preference(cx).into_iter().map(|node| (node, ask.clone())).collect()
+    }
+
+    /// Counts an acknowledgement of the current round. Returns whether the level is met.
+    pub(super) fn acknowledge(&mut self, from: NodeId, store: StoreId) -> bool {
+        self.round.tally.acknowledge(from, store, self.epoch, self.attempt);
+        self.round.tally.is_met()
+    }
+
+    /// Has the operation's session remember that it has seen or written a version.
+    ///
+    /// A tombstone counts as seen when it was `deleted`, because its purge is timed from then.
+    pub(super) fn remember(&mut self, cx: &Ctx, seen: &Seen, settled: Settled, deleted: Option<u32>) {
+        if let Some(token) = &mut self.session {
+            // What was seen at a time that is not known never grows old.
+            let now = cx.seconds().unwrap_or(u32::MAX);
+            let when = deleted.filter(|deleted| *deleted > 0).map_or(now, |deleted| deleted.min(now));
+            token.dependencies.add(&self.key, seen, settled, when);
+        }
+    }
+
+    /// Whether the session saw the key so long ago that no hint or message can still carry that version.
+    pub(super) fn has_old_session_entry(&self, cx: &Ctx) -> bool {
+        let age = (cx.config.hints.life + cx.config.operation_max).as_secs();
+        let before = cx.seconds().map_or(0, |now| u64::from(now).saturating_sub(age) as u32);
+        self.session.as_ref().is_some_and(|token| token.dependencies.is_before(&self.key, before))
+    }
+
+    /// Whether the session would forget a key that no quorum is known to have, and the read can do something about it.
+    pub(super) fn token_is_full(&self) -> bool {
+        !self.level.is_local() && self.session.as_ref().is_some_and(|token| token.dependencies.is_full())
+    }
+
+    /// The error to return if the operation ends now.
     pub(super) fn failure(&self) -> Error {
         let short = self.round.tally.standing();
         let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };

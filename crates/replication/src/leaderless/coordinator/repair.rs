@@ -3,21 +3,20 @@
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use super::First;
+use super::background::purge_if_confirmed;
 use super::pending::{Origin, Pending, Phase};
-use super::read::Found;
+use super::read::{Found, durability};
+use super::{Background, Coordinator, Effect, First};
 use crate::io::Urgency;
 use crate::leaderless::config::Repair;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::io::Event;
 use crate::leaderless::level::Level;
 use crate::leaderless::message::{Ask, Body};
-use crate::leaderless::node::Node;
-use crate::leaderless::operation::Errand;
-use crate::leaderless::replica::Job;
 use crate::leaderless::session::Settled;
 use crate::manner::Manner;
 
-/// A read that brings owners up to date before it is answered.
+/// A blocking read repair.
 #[derive(Clone, Debug)]
 pub(super) struct Repairing {
     by: u64,
@@ -26,57 +25,54 @@ pub(super) struct Repairing {
     waiting: Vec<u64>,
 }
 
-impl Node {
-    /// Brings owners up to date that turned out to be behind, before or after the answer, or not at all.
-    pub(super) fn repair(&mut self, mut pending: Box<Pending>, found: Found) {
-        let Phase::Read { replies, .. } = &pending.phase else { return self.coordinator.put(pending) };
+impl Coordinator {
+    /// Repairs the stale replicas before or after the reply, as configured.
+    pub(super) fn repair(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, found: Found) {
+        let Phase::Read { replies, .. } = &pending.phase else { return self.put(pending) };
         let Found { record: merged, bytes, digest: newest } = found;
         let behind: Vec<NodeId> =
             replies.iter().filter(|(_, reply)| reply.digest != newest).map(|(node, _)| *node).collect();
         match pending.origin {
-            Origin::Errand(Errand::Rebuild) => {
+            Origin::Background(Background::Rebuild) => {
                 let record = (newest != 0).then(|| bytes.clone());
-                self.work(pending.key.clone(), Job::Rebuild { record });
+                self.effects.push_back(Effect::Rebuild { key: pending.key.clone(), record });
             }
-            Origin::Errand(_) if merged.tombstone().is_some() => {
-                self.purge_confirmed(&pending, &behind, newest);
+            Origin::Background(_) if merged.tombstone().is_some() => {
+                purge_if_confirmed(cx, &pending, &behind, newest);
             }
             _ => {}
         }
         let has_it =
             |node: NodeId| replies.iter().any(|(known, reply)| *known == node && reply.digest == newest);
         let settled = if pending.session.is_some() {
-            self.settled(&pending.owners, has_it)
+            durability(cx, &pending.owners, has_it)
         } else {
             Settled::Somewhere
         };
         // A session that can't remember more has what it reads settled instead.
-        let unsettled = settled < Settled::Quorum && self.token_is_full(&pending);
-        let mode = if pending.manner == Manner::Register || unsettled {
-            Repair::Blocking
-        } else {
-            self.config.repair
-        };
+        let unsettled = settled < Settled::Quorum && pending.token_is_full();
+        let mode =
+            if pending.manner == Manner::Register || unsettled { Repair::Blocking } else { cx.config.repair };
         if behind.is_empty() || newest == 0 || mode == Repair::Off {
-            return self.read_done(pending, &merged, settled);
+            return self.read_done(cx, pending, &merged, settled);
         }
         if mode == Repair::Background {
-            self.repair_behind(&pending, &behind, &bytes);
-            return self.read_done(pending, &merged, settled);
+            self.repair_behind(cx, &pending, &behind, &bytes);
+            return self.read_done(cx, pending, &merged, settled);
         }
-        if let Some(repairing) = self.coordinator.repairing.get_mut(&(pending.key.clone(), newest)) {
+        if let Some(repairing) = self.repairing.get_mut(&(pending.key.clone(), newest)) {
             if repairing.level == pending.level {
                 repairing.waiting.push(pending.number);
                 pending.phase = Phase::Joined { record: Box::new(merged) };
-                return self.coordinator.put(pending);
+                return self.put(pending);
             }
         } else {
             let (by, level) = (pending.number, pending.level);
             let repairing = Repairing { by, level, waiting: Vec::new() };
-            self.coordinator.repairing.insert((pending.key.clone(), newest), repairing);
+            self.repairing.insert((pending.key.clone(), newest), repairing);
         }
-        self.event(Event::Repaired { key: pending.key.clone(), owners: behind.len() });
-        let owners = self.in_order(&pending);
+        cx.event(Event::Repaired { key: pending.key.clone(), owners: behind.len() });
+        let owners = pending.by_preference(cx);
         let writers = owners.into_iter().filter(|node| !has_it(*node));
         let asks: Vec<_> = writers.map(|node| (node, Ask::Write { record: bytes.clone() })).collect();
         let earlier = pending.round.tally.clone();
@@ -84,69 +80,69 @@ impl Node {
             replies.iter().map(|(node, _)| *node).filter(|node| has_it(*node)).collect();
         pending.phase = Phase::Repair { record: Box::new(merged), digest: newest };
         let level = if pending.manner == Manner::Register { Level::QUORUM } else { pending.level };
-        self.begin(&mut pending, asks, level, First::Everyone);
+        self.begin(cx, &mut pending, asks, level, First::Everyone);
         for node in current {
             pending.round.tally.carry(node, &earlier);
         }
-        self.repair_met(pending);
+        self.repair_met(cx, pending);
     }
 
-    /// A blocking repair: as many as the level have what is about to be answered.
-    pub(super) fn repair_met(&mut self, mut pending: Box<Pending>) {
+    /// Finishes a blocking repair once the level holds the record.
+    pub(super) fn repair_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         if !pending.round.tally.is_met() {
-            return self.coordinator.put(pending);
+            return self.put(pending);
         }
         let acknowledged = |node: NodeId| pending.round.tally.has(node);
-        let settled = self.settled(&pending.owners, acknowledged);
-        self.leave_repair(&pending, Some(settled));
+        let settled = durability(cx, &pending.owners, acknowledged);
+        self.leave_repair(cx, &pending, Some(settled));
         let Phase::Repair { record, .. } = std::mem::replace(&mut pending.phase, Phase::Waiting) else {
             return;
         };
-        self.read_done(pending, &record, settled);
+        self.read_done(cx, pending, &record, settled);
     }
 
-    /// A read repairs no more: those that wait for it are done with it, or begin again.
-    pub(super) fn leave_repair(&mut self, pending: &Pending, settled: Option<Settled>) {
+    /// Ends a blocking repair. The reads that wait for it finish too, or restart if it failed.
+    pub(super) fn leave_repair(&mut self, cx: &mut Ctx, pending: &Pending, settled: Option<Settled>) {
         let Phase::Repair { digest, .. } = pending.phase else { return };
         let place = (pending.key.clone(), digest);
-        if self.coordinator.repairing.get(&place).is_none_or(|repairing| repairing.by != pending.number) {
+        if self.repairing.get(&place).is_none_or(|repairing| repairing.by != pending.number) {
             return;
         }
-        let waiting = self.coordinator.repairing.remove(&place).map(|repairing| repairing.waiting);
+        let waiting = self.repairing.remove(&place).map(|repairing| repairing.waiting);
         for number in waiting.into_iter().flatten() {
-            let Some(mut joined) = self.coordinator.take(number) else { continue };
+            let Some(mut joined) = self.take(number) else { continue };
             match (std::mem::replace(&mut joined.phase, Phase::Waiting), settled) {
-                (Phase::Joined { record }, Some(settled)) => self.read_done(joined, &record, settled),
-                (Phase::Joined { .. }, None) => self.start_read(joined),
+                (Phase::Joined { record }, Some(settled)) => self.read_done(cx, joined, &record, settled),
+                (Phase::Joined { .. }, None) => self.start_read(cx, joined),
                 (phase, _) => {
                     joined.phase = phase;
-                    self.coordinator.put(joined);
+                    self.put(joined);
                 }
             }
         }
     }
 
-    /// Sends what owners lack, without waiting: once in a while for a key, however often it is read.
-    fn repair_behind(&mut self, pending: &Pending, behind: &[NodeId], record: &Bytes) {
-        let repairs = &mut self.coordinator.repairs;
+    /// Sends the record to stale replicas without waiting, at most once per resend interval for a key.
+    fn repair_behind(&mut self, cx: &mut Ctx, pending: &Pending, behind: &[NodeId], record: &Bytes) {
+        let repairs = &mut self.repairs;
         if repairs.len() >= REPAIRS_MAX {
-            let now = self.now;
+            let now = cx.now;
             repairs.retain(|_, until| *until > now);
             if repairs.len() >= REPAIRS_MAX {
                 return;
             }
         }
-        if repairs.get(&pending.key).is_some_and(|until| *until > self.now) {
+        if repairs.get(&pending.key).is_some_and(|until| *until > cx.now) {
             return;
         }
-        repairs.insert(pending.key.clone(), self.now + self.config.resend_after);
-        let call = self.stray_call();
+        repairs.insert(pending.key.clone(), cx.now + cx.config.resend_after);
+        let call = cx.new_call();
         for node in behind {
             let (key, manner) = (pending.key.clone(), pending.manner);
             let ask = Ask::Write { record: record.clone() };
-            self.send(*node, Body::Request { call, key, manner, ask }, Urgency::Normal);
+            cx.send(*node, Body::Request { call, key, manner, ask }, Urgency::Normal);
         }
-        self.event(Event::Repaired { key: pending.key.clone(), owners: behind.len() });
+        cx.event(Event::Repaired { key: pending.key.clone(), owners: behind.len() });
     }
 }
 

@@ -1,3 +1,5 @@
+//! One round of requests to the replicas of a key.
+
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -98,7 +100,7 @@ impl Round {
             || self.entries.iter().any(|entry| {
                 entry.node == node
                     && match entry.state {
-                        State::Refused(refusal) => !super::is_final(refusal),
+                        State::Refused(refusal) => !refusal.is_final(),
                         _ => true,
                     }
             })

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
 
+use super::Coordinator;
 use super::pending::{Pending, Phase};
+use super::read::durability;
 use crate::key::Key;
-use crate::leaderless::message::{Answer, Epoch};
-use crate::leaderless::node::Node;
+use crate::leaderless::context::Ctx;
+use crate::leaderless::message::{Answer, CallId, Epoch};
 use crate::leaderless::operation::Seen;
 use crate::leaderless::record::digest;
 use crate::leaderless::session::{Token, hash};
@@ -52,7 +54,7 @@ impl Spread {
         &mut self,
         from: NodeId,
         epoch: Epoch,
-        (number, attempt): (u64, u32),
+        CallId { operation: number, attempt, .. }: CallId,
         answer: &Answer,
     ) {
         let Some(version) = self.versions.get_mut(&number) else { return };
@@ -68,7 +70,7 @@ impl Spread {
     }
 }
 
-impl Node {
+impl Coordinator {
     /// A session has read or written a version that not all owners are known to have. `digest` is of the record that was read.
     pub(super) fn follow_spread(&mut self, pending: &Pending, seen: &Seen, digest: Option<u128>) {
         let has_it = match (&pending.phase, digest) {
@@ -89,20 +91,20 @@ impl Node {
             attempt: pending.attempt,
             has_it,
         };
-        self.coordinator.spread.insert(pending.number, version);
+        self.spread.insert(pending.number, version);
     }
 
     /// A session comes back: what it has seen may have reached more owners.
-    pub(super) fn settle_session(&self, token: &mut Token) {
-        let spread = &self.coordinator.spread;
+    pub(super) fn settle_session(&self, cx: &Ctx, token: &mut Token) {
+        let spread = &self.spread;
         for key in token.dependencies.keys() {
             let version = spread.latest.get(&key).and_then(|number| spread.versions.get(number));
-            if let Some(version) = version.filter(|version| version.epoch == self.epoch) {
-                let settled = self.settled(&version.owners, |node| version.has_it.contains(&node));
+            if let Some(version) = version.filter(|version| version.epoch == cx.epoch) {
+                let settled = durability(cx, &version.owners, |node| version.has_it.contains(&node));
                 token.dependencies.settle(&version.key, &version.seen, settled);
             }
         }
-        if let Some(before) = self.horizon() {
+        if let Some(before) = cx.purge_cutoff() {
             token.dependencies.forget_before(before);
         }
     }

@@ -1,48 +1,58 @@
+//! Validates an operation and starts or restarts its first phase.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::Time;
 
+use super::Coordinator;
 use super::overtaken::Overtaken;
 use super::pending::{Origin, Pending, Phase};
 use super::round::Round;
 use crate::error::Error;
 use crate::key::Key;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::io::Output;
 use crate::leaderless::level::{Level, Sloppy};
 use crate::leaderless::message::Epoch;
-use crate::leaderless::node::Node;
 use crate::leaderless::operation::{Action, Change, Operation, OperationId};
+use crate::leaderless::peers::Peers;
 use crate::leaderless::session::{Dependencies, Floor, Token};
 use crate::leaderless::tally::{Short, Tally};
 use crate::leaderless::version::Ordinal;
 use crate::leaderless::view::{Member, Owners};
 use crate::manner::Manner;
 
-impl Node {
-    pub(crate) fn operate(&mut self, id: OperationId, operation: Operation) {
-        match self.prepare_operation(id, operation) {
-            Ok(pending) => self.start(pending),
-            Err(error) => self.outbox.push(Output::Reply { id, result: Err(error.into()) }),
+impl Coordinator {
+    pub(crate) fn operate(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, operation: Operation) {
+        match self.prepare_operation(cx, peers, id, operation) {
+            Ok(pending) => self.start(cx, pending),
+            Err(error) => cx.outbox.push(Output::Reply { id, result: Err(error.into()) }),
         }
     }
 
-    /// Checks an operation, without sending anything.
-    fn prepare_operation(&mut self, id: OperationId, operation: Operation) -> Result<Box<Pending>, Error> {
+    /// Validates an operation, and rejects it if too few replicas are available.
+    fn prepare_operation(
+        &mut self,
+        cx: &mut Ctx,
+        peers: &mut Peers,
+        id: OperationId,
+        operation: Operation,
+    ) -> Result<Box<Pending>, Error> {
         let Operation { key, action, deadline, mut session } = operation;
         let invalid = |field, reason| Err(Error::Invalid { field, reason });
-        let deadline = deadline.min(self.now + self.config.operation_max);
-        if deadline <= self.now {
+        let deadline = deadline.min(cx.now + cx.config.operation_max);
+        if deadline <= cx.now {
             return Err(Error::TooLate);
         }
-        let limit = self.config.operations_max;
-        if self.coordinator.len() >= limit {
+        let limit = cx.config.operations_max;
+        if self.len() >= limit {
             return Err(Error::Overloaded { limit });
         }
         if key.bytes.len() > Key::BYTES_MAX {
             return invalid("key", "exceeds 4,096 bytes");
         }
-        let Some(keyspace) = self.config.keyspaces.get(&key.keyspace) else {
+        let Some(keyspace) = cx.config.keyspaces.get(&key.keyspace) else {
             return invalid("key", "its keyspace is not in `Config::keyspaces`");
         };
         let manner = keyspace.manner;
@@ -50,7 +60,7 @@ impl Node {
             return invalid("action", "not supported by the keyspace's consistency mode");
         }
         let value_bytes = value(&action).map_or(0, Bytes::len);
-        if value_bytes > self.config.value_bytes_max {
+        if value_bytes > cx.config.value_bytes_max {
             return invalid("value", "exceeds `Config::value_bytes_max`");
         }
         let (mut level, sloppy) = match &action {
@@ -58,59 +68,98 @@ impl Node {
             Action::PutSloppy { sloppy, .. } => (Level::AtLeast(sloppy.nodes.max(1)), Some(*sloppy)),
             _ => (Level::QUORUM, None),
         };
-        let owners = self.view.owners(&*self.config.strategy, &key);
+        let owners = cx.owners(&key);
         if let Some(token) = &mut session {
-            self.settle_session(token);
+            self.settle_session(cx, token);
             if let Action::Read { .. } = action {
                 level = session_level(&token.dependencies, &key, level, &owners);
             }
         }
         let place = (key, manner, owners);
-        let mut pending = self.pending(Origin::Application(id), place, action, deadline, session);
+        let mut pending = Pending::new(cx, Origin::Application(id), place, action, deadline, session);
         if pending.level != level {
             pending.level = level;
-            pending.round.tally = self.tally(&pending.owners, level);
+            pending.round.tally = empty_tally(cx, &pending.owners, level);
         }
         pending.sloppy = sloppy;
-        let alive = |node| !self.is_suspected(node) && self.peers.rejected(node).is_none();
+        let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
         let short = match sloppy {
             None => pending.round.tally.short(alive),
             Some(sloppy) => {
                 // An owner makes the dot.
-                let one = (manner == Manner::Causal).then(|| self.tally(&pending.owners, Level::ONE));
-                one.and_then(|one| one.short(alive)).or_else(|| self.short_of(sloppy, &pending.owners))
+                let one = (manner == Manner::Causal).then(|| empty_tally(cx, &pending.owners, Level::ONE));
+                one.and_then(|one| one.short(alive)).or_else(|| sloppy_shortfall(cx, sloppy, &pending.owners))
             }
         };
         let Some(short) = short else { return Ok(pending) };
         for Member { node: peer, .. } in pending.owners.all() {
-            if let Some(field) = self.peers.rejected(peer) {
-                self.greet(peer);
+            if let Some(field) = peers.rejected(peer) {
+                peers.greet(cx, peer);
                 return Err(Error::Mismatch { peer, field });
             }
         }
         Err(Error::Unavailable { alive: short.have, needed: short.needed })
     }
 
-    /// How far a sloppy write is from being met, if every owner that is alive takes it, and another node for each of the rest.
-    fn short_of(&self, sloppy: Sloppy, owners: &Owners) -> Option<Short> {
-        let needed = usize::from(sloppy.nodes.max(1));
-        let is_alive = |member: &&Member| !self.is_suspected(member.node);
-        let all = owners.all();
-        let own: BTreeSet<u64> = all.iter().filter(is_alive).map(|member| member.host).collect();
-        let most = own.len() + all.iter().filter(|member| !is_alive(member)).count();
-        let others = self.view.nodes().into_iter().filter(|node| !owners.has(*node));
-        let others = others.filter_map(|node| self.view.member(node)).filter(is_alive);
-        let have = others.map(|member| member.host).chain(own).collect::<BTreeSet<_>>().len().min(most);
-        (have < needed).then_some(Short { have, needed })
+    /// Starts an operation that has had no effect yet.
+    pub(super) fn start(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        match (&pending.action, pending.manner) {
+            (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
+                self.start_read(cx, pending)
+            }
+            // The version that the write would depend on may have been purged.
+            (_, Manner::Causal) if pending.attempt == 0 && pending.has_old_session_entry(cx) => {
+                pending.level = Level::ONE;
+                self.start_read(cx, pending);
+            }
+            (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.start_mint(cx, pending),
+            (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_latest(cx, pending),
+            (Action::WriteRegister { .. }, _) => self.start_tag(cx, pending),
+            (Action::Change(_), _) => self.start_change(cx, pending),
+        }
     }
 
-    fn tally(&self, owners: &Owners, level: Level) -> Tally {
-        Tally::new(owners, level, self.zone(), Epoch::default(), 0)
+    /// Continues after a pause or a reservation.
+    pub(super) fn resume(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        pending.wants_number = false;
+        match &pending.action {
+            Action::Change(_) => self.propose(cx, pending),
+            _ => self.start(cx, pending),
+        }
     }
 
-    /// An operation that has not begun, at the level that its action names.
-    pub(super) fn pending(
-        &mut self,
+    /// Continues in a new epoch.
+    pub(super) fn restart(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        self.leave_repair(cx, &pending, None);
+        match std::mem::replace(&mut pending.phase, Phase::Waiting) {
+            phase @ (Phase::Waiting | Phase::Pause { .. }) => {
+                pending.phase = phase;
+                self.put(pending);
+            }
+            Phase::Mint => {
+                pending.phase = Phase::Mint;
+                self.put(pending);
+            }
+            Phase::Read { .. } | Phase::Repair { .. } | Phase::Joined { .. } => self.start_read(cx, pending),
+            Phase::Tag => self.start_tag(cx, pending),
+            Phase::Write { record, context } => {
+                pending.maybe_written = true;
+                self.write(cx, pending, record, context, None);
+            }
+            Phase::Prepare { .. } => self.propose(cx, pending),
+            phase @ Phase::Accept { .. } => {
+                // Part of a quorum may have accepted it in the old epoch: the next round finds out.
+                pending.phase = phase;
+                self.outbid(cx, pending, Ordinal::ZERO);
+            }
+        }
+    }
+}
+
+impl Pending {
+    /// Creates an operation at the level that its action names.
+    pub(super) fn new(
+        cx: &mut Ctx,
         origin: Origin,
         (key, manner, owners): (Key, Manner, Owners),
         action: Action,
@@ -121,9 +170,9 @@ impl Node {
             Action::Read { level } | Action::Put { level, .. } => *level,
             _ => Level::QUORUM,
         };
-        let tally = self.tally(&owners, level);
+        let tally = empty_tally(cx, &owners, level);
         Box::new(Pending {
-            number: self.coordinator.number(),
+            number: cx.outbox.next_number(),
             origin,
             key,
             manner,
@@ -146,70 +195,23 @@ impl Node {
             timer: None,
         })
     }
+}
 
-    /// Begins an operation, or begins it anew: nothing of it has had an effect.
-    pub(super) fn start(&mut self, mut pending: Box<Pending>) {
-        match (&pending.action, pending.manner) {
-            (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
-                self.start_read(pending)
-            }
-            // The version that the write would depend on may have been purged.
-            (_, Manner::Causal) if pending.attempt == 0 && self.has_seen_long_ago(&pending) => {
-                pending.level = Level::ONE;
-                self.start_read(pending);
-            }
-            (Action::Put { .. } | Action::PutSloppy { .. }, Manner::Causal) => self.start_mint(pending),
-            (Action::Put { .. } | Action::PutSloppy { .. }, _) => self.start_latest(pending),
-            (Action::WriteRegister { .. }, _) => self.start_tag(pending),
-            (Action::Change(_), _) => self.start_change(pending),
-        }
-    }
+/// How far a sloppy write falls short if each live replica takes it, and a fallback node for each of the rest.
+fn sloppy_shortfall(cx: &Ctx, sloppy: Sloppy, owners: &Owners) -> Option<Short> {
+    let needed = usize::from(sloppy.nodes.max(1));
+    let is_alive = |member: &&Member| !cx.is_suspected(member.node);
+    let all = owners.all();
+    let own: BTreeSet<u64> = all.iter().filter(is_alive).map(|member| member.host).collect();
+    let most = own.len() + all.iter().filter(|member| !is_alive(member)).count();
+    let others = cx.view.nodes().into_iter().filter(|node| !owners.has(*node));
+    let others = others.filter_map(|node| cx.view.member(node)).filter(is_alive);
+    let have = others.map(|member| member.host).chain(own).collect::<BTreeSet<_>>().len().min(most);
+    (have < needed).then_some(Short { have, needed })
+}
 
-    /// Goes on after a pause, or when what it waited for is there.
-    pub(super) fn resume(&mut self, mut pending: Box<Pending>) {
-        pending.wants_number = false;
-        match &pending.action {
-            Action::Change(_) => self.propose(pending),
-            _ => self.start(pending),
-        }
-    }
-
-    /// Goes on in another epoch.
-    pub(super) fn restart(&mut self, mut pending: Box<Pending>) {
-        self.leave_repair(&pending, None);
-        match std::mem::replace(&mut pending.phase, Phase::Waiting) {
-            phase @ (Phase::Waiting | Phase::Pause { .. }) => {
-                pending.phase = phase;
-                self.coordinator.put(pending);
-            }
-            Phase::Mint => {
-                pending.phase = Phase::Mint;
-                self.coordinator.put(pending);
-            }
-            Phase::Read { .. } | Phase::Repair { .. } | Phase::Joined { .. } => self.start_read(pending),
-            Phase::Tag => self.start_tag(pending),
-            Phase::Write { record, context } => {
-                pending.maybe_written = true;
-                self.write(pending, record, context, None);
-            }
-            Phase::Prepare { .. } => self.propose(pending),
-            phase @ Phase::Accept { .. } => {
-                // Part of a quorum may have accepted it in the old epoch: the next round finds out.
-                pending.phase = phase;
-                self.outbid(pending, Ordinal::ZERO);
-            }
-        }
-    }
-
-    /// The owners in the order in which they are best asked: this node, its zone, the others, and suspects last.
-    pub(super) fn in_order(&self, pending: &Pending) -> Vec<NodeId> {
-        let local = self.zone();
-        let mut owners = pending.owners.all();
-        owners.sort_by_key(|member| {
-            (self.is_suspected(member.node), member.node != self.config.node, member.zone != local)
-        });
-        owners.into_iter().map(|member| member.node).collect()
-    }
+fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
+    Tally::new(owners, level, cx.zone(), Epoch::default(), 0)
 }
 
 /// The level at which a session reads a key, if it is to be read at this one.

@@ -7,27 +7,29 @@ use bytes::Bytes;
 use quorate_clocks::{DottedSet, VersionVector};
 use quorate_core::{NodeId, StoreId};
 
-use super::First;
-use super::overtaken::Verdict;
+use super::overtaken::{Verdict, note_overtaken, verdict};
 use super::pending::{Pending, Phase};
+use super::read::durability;
 use super::round::State;
+use super::{Coordinator, Effect, First, MALFORMED, UNEXPECTED};
 use crate::clock::NoStamp;
 use crate::error::{Error, Refusal};
+use crate::leaderless::config::HandOff;
+use crate::leaderless::context::Ctx;
+use crate::leaderless::hinted_handoff::PartialWrite;
 use crate::leaderless::level::Level;
-use crate::leaderless::message::{Answer, Ask, CallId, Epoch};
-use crate::leaderless::node::Node;
+use crate::leaderless::message::{Answer, Ask, Epoch};
 use crate::leaderless::operation::{Action, Context, Done, Seen};
-use crate::leaderless::record::{Latest, Record, Sibling, Tagged, find, writes};
-use crate::leaderless::replica::write_of;
+use crate::leaderless::record::{Latest, Record, Sibling, Tagged, find, write_id, writes};
 use crate::leaderless::session::{Dependencies, Settled};
 use crate::leaderless::version::Stamp;
 
-impl Node {
-    /// A last-writer value gets its stamp here, after all that the writer and its session have seen.
-    pub(super) fn start_latest(&mut self, mut pending: Box<Pending>) {
+impl Coordinator {
+    /// Timestamps a last-writer-wins value, later than all that the writer and its session have seen.
+    pub(super) fn start_latest(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let (Action::Put { value, context, .. } | Action::PutSloppy { value, context, .. }) = &pending.action
         else {
-            return self.coordinator.put(pending);
+            return self.put(pending);
         };
         let mut after = match context.seen {
             Seen::Stamp(stamp) => stamp.hybrid,
@@ -36,39 +38,35 @@ impl Node {
         let dependencies =
             pending.session.as_ref().map(|token| token.dependencies.clone()).unwrap_or_default();
         after = after.max(dependencies.latest());
-        let hybrid = match self.clock.next(self.now, after) {
+        let hybrid = match cx.clock.next(cx.now, after) {
             Ok(hybrid) => hybrid,
-            Err(NoStamp::Unreserved) => {
-                pending.wants_number = true;
-                pending.phase = Phase::Waiting;
-                return self.coordinator.put(pending);
-            }
+            Err(NoStamp::Unreserved) => return self.await_reservation(pending),
             Err(NoStamp::Ahead(pause)) => {
-                let until = self.now + pause.max(Duration::from_millis(1));
+                let until = cx.now + pause.max(Duration::from_millis(1));
                 pending.phase = Phase::Pause { until };
-                return self.coordinator.put(pending);
+                return self.put(pending);
             }
             Err(NoStamp::Untold) => {
                 let error =
                     Error::Invalid { field: "wall clock", reason: "not set; send `Input::Wall` first" };
-                return self.finish(pending, Err(error));
+                return self.finish(cx, pending, Err(error));
             }
-            Err(NoStamp::Drift) if pending.maybe_written => return self.give_up(pending),
-            Err(NoStamp::Drift) => return self.finish(pending, Err(Error::Refused(Refusal::Drift))),
+            Err(NoStamp::Drift) if pending.maybe_written => return self.give_up(cx, pending),
+            Err(NoStamp::Drift) => return self.finish(cx, pending, Err(Error::Refused(Refusal::Drift))),
         };
-        let stamp = Stamp { hybrid, store: self.store };
+        let stamp = Stamp { hybrid, store: cx.store };
         let dependencies = dependencies.without_latest();
         let record = Record::LastWriter(Latest { stamp, value: value.clone(), dependencies }).encode();
         let context = Context { seen: Seen::Stamp(stamp), writes: Vec::new() };
-        pending.overtaken.sent.get_or_insert(self.now);
-        self.write(pending, record, context, None);
+        pending.overtaken.sent.get_or_insert(cx.now);
+        self.write(cx, pending, record, context, None);
     }
 
-    /// A causal value gets its dot from an owner.
-    pub(super) fn start_mint(&mut self, mut pending: Box<Pending>) {
+    /// Asks a replica to assign a dot to a causal value.
+    pub(super) fn start_mint(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let (Action::Put { value, context, .. } | Action::PutSloppy { value, context, .. }) = &pending.action
         else {
-            return self.coordinator.put(pending);
+            return self.put(pending);
         };
         let writes = context.writes.clone();
         let context = match &context.seen {
@@ -78,34 +76,34 @@ impl Node {
         let dependencies: Dependencies =
             pending.session.as_ref().map(|token| token.dependencies.clone()).unwrap_or_default();
         let ask = Ask::Mint { context, writes, value: value.clone(), dependencies, is_doubled: false };
-        let asks: Vec<_> = self.in_order(&pending).into_iter().map(|node| (node, ask.clone())).collect();
+        let asks = pending.ask_all(cx, ask);
         pending.phase = Phase::Mint;
         let level = pending.level;
-        self.begin(&mut pending, asks, level, First::One);
-        self.coordinator.put(pending);
+        self.begin(cx, &mut pending, asks, level, First::One);
+        self.put(pending);
     }
 
-    /// The owner that was asked for a dot is silent. It is asked once more, for the message may have been lost, and then one
-    /// owner after another. Should several have made a dot, what they have is known for the same write by its name.
-    pub(super) fn ask_for_dot_again(&mut self, pending: &mut Pending) {
+    /// Retries a silent replica once, then asks the others in turn. If several assign a dot, the write ID identifies
+    /// the duplicates.
+    pub(super) fn ask_for_dot_again(&mut self, cx: &mut Ctx, pending: &mut Pending) {
         let entries = &pending.round.entries;
         let sent: Vec<usize> = (0..entries.len()).filter(|at| entries[*at].state == State::Sent).collect();
         // If it is this node's own storage that is slow, nobody else is asked: its writes have no name.
-        let is_own = sent.iter().any(|at| entries[*at].node == self.config.node);
+        let is_own = sent.iter().any(|at| entries[*at].node == cx.config.node);
         let next = entries.iter().position(|entry| entry.state == State::Unsent);
         let next = next.filter(|_| !is_own && pending.round.has_resent);
         pending.round.has_resent = true;
         if let Some(next) = next {
-            self.ask_another_for_dot(pending, next);
+            self.ask_another_for_dot(cx, pending, next);
         }
         for at in sent.into_iter().filter(|_| !is_own) {
             // It may have stored the write and been restarted: a refusal of this request says nothing of the first.
             pending.maybe_written = true;
-            self.ask(pending, at);
+            self.ask(cx, pending, at);
         }
     }
 
-    fn ask_another_for_dot(&mut self, pending: &mut Pending, at: usize) {
+    fn ask_another_for_dot(&mut self, cx: &mut Ctx, pending: &mut Pending, at: usize) {
         if pending.round.entries.iter().any(|entry| entry.state == State::Sent) {
             for entry in &mut pending.round.entries {
                 if let Ask::Mint { is_doubled, .. } = &mut entry.ask {
@@ -113,37 +111,38 @@ impl Node {
                 }
             }
         }
-        self.ask(pending, at);
+        self.ask(cx, pending, at);
     }
 
-    /// An owner has refused to make a dot: the next one is asked.
-    pub(super) fn mint_elsewhere(&mut self, mut pending: Box<Pending>, refusal: Refusal) {
+    /// Asks the next replica for a dot after a refusal.
+    pub(super) fn mint_elsewhere(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, refusal: Refusal) {
         let entries = &pending.round.entries;
         let next = entries.iter().position(|entry| entry.state == State::Unsent);
         let is_awaited = entries.iter().any(|entry| entry.state == State::Sent);
         match next {
-            Some(next) if !super::is_final(refusal) || refusal == Refusal::Damaged => {
-                self.ask_another_for_dot(&mut pending, next);
-                self.coordinator.put(pending);
+            Some(next) if !refusal.is_final() || refusal == Refusal::Damaged => {
+                self.ask_another_for_dot(cx, &mut pending, next);
+                self.put(pending);
             }
             // Another one was asked, too, and may have made it.
-            _ if is_awaited => self.coordinator.put(pending),
-            None if !super::is_final(refusal) => {
+            _ if is_awaited => self.put(pending),
+            None if !refusal.is_final() => {
                 if refusal == Refusal::Behind {
                     let error = if pending.maybe_written { pending.failure() } else { Error::Behind };
-                    return self.finish(pending, Err(error));
+                    return self.finish(cx, pending, Err(error));
                 }
                 // All have refused for a reason that may pass: from the start, after a while.
-                let until = self.now + self.config.resend_after;
+                let until = cx.now + cx.config.resend_after;
                 pending.phase = Phase::Pause { until };
-                self.coordinator.put(pending);
+                self.put(pending);
             }
-            _ => self.give_up(pending),
+            _ => self.give_up(cx, pending),
         }
     }
 
     pub(super) fn minted(
         &mut self,
+        cx: &mut Ctx,
         mut pending: Box<Pending>,
         from: NodeId,
         store: StoreId,
@@ -151,66 +150,64 @@ impl Node {
         answer: Answer,
     ) {
         let Answer::Record(Some(bytes)) = answer else {
-            self.refuse(from, "the reply does not match the request");
-            return self.coordinator.put(pending);
+            return self.drop_reply(cx, pending, from, UNEXPECTED);
         };
         let Ok(Record::Causal(mut set)) = Record::decode(&bytes) else {
-            self.refuse(from, "malformed record");
-            return self.coordinator.put(pending);
+            return self.drop_reply(cx, pending, from, MALFORMED);
         };
         let (Action::Put { context, .. } | Action::PutSloppy { context, .. }) = &pending.action else {
-            return self.coordinator.put(pending);
+            return self.put(pending);
         };
-        let call = CallId { boot: self.boot, operation: pending.number, attempt: pending.attempt };
+        let call = cx.call(pending.number, pending.attempt);
         let has_it = Some((from, store, epoch));
         pending.maybe_written = true;
-        if from == self.config.node {
-            let own = Some((self.actor(), set.context().get(self.actor())));
+        if from == cx.config.node {
+            let own = Some((cx.actor, set.context().get(cx.actor)));
             let context = after_write(&set, context, own);
-            return self.write(pending, bytes, context, has_it);
+            return self.write(cx, pending, bytes, context, has_it);
         }
         // Who is asked still may make a dot, too. That is to be known wherever the write is.
         let is_doubled =
             pending.round.entries.iter().any(|entry| entry.node != from && entry.state == State::Sent);
-        let found = find(&mut set, write_of(call, is_doubled));
+        let found = find(&mut set, write_id(call, is_doubled));
         let context = after_write(&set, context, found.map(|(dot, _)| (dot.actor(), dot.counter())));
         if found.is_some_and(|(_, is_news)| is_news) {
-            return self.write(pending, Record::Causal(set).encode(), context, None);
+            return self.write(cx, pending, Record::Causal(set).encode(), context, None);
         }
-        self.write(pending, bytes, context, has_it);
+        self.write(cx, pending, bytes, context, has_it);
     }
 
-    /// Spreads a record among the owners.
+    /// Sends a record to the replicas.
     pub(super) fn write(
         &mut self,
+        cx: &mut Ctx,
         mut pending: Box<Pending>,
         record: Bytes,
         context: Context,
         has_it: Option<(NodeId, StoreId, Epoch)>,
     ) {
-        let owners = self.in_order(&pending);
-        let lack = owners.into_iter().filter(|node| {
-            has_it.is_none_or(|(owner, ..)| {
-                owner != *node || self.epoch != has_it.map_or(self.epoch, |(_, _, epoch)| epoch)
-            })
-        });
+        let owners = pending.by_preference(cx);
+        let lack = owners
+            .into_iter()
+            .filter(|node| has_it.is_none_or(|(by, _, epoch)| by != *node || epoch != cx.epoch));
         let asks: Vec<_> = lack.map(|node| (node, Ask::Write { record: record.clone() })).collect();
         pending.phase = Phase::Write { record, context };
         pending.overtaken.owners.clear();
         pending.overtaken.tied.clear();
         pending.overtaken.is_awaited = false;
         let level = pending.level;
-        self.begin(&mut pending, asks, level, First::Everyone);
-        self.stand_in_for_suspects(&mut pending);
+        self.begin(cx, &mut pending, asks, level, First::Everyone);
+        self.stand_in_for_suspects(cx, &mut pending);
         if let Some((owner, store, epoch)) = has_it {
             let attempt = pending.attempt;
             pending.round.tally.acknowledge(owner, store, epoch, attempt);
         }
-        self.write_met(pending);
+        self.write_met(cx, pending);
     }
 
     pub(super) fn write_answered(
         &mut self,
+        cx: &mut Ctx,
         mut pending: Box<Pending>,
         from: NodeId,
         store: StoreId,
@@ -218,63 +215,39 @@ impl Node {
     ) {
         match answer {
             Answer::Done => {}
-            Answer::Later { stamp, held } => self.note_overtaken(&mut pending, from, stamp, held),
-            _ => {
-                self.refuse(from, "the reply does not match the request");
-                return self.coordinator.put(pending);
-            }
+            Answer::Later { stamp, held } => note_overtaken(cx, &mut pending, from, stamp, held),
+            _ => return self.drop_reply(cx, pending, from, UNEXPECTED),
         }
-        let (epoch, attempt) = (pending.epoch, pending.attempt);
         if pending.owners.has(from) {
-            pending.round.tally.acknowledge(from, store, epoch, attempt);
+            pending.round.tally.acknowledge(from, store, pending.epoch, pending.attempt);
         } else {
             pending.stood_in.insert(from);
         }
         if let Phase::Repair { .. } = pending.phase {
-            self.repair_met(pending)
+            self.repair_met(cx, pending)
         } else {
-            self.write_met(pending)
+            self.write_met(cx, pending)
         }
     }
 
-    /// Whether the level is met; for a sloppy write, whether so many nodes have it, owners or not.
-    fn is_written(&self, pending: &Pending) -> bool {
-        match pending.sloppy {
-            None => pending.round.tally.is_met(),
-            Some(sloppy) => {
-                let owners = pending.owners.all();
-                let own = owners
-                    .iter()
-                    .filter(|member| pending.round.tally.has(member.node))
-                    .map(|member| member.host);
-                let others = pending
-                    .stood_in
-                    .iter()
-                    .filter_map(|node| self.view.member(*node))
-                    .map(|member| member.host);
-                own.chain(others).collect::<BTreeSet<_>>().len() >= usize::from(sloppy.nodes.max(1))
-            }
-        }
-    }
-
-    /// A sloppy write has other nodes keep it for owners that are suspected.
-    fn stand_in_for_suspects(&mut self, pending: &mut Pending) {
+    /// For a sloppy write, asks fallback nodes to store hints for the suspected replicas.
+    fn stand_in_for_suspects(&mut self, cx: &mut Ctx, pending: &mut Pending) {
         let suspects = pending.owners.all().into_iter().map(|member| member.node);
-        let suspects: Vec<NodeId> = suspects.filter(|node| self.is_suspected(*node)).collect();
-        self.find_stand_ins(pending, &suspects);
+        let suspects: Vec<NodeId> = suspects.filter(|node| cx.is_suspected(*node)).collect();
+        self.find_stand_ins(cx, pending, &suspects);
     }
 
-    /// And for owners that don't answer.
-    pub(super) fn stand_in(&mut self, pending: &mut Pending) {
-        if self.now < pending.round.resend_at {
+    /// For a sloppy write, asks fallback nodes to store hints for the silent replicas.
+    pub(super) fn stand_in(&mut self, cx: &mut Ctx, pending: &mut Pending) {
+        if cx.now < pending.round.resend_at {
             return;
         }
         let owners = pending.owners.all().into_iter().map(|member| member.node);
         let silent: Vec<NodeId> = owners.filter(|node| !pending.round.tally.has(*node)).collect();
-        self.find_stand_ins(pending, &silent);
+        self.find_stand_ins(cx, pending, &silent);
     }
 
-    fn find_stand_ins(&mut self, pending: &mut Pending, owners: &[NodeId]) {
+    fn find_stand_ins(&mut self, cx: &mut Ctx, pending: &mut Pending, owners: &[NodeId]) {
         let Phase::Write { record, .. } = &pending.phase else { return };
         if pending.sloppy.is_none() {
             return;
@@ -283,7 +256,7 @@ impl Node {
         let asked =
             |pending: &Pending, node: NodeId| pending.round.entries.iter().any(|entry| entry.node == node);
         // A fallback node that has refused, or was silent until this resend, is replaced.
-        let now = self.now;
+        let now = cx.now;
         let stood_in_for = |pending: &Pending, owner: NodeId| {
             let is_for = |ask: &Ask| matches!(ask, Ask::Hint { owner: other, .. } if *other == owner);
             pending
@@ -292,106 +265,117 @@ impl Node {
                 .iter()
                 .any(|entry| is_for(&entry.ask) && (entry.state == State::Answered || entry.asked == now))
         };
-        let mut nodes = self.view.nodes();
-        nodes.sort_by_key(|node| *node != self.config.node);
+        let mut nodes = cx.view.nodes();
+        nodes.sort_by_key(|node| *node != cx.config.node);
         for owner in owners {
             if stood_in_for(pending, *owner) {
                 continue;
             }
             let free = |node: &&NodeId| {
-                !pending.owners.has(**node) && !self.is_suspected(**node) && !asked(pending, **node)
+                !pending.owners.has(**node) && !cx.is_suspected(**node) && !asked(pending, **node)
             };
             let Some(node) = nodes.iter().find(free).copied() else { return };
             let ask = Ask::Hint { owner: *owner, record: record.clone() };
             let at = pending.round.add(node, ask);
-            self.ask(pending, at);
+            self.ask(cx, pending, at);
         }
     }
 
-    fn write_met(&mut self, mut pending: Box<Pending>) {
-        if !self.is_written(&pending) {
-            return self.coordinator.put(pending);
+    fn write_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        if !is_written(cx, &pending) {
+            return self.put(pending);
         }
-        match self.verdict(&pending) {
-            Verdict::Stands => self.written(pending),
+        match verdict(cx, &pending) {
+            Verdict::Stands => self.written(cx, pending),
             Verdict::Awaits => {
                 pending.overtaken.is_awaited = true;
-                self.coordinator.put(pending);
+                self.put(pending);
             }
-            Verdict::Again => self.stamp_again(pending),
+            Verdict::Again => self.stamp_again(cx, pending),
         }
     }
 
-    /// So many have it, or something later.
-    pub(super) fn written(&mut self, mut pending: Box<Pending>) {
+    /// Finishes a write that has met its level.
+    pub(super) fn written(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let owners = pending.owners.sets().flatten().map(|member| member.node);
         let mut lacking: Vec<NodeId> = owners.filter(|node| !pending.round.tally.has(*node)).collect();
         lacking.sort_unstable();
         lacking.dedup();
         let acked = pending.round.tally.acknowledged();
         let Phase::Write { context, record } = std::mem::replace(&mut pending.phase, Phase::Waiting) else {
-            return self.coordinator.put(pending);
+            return self.put(pending);
         };
         if pending.session.is_some() {
             // The session must find its write again, whatever else it has seen or not.
             let written = Record::decode(&record).map_or(context.seen.clone(), |record| record.seen());
-            let settled = self.settled(&pending.owners, |node| pending.round.tally.has(node));
+            let settled = durability(cx, &pending.owners, |node| pending.round.tally.has(node));
             if settled < Settled::Everywhere {
                 self.follow_spread(&pending, &written, None);
             }
-            self.remember(&mut pending, &written, settled, None);
+            pending.remember(cx, &written, settled, None);
         }
-        let asked = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(self.now);
-        self.linger(pending.number, &pending.key, record, lacking, asked);
+        if !lacking.is_empty() && cx.config.hand_off != HandOff::Never {
+            let sent_at = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(cx.now);
+            let (number, key) = (pending.number, pending.key.clone());
+            self.effects.push_back(Effect::HandOff(PartialWrite { number, key, record, lacking, sent_at }));
+        }
         let done = match (&pending.action, pending.sloppy) {
             (Action::WriteRegister { .. }, _) => Done::Set,
             (_, Some(_)) => Done::WrittenSloppy { owners: acked, hinted: pending.stood_in.len(), context },
             (_, None) => Done::Written { acked, context },
         };
-        self.finish(pending, Ok(done));
+        self.finish(cx, pending, Ok(done));
     }
 
-    /// A register's writer first asks for the greatest tag.
-    pub(super) fn start_tag(&mut self, mut pending: Box<Pending>) {
-        let asks: Vec<_> = self.in_order(&pending).into_iter().map(|node| (node, Ask::Tag)).collect();
+    /// Starts a register write by reading the highest tag.
+    pub(super) fn start_tag(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        let asks = pending.ask_all(cx, Ask::Tag);
         pending.phase = Phase::Tag;
-        self.begin(&mut pending, asks, Level::QUORUM, First::Everyone);
-        self.coordinator.put(pending);
+        self.begin(cx, &mut pending, asks, Level::QUORUM, First::Everyone);
+        self.put(pending);
     }
 
     pub(super) fn tag_answered(
         &mut self,
+        cx: &mut Ctx,
         mut pending: Box<Pending>,
         from: NodeId,
         store: StoreId,
         answer: Answer,
     ) {
         let Answer::Tag(tag) = answer else {
-            self.refuse(from, "the reply does not match the request");
-            return self.coordinator.put(pending);
+            return self.drop_reply(cx, pending, from, UNEXPECTED);
         };
-        if !self.ordinals.observe(tag) {
-            self.refuse(from, "register tag out of range");
-            return self.coordinator.put(pending);
+        if !cx.ordinals.observe(tag) {
+            return self.drop_reply(cx, pending, from, "register tag out of range");
         }
-        let (epoch, attempt) = (pending.epoch, pending.attempt);
-        pending.round.tally.acknowledge(from, store, epoch, attempt);
-        if !pending.round.tally.is_met() {
-            return self.coordinator.put(pending);
+        if !pending.acknowledge(from, store) {
+            return self.put(pending);
         }
-        let Action::WriteRegister { value } = &pending.action else { return self.coordinator.put(pending) };
+        let Action::WriteRegister { value } = &pending.action else { return self.put(pending) };
         // The clock of ordinals has observed all tags of the quorum, so the next one is above them.
-        match self.ordinals.next() {
+        match cx.ordinals.next() {
             Some(tag) => {
-                let deleted = self.deleted(value.as_ref());
+                let deleted = cx.deletion_time(value.as_ref());
                 let record = Record::Register(Tagged { tag, value: value.clone(), deleted }).encode();
-                self.write(pending, record, Context::default(), None);
+                self.write(cx, pending, record, Context::default(), None);
             }
-            None => {
-                pending.wants_number = true;
-                pending.phase = Phase::Waiting;
-                self.coordinator.put(pending);
-            }
+            None => self.await_reservation(pending),
+        }
+    }
+}
+
+/// Whether the level is met. For a sloppy write, fallback nodes count too.
+fn is_written(cx: &Ctx, pending: &Pending) -> bool {
+    match pending.sloppy {
+        None => pending.round.tally.is_met(),
+        Some(sloppy) => {
+            let owners = pending.owners.all();
+            let own =
+                owners.iter().filter(|member| pending.round.tally.has(member.node)).map(|member| member.host);
+            let others =
+                pending.stood_in.iter().filter_map(|node| cx.view.member(*node)).map(|member| member.host);
+            own.chain(others).collect::<BTreeSet<_>>().len() >= usize::from(sloppy.nodes.max(1))
         }
     }
 }

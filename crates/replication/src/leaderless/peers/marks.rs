@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId, Time};
 
-use super::message::{Extension, Ping, put_list};
-use super::{State, Transfer};
+use super::message::{Extension, Hello, Ping};
+use super::{Peers, State, Transfer};
 use crate::io::Urgency;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::io::{Event, STATE_MARKS};
-use crate::leaderless::node::Node;
-use crate::leaderless::outbox::Promise;
 use crate::leaderless::view::View;
+use crate::leaderless::wire::put_list;
 use crate::wire::{Reader, WireError};
 
 /// A durable point in the history of a store.
@@ -30,10 +30,6 @@ pub(crate) struct Mark {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
-    /// The number of starts and of batches that changed records.
-    pub(crate) counter: u64,
-    /// The sequence of the last batch that was counted.
-    counted: u64,
     durable: Option<Mark>,
     /// The latest process incarnations and their final counters, oldest first.
     history: Vec<(BootId, u64)>,
@@ -41,14 +37,14 @@ pub(crate) struct Marks {
     /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no other.
     pub(super) cluster: Vec<u64>,
     /// Nodes that this one caught up without, until they know to keep their records.
-    pub(crate) forsaken: Vec<NodeId>,
+    pub(super) forsaken: Vec<NodeId>,
     /// When to store the peers' marks, and when to announce this node's to peers that lack it.
     store_at: Option<Time>,
     announce_at: Option<Time>,
     announcements: u32,
     /// The theoretical arrival time of the rate limit on marks that precede other messages.
     paced_until: Time,
-    has_run_before: bool,
+    pub(super) has_run_before: bool,
 }
 
 impl Mark {
@@ -96,14 +92,10 @@ impl Marks {
         }
         self.history.drain(..(self.history.len() + 1).saturating_sub(HISTORY_MAX));
         self.history.push((boot, u64::MAX));
-        Self { counter, has_run_before, ..self }
+        Self { has_run_before, ..self }
     }
 
-    pub(crate) fn has_run_before(&self) -> bool {
-        self.has_run_before
-    }
-
-    pub(crate) fn wake(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<Time> {
         self.store_at.into_iter().chain(self.announce_at).min()
     }
 
@@ -117,85 +109,62 @@ impl Marks {
     }
 }
 
-impl Node {
-    /// Counts the batch with this sequence, which is being gathered.
-    pub(crate) fn count_batch(&mut self, sequence: u64) {
-        if std::mem::replace(&mut self.marks.counted, sequence) != sequence {
-            self.new_mark();
-        }
-    }
-
+impl Peers {
     /// Withholds marks until one of the new generation is durable. An earlier one would hide the rollback.
-    pub(crate) fn restart_marks(&mut self) {
+    pub(crate) fn withdraw_mark(&mut self) {
         self.marks.durable = None;
-        self.new_mark();
     }
 
-    fn new_mark(&mut self) {
-        self.marks.counter += 1;
-        let (generation, counter) = (self.standing.generation, self.marks.counter);
-        let sequence = self.write_dots();
-        self.promise(
-            sequence,
-            Promise::Mark(Mark { store: self.store, generation, boot: self.boot, counter }),
-        );
-    }
-
-    pub(crate) fn mark_is_durable(&mut self, mark: Mark) {
-        if mark.generation == self.standing.generation {
-            self.marks.durable = Some(mark);
-            self.announce_soon();
+    pub(crate) fn mark_is_durable(&mut self, cx: &Ctx, generation: u32, counter: u64) {
+        if generation == cx.standing.generation {
+            self.marks.durable = Some(Mark { store: cx.store, generation, boot: cx.boot, counter });
+            self.announce_soon(cx);
         }
     }
 
-    fn announce_soon(&mut self) {
-        let soon = self.now + self.mark_delay();
+    fn announce_soon(&mut self, cx: &Ctx) {
+        let soon = cx.now + mark_delay(cx);
         self.marks.announce_at = Some(self.marks.announce_at.map_or(soon, |at| at.min(soon)));
         self.marks.announcements = 0;
     }
 
-    /// Grows with the cluster, so that the cost of marks does not.
-    fn mark_delay(&self) -> Duration {
-        PACE * self.view.members.len().max(20) as u32
-    }
-
     /// Prepares for sending a message. Returns `false` if it is large and a copy is still in flight.
-    pub(crate) fn before_send(&mut self, to: NodeId, transfer: Option<Transfer>) -> bool {
-        let link = self.peers.links.entry(to).or_default();
+    pub(super) fn before_send(&mut self, cx: &mut Ctx, to: NodeId, transfer: Option<Transfer>) -> bool {
+        let link = self.links.entry(to).or_default();
         match link.state {
             State::Verified(_) => {}
             State::Legacy => return true,
             State::Unknown | State::Rejected => {
-                self.greet(to);
+                self.greet(cx, to);
                 return true;
             }
         }
         let is_news = self.marks.durable.is_some_and(|mark| mark.counter > link.sent);
-        let is_new = transfer.is_none_or(|transfer| link.flight.add(transfer, self.now));
-        if is_news && self.marks.paced_until <= self.now + PACE * BURST {
-            self.marks.paced_until = self.marks.paced_until.max(self.now) + PACE;
+        let is_new = transfer.is_none_or(|transfer| link.flight.add(transfer, cx.now));
+        if is_news && self.marks.paced_until <= cx.now + PACE * BURST {
+            self.marks.paced_until = self.marks.paced_until.max(cx.now) + PACE;
             // On its own sequence, so that its echo does not end the transfer that follows it.
-            self.send_ping(to, 0, Urgency::Normal);
+            self.send_ping(cx, to, 0, Urgency::Normal);
         }
         is_new
     }
 
     /// Pings a peer if large messages to it are in flight on this lane. Returns whether there are any.
-    pub(crate) fn probe(&mut self, to: NodeId, urgency: Urgency) -> bool {
-        let last = self.peers.links.get(&to).and_then(|link| link.flight.last(urgency));
-        last.inspect(|sequence| self.send_ping(to, *sequence, urgency)).is_some()
+    pub(crate) fn probe(&mut self, cx: &mut Ctx, to: NodeId, urgency: Urgency) -> bool {
+        let last = self.links.get(&to).and_then(|link| link.flight.last(urgency));
+        last.inspect(|sequence| self.send_ping(cx, to, *sequence, urgency)).is_some()
     }
 
-    fn send_ping(&mut self, to: NodeId, sequence: u64, urgency: Urgency) {
+    fn send_ping(&mut self, cx: &mut Ctx, to: NodeId, sequence: u64, urgency: Urgency) {
         let mark = self.marks.durable;
-        self.peers.links.entry(to).or_default().sent = mark.map_or(0, |mark| mark.counter);
-        self.send_extension(to, &Extension::Ping(Ping { boot: self.boot, sequence, urgency, mark }), urgency);
+        self.links.entry(to).or_default().sent = mark.map_or(0, |mark| mark.counter);
+        Extension::Ping(Ping { boot: cx.boot, sequence, urgency, mark }).send(cx, to, urgency);
     }
 
-    pub(super) fn ping_received(&mut self, from: NodeId, store: StoreId, ping: Ping) {
-        let is_verified = self.peers.state(from) == State::Verified(store);
+    pub(crate) fn ping_received(&mut self, cx: &mut Ctx, from: NodeId, store: StoreId, ping: Ping) {
+        let is_verified = self.state(from) == State::Verified(store);
         if !is_verified {
-            self.greet(from);
+            self.greet(cx, from);
         }
         let mark = ping.mark.filter(|_| is_verified);
         let is_news = |mark: &Mark| {
@@ -206,73 +175,78 @@ impl Node {
         };
         if let Some(mark) = mark.filter(is_news) {
             self.marks.peers.insert(from, mark);
-            let soon = self.now + self.mark_delay();
+            let soon = cx.now + mark_delay(cx);
             self.marks.store_at.get_or_insert(soon);
         }
-        self.send_extension(from, &Extension::Pong(Ping { mark, ..ping }), ping.urgency);
+        Extension::Pong(Ping { mark, ..ping }).send(cx, from, ping.urgency);
     }
 
-    pub(super) fn pong_received(&mut self, from: NodeId, ping: Ping) {
-        let Some(link) = self.peers.links.get_mut(&from).filter(|_| ping.boot == self.boot) else { return };
+    pub(crate) fn pong_received(&mut self, cx: &Ctx, from: NodeId, ping: Ping) {
+        let Some(link) = self.links.get_mut(&from).filter(|_| ping.boot == cx.boot) else { return };
         link.flight.arrived(ping.sequence, ping.urgency);
         link.acknowledged = link.acknowledged.max(ping.mark.map_or(0, |mark| mark.counter));
     }
 
-    /// Checks a peer's record of this store. A mark of an earlier generation has been made good by state transfer.
-    pub(super) fn check_mark(&mut self, peer: NodeId, mark: Option<Mark>) {
-        self.announce_soon();
+    /// Checks a peer's record of this store, and returns the generation that was rolled back, if any. State transfer has
+    /// made up for marks of earlier generations.
+    pub(crate) fn detect_rollback(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) -> Option<u32> {
+        self.announce_soon(cx);
         let mark =
-            mark.filter(|mark| mark.store == self.store && mark.generation >= self.standing.generation);
-        if let Some(mark) = mark.filter(|mark| !self.marks.has_reached(*mark)) {
-            self.event(Event::RolledBack { peer });
-            self.rejoin(mark.generation);
-        }
+            hello.mark.filter(|mark| mark.store == cx.store && mark.generation >= cx.standing.generation);
+        let lost = mark.filter(|mark| !self.marks.has_reached(*mark))?;
+        cx.event(Event::RolledBack { peer });
+        Some(lost.generation)
     }
 
-    pub(crate) fn wake_marks(&mut self) {
-        if self.marks.store_at.is_some_and(|at| at <= self.now) {
-            self.write_marks();
+    pub(crate) fn wake_marks(&mut self, cx: &mut Ctx) {
+        if self.marks.store_at.is_some_and(|at| at <= cx.now) {
+            self.write_marks(cx);
         }
-        if self.marks.announce_at.is_some_and(|at| at <= self.now) {
-            self.announce();
+        if self.marks.announce_at.is_some_and(|at| at <= cx.now) {
+            self.announce(cx);
         }
     }
 
     /// Announces and stores the marks without delay, because the node is about to stop.
     #[cfg(feature = "driver")]
-    pub(crate) fn flush_marks(&mut self) {
-        self.announce();
+    pub(crate) fn flush_marks(&mut self, cx: &mut Ctx) {
+        self.announce(cx);
         if self.marks.store_at.is_some() {
-            self.write_marks();
-            self.outbox.seal();
+            self.write_marks(cx);
+            cx.outbox.seal();
         }
     }
 
-    fn announce(&mut self) {
+    fn announce(&mut self, cx: &mut Ctx) {
         let counter = self.marks.durable.map_or(0, |mark| mark.counter);
-        let mut lacking = self.peers();
+        let mut lacking = cx.peers();
         lacking.retain(|peer| {
-            let link = self.peers.links.get(peer);
+            let link = self.links.get(peer);
             link.is_none_or(|link| link.state != State::Legacy && link.acknowledged < counter)
         });
         self.marks.announcements = (self.marks.announcements + 1).min(DOUBLINGS_MAX);
-        let again = self.now + self.mark_delay() * (1 << self.marks.announcements);
+        let again = cx.now + mark_delay(cx) * (1 << self.marks.announcements);
         self.marks.announce_at = (!lacking.is_empty()).then_some(again);
         for peer in lacking {
-            match self.peers.state(peer) {
-                State::Verified(_) => self.send_ping(peer, 0, Urgency::Normal),
-                _ => self.greet(peer),
+            match self.state(peer) {
+                State::Verified(_) => self.send_ping(cx, peer, 0, Urgency::Normal),
+                _ => self.greet(cx, peer),
             }
         }
     }
 
-    pub(crate) fn write_marks(&mut self) {
+    pub(crate) fn write_marks(&mut self, cx: &mut Ctx) {
         if self.marks.peers.len() > 2 * View::MEMBERS_MAX {
-            self.marks.peers.retain(|peer, _| self.view.member(*peer).is_some());
+            self.marks.peers.retain(|peer, _| cx.view.member(*peer).is_some());
         }
         self.marks.store_at = None;
-        self.write_state(STATE_MARKS, &self.marks.encode());
+        cx.outbox.write_state(STATE_MARKS, &self.marks.encode());
     }
+}
+
+/// Grows with the cluster, so that the cost of marks does not.
+fn mark_delay(cx: &Ctx) -> Duration {
+    PACE * cx.view.members.len().max(20) as u32
 }
 
 /// Marks precede other messages at most this often, after a burst of so many.

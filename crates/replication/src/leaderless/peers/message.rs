@@ -5,12 +5,14 @@
 //! may append fields.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::{BootId, StoreId, Time};
+use quorate_core::{BootId, NodeId, StoreId, Time};
 
 use super::Mark;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::layout::Entry;
+use crate::leaderless::wire::{put_list, put_optional};
 use crate::wire::{Reader, ReaderExt, WireError};
-use crate::{Answer, Ask, Body, CallId, Key, KeyspaceId, Manner, Message, Urgency};
+use crate::{Answer, Ask, Body, CallId, Key, KeyspaceId, Manner, Message, Output, Urgency};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Extension {
@@ -35,9 +37,9 @@ pub(crate) struct Hello {
     /// The recipient's last mark that the sender knows.
     pub(super) mark: Option<Mark>,
     /// The recipient's generation and store ID in the sender's roster.
-    pub(super) registered: Option<(u32, StoreId)>,
+    pub(crate) registered: Option<(u32, StoreId)>,
     /// Whether the sender caught up without the recipient's records, which may therefore be the only copies.
-    pub(super) has_forsaken: bool,
+    pub(crate) has_forsaken: bool,
     /// Whether the sender is catching up and has nothing left to erase.
     pub(super) is_refilling: bool,
     pub(super) wall: Option<Time>,
@@ -147,6 +149,12 @@ impl Hello {
 }
 
 impl Extension {
+    /// Sends this at once. Extensions trigger no handshake or ping.
+    pub(crate) fn send(&self, cx: &mut Ctx, to: NodeId, urgency: Urgency) {
+        let message = Message { store: cx.store, epoch: cx.epoch, body: self.encode() };
+        cx.outbox.release(Output::Send { to, message, urgency });
+    }
+
     pub(crate) fn encode(&self) -> Body {
         let mut out = BytesMut::with_capacity(64);
         match self {
@@ -215,23 +223,6 @@ impl Extension {
             _ => return Err(WireError::Field("kind")),
         })
     }
-}
-
-pub(crate) fn put_optional<T>(out: &mut BytesMut, value: Option<T>, put: impl FnOnce(T, &mut BytesMut)) {
-    out.put_u8(value.is_some().into());
-    if let Some(value) = value {
-        put(value, out);
-    }
-}
-
-pub(crate) fn put_list<T>(
-    out: &mut BytesMut,
-    items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
-    put: impl Fn(T, &mut BytesMut),
-) {
-    let items = items.into_iter();
-    out.put_u32_le(items.len() as u32);
-    items.for_each(|item| put(item, out));
 }
 
 fn put_key(key: &Bytes, out: &mut BytesMut) {

@@ -5,8 +5,10 @@
 //! reappear.
 
 use quorate_clocks::{Dot, DottedSet};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Sibling;
+use crate::leaderless::message::CallId;
 
 /// Set in a name if the write was given to a second owner.
 const DOUBLED: u64 = 1;
@@ -17,9 +19,14 @@ const OTHERS_MAX: usize = 16;
 /// How many replaced writes a record names at the most.
 pub(crate) const REPLACED_MAX: usize = DOUBLED_MAX + OTHERS_MAX;
 
-/// The name of a write, from a hash of the operation. Never zero, which stands for a write without one.
+/// The name of a write, from a hash of the operation. It is nonzero, because zero means no name.
 pub(crate) fn name(hash: u64, is_doubled: bool) -> u64 {
     (hash & !DOUBLED).max(2) | if is_doubled { DOUBLED } else { 0 }
+}
+
+/// The name of an operation's write, whichever replica carries it out.
+pub(crate) fn write_id(call: CallId, is_doubled: bool) -> u64 {
+    name(xxh3_64_with_seed(&call.operation.to_le_bytes(), call.boot.get()), is_doubled)
 }
 
 /// Whether two names are those of one write.

@@ -4,6 +4,7 @@ use quorate_clocks::{DottedSet, HybridStamp, VersionVector};
 use quorate_core::StoreId;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::doubles::name;
 use super::*;
 use crate::key::{Key, KeyspaceId};
 use crate::leaderless::session::Settled;

@@ -1,19 +1,19 @@
+//! Computes the reply and the new record for each kind of job.
+
 use bytes::Bytes;
 use quorate_clocks::{DottedSet, Error as ClockError, VersionVector};
 use quorate_core::StoreId;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Job;
 use super::held::{Change, Held};
+use super::{Job, Observer, Replica};
 use crate::error::Refusal;
 use crate::key::Key;
 use crate::leaderless::config::unions;
-use crate::leaderless::coordinator::PURGE_ATTEMPT;
-use crate::leaderless::io::{Event, STATE_FLOOR};
+use crate::leaderless::context::Ctx;
+use crate::leaderless::io::Event;
 use crate::leaderless::message::{Answer, Ask, CallId};
-use crate::leaderless::node::Node;
 use crate::leaderless::record::{
-    Acceptor, Proposal, Record, Sibling, Takeover, digest, living, name, read_proposal, writes,
+    Acceptor, Proposal, Record, Sibling, Takeover, digest, living, read_proposal, write_id, writes,
 };
 use crate::leaderless::version::Ordinal;
 use crate::manner::{Manner, merge_all};
@@ -22,22 +22,29 @@ use crate::wire::Reader;
 /// Where a record comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// Somebody writes it, and may be refused.
+    /// A write, which may be refused.
     Coordinator,
-    /// Another owner has admitted it, and this one must have it too.
-    Owner,
+    /// A record that another replica has admitted, and that this one must store too.
+    Replica,
 }
 
-/// The answer, and what the record becomes if it changes.
+/// The reply, and the new record if it changes.
 type Applied = Result<(Answer, Option<Change>), Refusal>;
 
-impl Node {
-    /// What comes of a job on a key's record. Changes nothing but clocks.
-    pub(super) fn apply(&mut self, key: &Key, held: &mut Held, job: &Job) -> Applied {
-        let manner = self.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+impl Replica {
+    /// Computes a job's result. The caller stores the change.
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Ctx,
+        observer: &mut impl Observer,
+        key: &Key,
+        held: &mut Held,
+        job: &Job,
+    ) -> Applied {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
         match job {
             Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
-            Job::Rebuild { record } => return self.rebuild(held, manner, record.as_ref()),
+            Job::Rebuild { record } => return self.rebuild(cx, held, manner, record.as_ref()),
             _ if held.is_damaged => return Err(Refusal::Damaged),
             _ => {}
         }
@@ -46,9 +53,9 @@ impl Node {
         }
         match job {
             Job::Request { call, .. }
-                if call.attempt >= PURGE_ATTEMPT
+                if call.attempt >= CallId::PURGE_ATTEMPT
                     && held.traits().tombstone.is_some()
-                    && !self.may_purge(held.written) =>
+                    && !cx.may_purge(held.written) =>
             {
                 return Err(Refusal::Changed);
             }
@@ -62,13 +69,15 @@ impl Node {
         let record = held.read()?;
         let (from, call, ask) = match job {
             Job::Request { from, call, ask } => (*from, *call, ask),
-            Job::Pulled { record: pulled, .. } => {
-                return self.merge(key, record, pulled, self.takeover(key), Source::Owner);
+            Job::Transferred { record: pulled, .. } => {
+                let takeover =
+                    if cx.standing.is_full && cx.owns(key).1 { Takeover::Late } else { Takeover::Whole };
+                return self.merge(cx, key, record, pulled, takeover, Source::Replica);
             }
-            Job::Rebuild { .. } | Job::Remove | Job::Send { .. } => return Ok((Answer::Done, None)),
+            Job::Rebuild { .. } | Job::Remove | Job::Push { .. } => return Ok((Answer::Done, None)),
         };
-        if from != self.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
-            self.forget_promise(key);
+        if from != cx.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
+            observer.contended(key);
         }
         match ask {
             Ask::Read | Ask::Digest => Ok((Answer::Record(bytes), None)),
@@ -76,30 +85,36 @@ impl Node {
                 Some(Record::Register(tagged)) => Ok((Answer::Tag(tagged.tag), None)),
                 Some(other) => Err(Refusal::Manner(other.manner())),
                 // Later than any that was removed: a reader may still be writing that one back.
-                None => Ok((Answer::Tag(Ordinal { counter: self.floor, ..Ordinal::ZERO }), None)),
+                None => Ok((Answer::Tag(Ordinal { counter: self.counters.floor, ..Ordinal::ZERO }), None)),
             },
-            // An acceptor's state is no copy: it changes by its own promises alone.
+            // Acceptor state changes only through Paxos.
             Ask::Write { .. } if manner == Manner::Consensus => Err(Refusal::Manner(manner)),
             Ask::Write { record: written } => {
-                self.merge(key, record, written, Takeover::Late, Source::Coordinator)
+                self.merge(cx, key, record, written, Takeover::Late, Source::Coordinator)
             }
             Ask::Mint { context, writes, value, dependencies, is_doubled } => {
-                // Its own requests are given to nobody else.
-                let write = if from == self.config.node { 0 } else { write_of(call, *is_doubled) };
-                let deleted = self.deleted(value.as_ref());
+                // This node's own requests go to no second replica, so they need no ID.
+                let write = if from == cx.config.node { 0 } else { write_id(call, *is_doubled) };
+                let deleted = cx.deletion_time(value.as_ref());
                 let (value, dependencies) = (value.clone(), dependencies.clone());
                 let new = Sibling { value, dependencies, write, replaced: writes.clone(), deleted };
-                self.mint(key, record, context, new)
+                self.mint(cx, key, record, context, new)
             }
-            Ask::Prepare { ballot } => self.prepare(record, bytes, *ballot),
-            Ask::Accept { proposal, promise } => self.accept(record, proposal, *promise),
+            Ask::Prepare { ballot } => self.prepare(cx, record, bytes, *ballot),
+            Ask::Accept { proposal, promise } => self.accept(cx, record, proposal, *promise),
             Ask::Hint { .. } => Err(Refusal::NotOwner),
-            Ask::Purge { digest } => self.remove_tombstone(record, bytes.as_ref(), *digest),
+            Ask::Purge { digest } => self.remove_tombstone(cx, record, bytes.as_ref(), *digest),
         }
     }
 
-    /// Removes a tombstone that all owners have, and remembers what must not come again of it.
-    fn remove_tombstone(&mut self, record: Option<&Record>, bytes: Option<&Bytes>, wanted: u128) -> Applied {
+    /// Purges a tombstone that all replicas hold, and keeps its counters from being reused.
+    fn remove_tombstone(
+        &mut self,
+        cx: &mut Ctx,
+        record: Option<&Record>,
+        bytes: Option<&Bytes>,
+        wanted: u128,
+    ) -> Applied {
         let record = record.filter(|record| record.tombstone().is_some()).ok_or(Refusal::Changed)?;
         if digest(bytes) != wanted {
             return Err(Refusal::Changed);
@@ -108,73 +123,68 @@ impl Node {
             Record::Consensus(acceptor) => acceptor.promised.counter,
             Record::Register(tagged) => tagged.tag.counter,
             Record::Causal(set) => {
-                let dots = set.context().get(self.actor());
-                if dots > self.dots {
-                    self.dots = dots;
-                    self.write_dots();
+                let dots = set.context().get(cx.actor);
+                if dots > self.counters.purged_dots {
+                    self.counters.purged_dots = dots;
+                    self.counters.write_dots(cx);
                 }
                 0
             }
             Record::LastWriter(_) => 0,
         };
-        if floor > self.floor {
-            self.floor = floor;
-            self.write_state(STATE_FLOOR, &floor.to_le_bytes());
+        if floor > self.counters.floor {
+            self.counters.floor = floor;
+            self.counters.write_floor(cx);
         }
         Ok((Answer::Done, Some(Change::removed())))
     }
 
-    /// What the other owners have takes the place of what is damaged.
-    fn rebuild(&mut self, held: &Held, manner: Manner, record: Option<&Bytes>) -> Applied {
+    /// Replaces a damaged record with that of the other replicas.
+    fn rebuild(&mut self, cx: &mut Ctx, held: &Held, manner: Manner, record: Option<&Bytes>) -> Applied {
         if !held.is_damaged {
             return Ok((Answer::Done, None));
         }
         if manner == Manner::Causal {
             // Dots that were made here may have been lost with it.
-            self.change_actor();
+            self.counters.change_actor(cx);
         }
         let Some(bytes) = record else { return Ok((Answer::Done, Some(Change::removed()))) };
         let record = Record::decode(bytes).map_err(|_| Refusal::Malformed)?;
         Ok((Answer::Done, Some(Change::encoded(record, bytes.clone()))))
     }
 
-    /// When something is deleted now, in seconds; zero for a value, or if the time is not known.
-    pub(crate) fn deleted(&self, value: Option<&Bytes>) -> u32 {
-        if value.is_some() { 0 } else { self.clock.seconds(self.now).unwrap_or(0) }
-    }
-
-    /// The state of an acceptor. One without a record may have had one that was removed: it promises nothing up to the
-    /// floor, and doesn't know what became of changes up to there.
+    /// The acceptor's state. A missing record may have been purged, so it promises no ballot up to the floor and has no
+    /// history before it.
     fn acceptor(&self, record: Option<&Record>) -> Result<Acceptor, Refusal> {
         match record {
             Some(Record::Consensus(acceptor)) => Ok(acceptor.clone()),
             Some(other) => Err(Refusal::Manner(other.manner())),
-            None if self.floor == 0 => Ok(Acceptor::default()),
+            None if self.counters.floor == 0 => Ok(Acceptor::default()),
             None => {
-                let promised = Ordinal { counter: self.floor, store: StoreId::new(u128::MAX) };
+                let promised = Ordinal { counter: self.counters.floor, store: StoreId::new(u128::MAX) };
                 let accepted = Proposal { lineage: vec![promised], is_cut: true, ..Proposal::default() };
                 Ok(Acceptor { promised, accepted, is_copy: false })
             }
         }
     }
 
-    /// Takes over a record of another replica, or one that a coordinator made.
+    /// Merges a record from a coordinator or another replica.
     fn merge(
         &mut self,
+        cx: &mut Ctx,
         key: &Key,
         record: Option<&Record>,
         other: &Bytes,
         takeover: Takeover,
         source: Source,
     ) -> Applied {
-        let manner = self.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
-        // What owners have each admitted must be storable together, or they would never become alike.
-        let unions = if manner == Manner::Causal { unions(self.view.replicas) } else { 1 };
-        if source == Source::Coordinator && other.len() > self.config.record_bytes_max.saturating_mul(unions)
-        {
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        // The union of what each replica admitted must fit, or the replicas could not converge.
+        let unions = if manner == Manner::Causal { unions(cx.view.replicas) } else { 1 };
+        if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
             return Err(Refusal::TooLarge);
         }
-        // Copied, or what is kept would keep a whole buffer of the network with it.
+        // Copy, so that the record does not pin a network buffer.
         let bytes = Bytes::copy_from_slice(other);
         let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
         if other.manner() != manner {
@@ -183,13 +193,13 @@ impl Node {
         match &other {
             Record::LastWriter(latest) => {
                 // What this node stamps from now on comes after it.
-                let observed = self.clock.observe(self.now, latest.stamp.hybrid);
+                let observed = cx.clock.observe(cx.now, latest.stamp.hybrid);
                 if source == Source::Coordinator {
                     observed.map_err(|_| Refusal::Drift)?;
                 }
             }
             Record::Register(tagged) => {
-                if !self.ordinals.observe(tagged.tag) {
+                if !cx.ordinals.observe(tagged.tag) {
                     return Err(Refusal::Malformed);
                 }
             }
@@ -201,16 +211,16 @@ impl Node {
             if !record.gives_way_to(&other) {
                 if let (Record::LastWriter(latest), Source::Coordinator) = (record, source) {
                     // What is here has come from a clock that was wrong, and would hide the write.
-                    self.clock.admit(self.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
+                    cx.clock.admit(cx.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
                     if *record != other {
-                        let held = self.replica.arrivals.held(key, self.now);
+                        let held = self.arrivals.held(key, cx.now);
                         return Ok((Answer::Later { stamp: latest.stamp.hybrid, held }, None));
                     }
                 }
                 return Ok((Answer::Done, None));
             }
             if source == Source::Coordinator {
-                self.check_size(&other)?;
+                self.check_size(cx, &other)?;
             }
             return Ok((Answer::Done, Some(Change::encoded(other, bytes))));
         }
@@ -222,15 +232,16 @@ impl Node {
         Ok((Answer::Done, Some(change)))
     }
 
-    /// Puts a causal value under a dot of this store.
+    /// Stores a causal value under a new dot of this node's actor.
     fn mint(
         &mut self,
+        cx: &mut Ctx,
         key: &Key,
         record: Option<&Record>,
         context: &VersionVector,
         mut sibling: Sibling,
     ) -> Applied {
-        let manner = self.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
+        let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
         if manner != Manner::Causal {
             return Err(Refusal::Manner(manner));
         }
@@ -239,20 +250,23 @@ impl Node {
             Some(other) => return Err(Refusal::Manner(other.manner())),
             None => DottedSet::new(),
         };
-        // What was seen long ago may be deleted and removed. The sibling still names it, and its readers look for it.
-        let is_old = self.horizon().is_some_and(|before| sibling.dependencies.is_before(key, before));
+        // An old dependency may have been purged. The sibling still names it, and its readers look for it.
+        let is_old = cx.purge_cutoff().is_some_and(|before| sibling.dependencies.is_before(key, before));
         if let Some(seen) = sibling.dependencies.seen(key).filter(|_| !is_old) {
             if !record.unwrap_or(&Record::empty(manner)).has(&seen) {
                 return Err(Refusal::Behind);
             }
         }
-        let actor = self.actor();
-        if set.context().get(actor) < self.dots && set.iter().all(|(dot, _)| dot.actor() != actor) {
-            // The key may have had a record that was removed: what followed its dots goes on after them.
-            let removed = VersionVector::from_counts([(actor, self.dots)]).map_err(|_| Refusal::TooLarge)?;
+        let actor = cx.actor;
+        if set.context().get(actor) < self.counters.purged_dots
+            && set.iter().all(|(dot, _)| dot.actor() != actor)
+        {
+            // The key may have had a purged record. Continue after its dots.
+            let removed = VersionVector::from_counts([(actor, self.counters.purged_dots)])
+                .map_err(|_| Refusal::TooLarge)?;
             set.remove(&removed).map_err(|_| Refusal::TooLarge)?;
         }
-        let merge = self.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
+        let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
         let mut context = context.clone();
         if let (Some(merge), Some(value)) = (merge, &sibling.value) {
             // What the writer hasn't seen is merged into what it writes, so that nothing of it is lost, and siblings
@@ -267,7 +281,7 @@ impl Node {
                     unseen.iter().for_each(|other| sibling.dependencies.merge(&other.dependencies));
                     context.merge(set.context()).map_err(|_| Refusal::TooLarge)?;
                 }
-                None => self.event(Event::Unmerged { key: key.clone() }),
+                None => cx.event(Event::Unmerged { key: key.clone() }),
             }
         }
         // What the writer has seen elsewhere, and what it replaces here.
@@ -278,21 +292,27 @@ impl Node {
             ClockError::ActorReused { .. } => Refusal::Context,
             _ => Refusal::TooLarge,
         })?;
-        if set.len() > self.config.siblings_max {
+        if set.len() > cx.config.siblings_max {
             return Err(Refusal::TooLarge);
         }
         let record = Record::Causal(set);
         let bytes = record.encode();
-        if bytes.len() > self.config.record_bytes_max {
+        if bytes.len() > cx.config.record_bytes_max {
             return Err(Refusal::TooLarge);
         }
         Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
     }
 
     /// Promises a ballot, unless a higher one was promised.
-    fn prepare(&mut self, record: Option<&Record>, bytes: Option<Bytes>, ballot: Ordinal) -> Applied {
+    fn prepare(
+        &mut self,
+        cx: &mut Ctx,
+        record: Option<&Record>,
+        bytes: Option<Bytes>,
+        ballot: Ordinal,
+    ) -> Applied {
         let mut acceptor = self.acceptor(record)?;
-        if !self.ordinals.observe(ballot) {
+        if !cx.ordinals.observe(ballot) {
             return Err(Refusal::Malformed);
         }
         if ballot < acceptor.promised {
@@ -309,15 +329,21 @@ impl Node {
     }
 
     /// Accepts a value, unless a higher ballot was promised than its own.
-    fn accept(&mut self, record: Option<&Record>, proposal: &Bytes, promise: Option<Ordinal>) -> Applied {
+    fn accept(
+        &mut self,
+        cx: &mut Ctx,
+        record: Option<&Record>,
+        proposal: &Bytes,
+        promise: Option<Ordinal>,
+    ) -> Applied {
         let mut acceptor = self.acceptor(record)?;
-        if proposal.len() > self.config.record_bytes_max {
+        if proposal.len() > cx.config.record_bytes_max {
             return Err(Refusal::TooLarge);
         }
         let mut reader = Reader::new(proposal.clone());
         let proposal = read_proposal(&mut reader).map_err(|_| Refusal::Malformed)?;
-        let is_sound = self.ordinals.observe(proposal.ballot)
-            && promise.is_none_or(|promise| promise > proposal.ballot && self.ordinals.observe(promise));
+        let is_sound = cx.ordinals.observe(proposal.ballot)
+            && promise.is_none_or(|promise| promise > proposal.ballot && cx.ordinals.observe(promise));
         if !is_sound {
             return Err(Refusal::Malformed);
         }
@@ -339,21 +365,16 @@ impl Node {
         Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))))
     }
 
-    fn check_size(&self, record: &Record) -> Result<(), Refusal> {
+    fn check_size(&self, cx: &Ctx, record: &Record) -> Result<(), Refusal> {
         let is_too_large = match record {
             Record::LastWriter(latest) => {
-                latest.value.as_ref().is_some_and(|value| value.len() > self.config.value_bytes_max)
+                latest.value.as_ref().is_some_and(|value| value.len() > cx.config.value_bytes_max)
             }
             Record::Register(tagged) => {
-                tagged.value.as_ref().is_some_and(|value| value.len() > self.config.value_bytes_max)
+                tagged.value.as_ref().is_some_and(|value| value.len() > cx.config.value_bytes_max)
             }
             Record::Causal(_) | Record::Consensus(_) => false,
         };
         if is_too_large { Err(Refusal::TooLarge) } else { Ok(()) }
     }
-}
-
-/// Names the write of an operation, whichever of its requests an owner has carried out.
-pub(crate) fn write_of(call: CallId, is_doubled: bool) -> u64 {
-    name(xxh3_64_with_seed(&call.operation.to_le_bytes(), call.boot.get()), is_doubled)
 }

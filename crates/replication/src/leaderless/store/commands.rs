@@ -52,7 +52,7 @@ impl Commands {
                 None => self.views.push((view, overdue, reply)),
             }
         }
-        for (id, result) in core.lists.finished.drain(..) {
+        for (id, result) in core.finished_lists() {
             self.lists.remove(&id).map(|reply| reply.send(result));
         }
     }

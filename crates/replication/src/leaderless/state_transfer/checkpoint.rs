@@ -8,29 +8,31 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Filling, Source};
+use super::Cursor;
 use crate::leaderless::config::Config;
+use crate::leaderless::context::Ctx;
 use crate::leaderless::message::Epoch;
 use crate::wire::{Reader, ReaderExt, WireError};
 
-/// What was written of a filling.
 #[derive(Clone, Debug)]
-pub(crate) struct Progress {
+pub(crate) struct Checkpoint {
     epoch: Epoch,
-    /// Stands for the keyspaces that were configured.
+    /// A hash of the configured keyspaces.
     keyspaces: u64,
-    sources: BTreeMap<NodeId, Source>,
+    sources: BTreeMap<NodeId, Cursor>,
 }
 
-impl Progress {
-    pub(super) fn of(filling: &Filling, epoch: Epoch, config: &Config) -> Self {
-        Self { epoch, keyspaces: hash(config), sources: filling.sources.clone() }
+impl Checkpoint {
+    pub(super) fn new(cx: &Ctx, sources: &BTreeMap<NodeId, Cursor>) -> Self {
+        Self { epoch: cx.epoch, keyspaces: hash(&cx.config), sources: sources.clone() }
     }
 
-    /// How far a source had been pulled, if that was in the same epoch.
-    pub(super) fn source(&self, node: NodeId, epoch: Epoch, config: &Config) -> Option<Source> {
-        let is_same = self.epoch == epoch && self.keyspaces == hash(config);
-        self.sources.get(&node).filter(|_| is_same).cloned()
+    /// The position reached at a source, unless the epoch or the keyspaces have changed.
+    pub(super) fn cursor(&self, cx: &Ctx, node: NodeId) -> Option<Cursor> {
+        self.sources
+            .get(&node)
+            .filter(|_| self.epoch == cx.epoch && self.keyspaces == hash(&cx.config))
+            .cloned()
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -54,7 +56,7 @@ impl Progress {
         while !reader.is_empty() {
             let (node, keyspace) = (NodeId::new(reader.u64()?), reader.u32()? as usize);
             let (is_done, length) = (reader.flag("source")?, reader.length()?);
-            sources.insert(node, Source { keyspace, from: reader.bytes(length)?, silences: 0, is_done });
+            sources.insert(node, Cursor { keyspace, from: reader.bytes(length)?, silences: 0, is_done });
         }
         Ok(Self { epoch, keyspaces, sources })
     }

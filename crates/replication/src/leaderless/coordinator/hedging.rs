@@ -9,23 +9,25 @@ use quorate_resilience::{Quantile, Rate};
 use crate::leaderless::config::Hedge;
 use crate::leaderless::staleness::AnswerTimes;
 
-/// How long owners take to answer, and how many may be asked because of it.
+/// Replica response times, and the budget for hedged requests.
 #[derive(Clone)]
-pub(crate) struct Tail {
+pub(super) struct Hedging {
     late: Quantile,
-    pub(crate) times: AnswerTimes,
+    pub(super) times: AnswerTimes,
     /// In hundredths of a hedge.
     credit: u32,
 }
 
-impl Tail {
-    pub(crate) fn new() -> Self {
+impl Default for Hedging {
+    fn default() -> Self {
         let late = Quantile::new(Rate::percent(95), SPAN).expect("half a minute is in the range");
         Self { late, times: AnswerTimes::default(), credit: RESERVE }
     }
+}
 
-    /// How long to wait for an answer before one more owner is asked. A read that begins pays for hedges to come.
-    pub(crate) fn pause(&mut self, now: Time, hedge: Hedge) -> Duration {
+impl Hedging {
+    /// The wait before one more replica is asked. Each read that starts adds to the budget.
+    pub(super) fn pause(&mut self, now: Time, hedge: Hedge) -> Duration {
         match hedge {
             Hedge::After(pause) => pause,
             Hedge::Live { percent_max } => {
@@ -35,8 +37,8 @@ impl Tail {
         }
     }
 
-    /// Whether one more may be asked.
-    pub(crate) fn charge(&mut self, hedge: Hedge) -> bool {
+    /// Takes one hedge from the budget, if there is one.
+    pub(super) fn charge(&mut self, hedge: Hedge) -> bool {
         if let Hedge::After(_) = hedge {
             return true;
         }
@@ -45,23 +47,23 @@ impl Tail {
         is_covered
     }
 
-    pub(crate) fn read(&mut self, now: Time, took: Duration) {
+    pub(super) fn read(&mut self, now: Time, took: Duration) {
         self.late.record(now, took);
         self.times.read(took);
     }
 }
 
-impl fmt::Debug for Tail {
+impl fmt::Debug for Hedging {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tail").field("late", &self.late).field("credit", &self.credit).finish()
+        f.debug_struct("Hedging").field("late", &self.late).field("credit", &self.credit).finish()
     }
 }
 
-/// Over how long a past the percentile is taken.
+/// The window of the percentile.
 const SPAN: Duration = Duration::from_secs(30);
-/// The pause while too little is known.
+/// The wait until there are enough samples.
 const UNKNOWN: Duration = Duration::from_millis(10);
-/// The shortest pause: timers are no finer.
+/// The shortest wait, which is the timer resolution.
 const LEAST: Duration = Duration::from_millis(1);
-/// How many hundredths of hedges can be saved up.
+/// The maximum budget, in hundredths of a hedge.
 const RESERVE: u32 = 1000;

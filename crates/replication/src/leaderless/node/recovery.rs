@@ -1,0 +1,252 @@
+//! Starts a node from its stored metadata entries.
+//!
+//! In format 2, all entries except the state transfer progress exist and have the storage trailer. Each start rewrites
+//! them in one batch, which also migrates format 1. Format 1 has no trailers and no marks entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_core::{BootId, Rng, StoreId, Time};
+
+use super::Node;
+use super::reconfigure::Origin;
+use crate::clock::StampClock;
+use crate::error::ConfigError;
+use crate::io::Recovered;
+use crate::key::KeyspaceId;
+use crate::leaderless::config::{Config, Start};
+use crate::leaderless::context::metadata::{Leftovers, Standing, Views};
+use crate::leaderless::context::{Ctx, Outbox};
+use crate::leaderless::io::{
+    STATE_CLOCK, STATE_DOTS, STATE_FILLING, STATE_FLOOR, STATE_MARKS, STATE_ORDINALS, STATE_ROSTER,
+    STATE_STANDING, STATE_VIEW,
+};
+use crate::leaderless::message::{Epoch, Roster};
+use crate::leaderless::peers::{Marks, Peers};
+use crate::leaderless::replica::{Counters, Replica};
+use crate::leaderless::state_transfer::{Checkpoint, StateTransfer};
+use crate::leaderless::storage_scan::Maintenance;
+use crate::leaderless::version::Ordinals;
+use crate::leaderless::view::View;
+use crate::leaderless::wire::read_roster;
+use crate::storage::checksum::Location;
+use crate::storage::owner::WRONG_NODE;
+use crate::storage::{StateName, restored};
+use crate::wire::{Reader, WireError};
+
+impl Node {
+    /// Creates a node from its recovered state.
+    ///
+    /// `boot` must be new on each start. `seed` drives retry jitter and should differ between nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid or contradicts the recovered state, or that state cannot be decoded.
+    pub fn new(
+        config: Config,
+        recovered: Recovered,
+        boot: BootId,
+        seed: u64,
+        now: Time,
+    ) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let source = restored::source(&recovered.states).map_err(|_| ConfigError {
+            field: "recovered",
+            reason: "a restore did not finish; restore the backup again into empty storage",
+        })?;
+        let mut states = States::read(&recovered).map_err(|_| ConfigError {
+            field: "recovered",
+            reason: "stored metadata is corrupt or from a newer version",
+        })?;
+        states.check(&config, source.unwrap_or(recovered.store))?;
+        if source.is_some() {
+            (states.marks, states.checkpoint) = (None, None);
+            if config.start == Start::Found {
+                // The backups seed a new cluster.
+                (states.standing, states.roster) = (None, None);
+            }
+        }
+        let (has_run_before, store) = (states.standing.is_some(), recovered.store);
+        let standing = states.standing.unwrap_or(Standing {
+            is_full: false,
+            is_founding: config.start == Start::Found,
+            filled: 0,
+            generation: u32::from(config.start == Start::Join),
+            leftovers: if source.is_some() { Leftovers::Unowned } else { Leftovers::Nothing },
+        });
+        let mut roster = states.roster.unwrap_or_default();
+        roster.note(config.node, standing.generation, store);
+        let (this, first) = (config.node, config.view.clone());
+        let cx = Ctx {
+            boot,
+            store,
+            actor: states.counters.actor(store),
+            now,
+            rng: Rng::from_seed(seed),
+            clock: StampClock::new(states.clock, config.drift_max),
+            ordinals: Ordinals::new(store, states.ordinals),
+            view: View { epoch: 0, ..first.clone() },
+            pending_view: None,
+            layout: Default::default(),
+            epoch: Epoch { view: 0, roster: roster.hash() },
+            roster,
+            standing,
+            suspected: BTreeSet::new(),
+            peer_clocks: BTreeMap::new(),
+            outbox: Outbox::new(boot),
+            counts: Default::default(),
+            config,
+        };
+        let marks = states.marks.unwrap_or_default().start(boot, states.counters.batches(), has_run_before);
+        let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint);
+        if let Some(stored) = states.views {
+            node.adopt(stored.current, Origin::Stored, this);
+            node.cx.layout.check(&stored.layout)?;
+            stored.pending.into_iter().for_each(|view| node.follow(view, this));
+        }
+        node.follow(first, this);
+        node.write_metadata(states.ordinals, states.clock);
+        if source.is_some() {
+            node.cx.outbox.write(restored::handled());
+            if has_run_before {
+                node.rejoin(0);
+            }
+        }
+        node.restart_scan();
+        node.cx.reserve_versions();
+        Ok(node)
+    }
+
+    fn assemble(cx: Ctx, marks: Marks, counters: Counters, checkpoint: Option<Checkpoint>) -> Self {
+        Self {
+            peers: Peers::new(&cx, marks),
+            membership: Default::default(),
+            coordinator: Default::default(),
+            replica: Replica::new(&cx, counters),
+            handoff: Default::default(),
+            transfer: StateTransfer::new(&cx, checkpoint),
+            transfer_source: Default::default(),
+            storage_scan: Default::default(),
+            maintenance: Maintenance::new(&cx),
+            scans: Default::default(),
+            dirty: true,
+            woken: Time::ZERO,
+            cx,
+        }
+    }
+
+    fn write_metadata(&mut self, ordinals: u64, clock: u64) {
+        let cx = &mut self.cx;
+        cx.outbox.write_state(STATE_ORDINALS, &ordinals.to_le_bytes());
+        cx.outbox.write_state(STATE_CLOCK, &clock.to_le_bytes());
+        self.transfer.rewrite_checkpoint(cx);
+        cx.write_standing();
+        cx.write_view();
+        cx.write_roster();
+        self.peers.write_marks(cx);
+        self.replica.write_counters(cx);
+    }
+}
+
+/// The decoded entries.
+struct States {
+    standing: Option<Standing>,
+    ordinals: u64,
+    clock: u64,
+    counters: Counters,
+    views: Option<Views>,
+    roster: Option<Roster>,
+    checkpoint: Option<Checkpoint>,
+    marks: Option<Marks>,
+}
+
+impl States {
+    /// Rejects a configuration that contradicts the stored state of `store`.
+    fn check(&self, config: &Config, store: StoreId) -> Result<(), ConfigError> {
+        let view = self.views.as_ref().map(|views| &views.current);
+        let is_foreign = match (&self.roster, view, self.standing) {
+            (Some(roster), ..) => {
+                roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
+            }
+            // In format 1, a node that never had a peer has stored no roster.
+            (None, Some(view), Some(standing)) => standing.is_full && !view.is_member(config.node),
+            _ => false,
+        };
+        if is_foreign {
+            return Err(WRONG_NODE);
+        }
+        if view.is_some_and(|view| view.epoch == config.view.epoch && *view != config.view) {
+            let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
+            return Err(ConfigError { field: "view", reason });
+        }
+        if view.is_some_and(|view| view.epoch < config.view.epoch && !config.view.may_follow(view)) {
+            let reason = "cannot follow the stored view; restore it, and change members with a joint view";
+            return Err(ConfigError { field: "view", reason });
+        }
+        Ok(())
+    }
+
+    fn read(recovered: &Recovered) -> Result<Self, WireError> {
+        let entries = Entries::new(recovered);
+        let number = |name| entries.read(name, Reader::u64).map(Option::unwrap_or_default);
+        let dots = |reader: &mut Reader| {
+            Ok((reader.u32()?, reader.u64()?, if entries.is_format_2 { reader.u64()? } else { 0 }))
+        };
+        Ok(Self {
+            standing: entries.read(STATE_STANDING, Standing::decode)?,
+            ordinals: number(STATE_ORDINALS)?,
+            clock: number(STATE_CLOCK)?,
+            counters: Counters::new(
+                number(STATE_FLOOR)?,
+                entries.read(STATE_DOTS, dots)?.unwrap_or_default(),
+            ),
+            views: entries.read(STATE_VIEW, Views::decode)?,
+            roster: entries.read(STATE_ROSTER, read_roster)?,
+            checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
+            marks: entries.read(STATE_MARKS, Marks::decode)?,
+        })
+    }
+}
+
+struct Entries<'a> {
+    states: &'a [(StateName, Bytes)],
+    is_format_2: bool,
+}
+
+impl<'a> Entries<'a> {
+    fn new(Recovered { states, .. }: &'a Recovered) -> Self {
+        Self { states, is_format_2: states.iter().any(|(name, _)| *name == STATE_MARKS) }
+    }
+
+    fn read<T>(
+        &self,
+        name: StateName,
+        read: impl FnOnce(&mut Reader) -> Result<T, WireError>,
+    ) -> Result<Option<T>, WireError> {
+        let value = match self.states.iter().find(|(other, _)| *other == name) {
+            None if self.is_format_2 && name != STATE_FILLING => return Err(WireError::Short),
+            None => return Ok(None),
+            Some((_, value)) if !self.is_format_2 => value.clone(),
+            Some((_, value)) => Location::from(name).verify(value).ok_or(WireError::Field("checksum"))?,
+        };
+        let mut reader = Reader::new(value);
+        let value = read(&mut reader)?;
+        reader.finish().map(|()| Some(value))
+    }
+}
+
+impl Recovered {
+    /// Lets a leaderless node start without a keyspace that its storage holds records of.
+    ///
+    /// The records stay in the storage and are no longer replicated. Do not use the ID again.
+    pub fn retire_keyspace(&mut self, keyspace: KeyspaceId) {
+        let entries = Entries::new(self);
+        let (true, Ok(Some(mut views))) = (entries.is_format_2, entries.read(STATE_VIEW, Views::decode))
+        else {
+            return;
+        };
+        views.layout.retain(|entry| entry.keyspace != keyspace);
+        self.states.retain(|(name, _)| *name != STATE_VIEW);
+        self.states.push((STATE_VIEW, Location::from(STATE_VIEW).protect(&views.encode())));
+    }
+}
