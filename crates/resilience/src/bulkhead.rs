@@ -1,4 +1,20 @@
-//! The bulkhead.
+//! Bulkheads: fixed concurrency limits, with optional partitions and a wait queue.
+//!
+//! [`Bulkhead`] grants permits. [`BulkheadLine`] is the pipeline stage that waits for a permit instead of rejecting.
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+//! use quorate_resilience::Time;
+//!
+//! let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).expect("valid config");
+//! let now = Time::from_millis(0);
+//! let permit = bulkhead.try_acquire(now).expect("there is room for one");
+//! assert!(bulkhead.try_acquire(now).is_err());
+//! drop(permit);
+//! assert!(bulkhead.try_acquire(now).is_ok());
+//! ```
 
 mod config;
 mod entering;
@@ -26,16 +42,7 @@ use crate::{Caller, ConfigError, Rejected, RejectedBy};
 
 /// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
 ///
-/// ```
-/// use quorate_resilience::{Bulkhead, BulkheadConfig, Time};
-///
-/// let bulkhead = Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).expect("valid config");
-/// let now = Time::from_millis(0);
-/// let permit = bulkhead.try_acquire(now).expect("there is room for one");
-/// assert!(bulkhead.try_acquire(now).is_err());
-/// drop(permit);
-/// assert!(bulkhead.try_acquire(now).is_ok());
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Partitions
 ///

@@ -1,4 +1,4 @@
-use crate::Priority;
+use std::fmt;
 
 /// The tenant and priority of a call. Admission policies use it, and the operation receives it in
 /// [`CallContext`](crate::CallContext).
@@ -39,5 +39,43 @@ impl Caller {
     #[must_use]
     pub fn at_level(self, level: u16) -> Self {
         Self { level, ..self }
+    }
+}
+
+/// The load-shedding priority of a call ("criticality" in chapter 21 of Google's SRE book).
+///
+/// Propagate it downstream, so that all calls made for one request have the same priority.
+#[doc(alias("criticality"))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Default)]
+pub enum Priority {
+    /// Batch work that can be retried later. It is shed first.
+    Sheddable,
+    /// Work that tolerates a delay of minutes or hours.
+    SheddablePlus,
+    /// User-facing work.
+    Critical,
+    /// Essential work with reserved capacity. This is the default, so unlabelled calls are shed last.
+    #[default]
+    CriticalPlus,
+}
+
+impl Priority {
+    /// All priorities, lowest first.
+    pub const ALL: [Self; 4] = [Self::Sheddable, Self::SheddablePlus, Self::Critical, Self::CriticalPlus];
+
+    /// Returns the index in [`Priority::ALL`].
+    pub const fn level(self) -> usize {
+        self as usize
+    }
+}
+
+impl fmt::Display for Priority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sheddable => "sheddable",
+            Self::SheddablePlus => "sheddable plus",
+            Self::Critical => "critical",
+            Self::CriticalPlus => "critical plus",
+        })
     }
 }

@@ -1,9 +1,24 @@
-//! Time sources and timers.
+//! Clocks and timers.
+//!
+//! Use [`SystemClock`] in blocking code, `TokioClock` (feature `tokio`) in async code and [`ManualClock`] in tests.
+//! [`CoarseClock`] and `QuantaClock` (feature `quanta`) are cheaper to read than the system clock.
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::clock::{Clock, SystemClock};
+//! use quorate_resilience::{Quota, RateLimiter};
+//!
+//! let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
+//! limiter.check(SystemClock.now())?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod coarse;
 mod manual;
 #[cfg(feature = "quanta")]
 mod quanta;
+pub(crate) mod step;
 mod system;
 #[cfg(feature = "tokio")]
 mod tokio;
@@ -26,13 +41,7 @@ pub use self::tokio::TokioClock;
 ///
 /// Policies take the time as an argument, so one reading can serve several decisions.
 ///
-/// ```
-/// use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
-///
-/// let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
-/// limiter.check(SystemClock.now())?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Clock steps
 ///

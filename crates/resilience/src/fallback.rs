@@ -1,26 +1,37 @@
+//! Fallbacks, which return a substitute when a call fails.
+//!
+//! [`Pipeline::with_fallback`](crate::Pipeline::with_fallback) adds one to a pipeline. [`LastGood`] caches a recent
+//! response to use as the substitute.
+//!
+//! # Example
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//! use quorate_resilience::fallback::LastGood;
+//! use quorate_resilience::Time;
+//!
+//! let rates = LastGood::new(Duration::from_secs(60));
+//! rates.store(Time::from_millis(0), Arc::new(1.07));
+//! assert_eq!(rates.get(Time::from_millis(59_999)).as_deref(), Some(&1.07));
+//! assert_eq!(rates.get(Time::from_millis(60_000)), None, "too old to be of use");
+//! ```
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::onward::Onward;
+use crate::clock::step::Onward;
+pub use crate::pipeline::fallback::{AtOnce, Fallback, FallbackCall, WithFallback};
 
 /// A cache of the last good response, with a maximum age, for use as a fallback.
 ///
 /// It holds one value for all callers. For per-key values, store one `LastGood` per key in a bounded cache. See
 /// [`Clock`](crate::Clock) for clock steps.
 ///
-/// ```
-/// use std::sync::Arc;
-/// use std::time::Duration;
-/// use quorate_resilience::{LastGood, Time};
-///
-/// let rates = LastGood::new(Duration::from_secs(60));
-/// rates.store(Time::from_millis(0), Arc::new(1.07));
-/// assert_eq!(rates.get(Time::from_millis(59_999)).as_deref(), Some(&1.07));
-/// assert_eq!(rates.get(Time::from_millis(60_000)), None, "too old to be of use");
-/// ```
+/// See the [module documentation](self#example) for an example.
 #[doc(alias("stale-if-error", "last known good"))]
 pub struct LastGood<T> {
     age_max: Duration,

@@ -1,8 +1,29 @@
-//! Active health checks and outlier detection.
+//! Health checks, outlier detection and readiness.
+//!
+//! [`SharedHealth`] runs the checks in async code, and [`Health`] is its sans-IO state machine. A [`Readiness`] channel
+//! delivers the latest state to a load balancer or a readiness probe.
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::health::{Health, HealthConfig, readiness};
+//! use quorate_resilience::{NodeId, Time};
+//!
+//! let mut health = Health::new(HealthConfig::default()).expect("valid config");
+//! let (publisher, mut balancer) = readiness(health.view(Time::ZERO));
+//! let now = Time::from_millis(1);
+//! assert!(health.insert(now, NodeId::new(7)));
+//! let question = health.question(now).expect("new endpoints are checked immediately");
+//! health.answer(now, question, true);
+//! publisher.publish(health.view(now));
+//! let view = balancer.take_change().expect("the view changed");
+//! assert!(view.endpoints[0].is_usable);
+//! ```
 
 mod asking;
 mod config;
 mod endpoint;
+mod readiness;
 mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +34,9 @@ use quorate_core::{Liveness, NodeId, Rng, Time};
 
 pub use self::config::{CheckConfig, HealthConfig, OutlierConfig};
 use self::endpoint::{Endpoint, Standing};
+pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use self::shared::{HealthDriver, SharedHealth};
-use crate::onward::Onward;
+use crate::clock::step::Onward;
 use crate::{ConfigError, Rate};
 
 /// Endpoint health from active health checks and passive outlier detection, as a sans-IO state machine.
@@ -26,19 +48,7 @@ use crate::{ConfigError, Rate};
 /// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::readiness()) channel.
 /// 4. Repeat at [`deadline`](Self::deadline).
 ///
-/// ```
-/// use quorate_resilience::{Health, HealthConfig, NodeId, Time, readiness};
-///
-/// let mut health = Health::new(HealthConfig::default()).expect("valid config");
-/// let (publisher, mut balancer) = readiness(health.view(Time::ZERO));
-/// let now = Time::from_millis(1);
-/// assert!(health.insert(now, NodeId::new(7)));
-/// let question = health.question(now).expect("new endpoints are checked immediately");
-/// health.answer(now, question, true);
-/// publisher.publish(health.view(now));
-/// let view = balancer.take_change().expect("the view changed");
-/// assert!(view.endpoints[0].is_usable);
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

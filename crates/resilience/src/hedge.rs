@@ -1,3 +1,24 @@
+//! Hedged requests, which cut tail latency by duplicating slow calls.
+//!
+//! [`HedgePolicy`] derives the delay from recent latencies. [`Stages::hedge`](crate::Stages::hedge) sends the hedges.
+//!
+//! # Example
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//! use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+//! use quorate_resilience::{BudgetConfig, RetryBudget, Time};
+//!
+//! let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));
+//! let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
+//! let now = Time::from_millis(1);
+//! (0..100).for_each(|_| hedges.record(now, Duration::from_millis(10)));
+//! let after = hedges.after(now);
+//! assert!(Duration::from_millis(10) <= after && after < Duration::from_millis(11));
+//! assert!(hedges.charge(now), "the reserve covers it");
+//! ```
+
 use std::fmt;
 use std::time::Duration;
 
@@ -53,19 +74,7 @@ impl HedgeConfig {
 /// Hedge only idempotent calls. Hedges are charged to a budget, because otherwise a slow server would receive twice the
 /// load. [`Stages::hedge`](crate::Stages::hedge) applies the policy.
 ///
-/// ```
-/// use std::sync::Arc;
-/// use std::time::Duration;
-/// use quorate_resilience::{BudgetConfig, HedgeConfig, HedgePolicy, RetryBudget, Time};
-///
-/// let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));
-/// let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");
-/// let now = Time::from_millis(1);
-/// (0..100).for_each(|_| hedges.record(now, Duration::from_millis(10)));
-/// let after = hedges.after(now);
-/// assert!(Duration::from_millis(10) <= after && after < Duration::from_millis(11));
-/// assert!(hedges.charge(now), "the reserve covers it");
-/// ```
+/// See the [module documentation](self#example) for an example.
 #[doc(alias("hedged request", "hedging", "backup request"))]
 pub struct HedgePolicy {
     config: HedgeConfig,

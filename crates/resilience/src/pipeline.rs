@@ -1,9 +1,36 @@
-//! Composition of policies into pipelines.
+//! Pipelines, which combine policies around a call.
+//!
+//! List the policies in [`Stages`], outermost first, and build one [`Pipeline`] per dependency. [`Call::judged`]
+//! classifies results, and [`Gate`] is the trait for custom admission policies. The example needs the `tokio` feature.
+//!
+//! # Example
+//!
+//! ```
+//! use std::{io, sync::Arc, time::Duration};
+//! use quorate_resilience::pipeline::{Pipeline, Stages};
+//! use quorate_resilience::{Breaker, BreakerConfig, BudgetConfig, RetryBudget, RetryConfig, RetryPolicy, TokioClock};
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let budget = Arc::new(RetryBudget::new(BudgetConfig::default())?);
+//! let stages = Stages::new()
+//!     .idempotent()
+//!     .timeout(Duration::from_secs(2)) // whole call
+//!     .retry(RetryPolicy::new(RetryConfig::default())?.with_budget(budget))
+//!     .breaker(Arc::new(Breaker::new(BreakerConfig::default())?))
+//!     .timeout(Duration::from_millis(500)); // each attempt
+//! let users = Pipeline::new("users", TokioClock::new(), stages)?;
+//!
+//! let fetch = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) };
+//! assert_eq!(users.call(|ctx| fetch(ctx.attempt)).await?, "Ada");
+//! # Ok(())
+//! # }
+//! ```
 
 mod blocking;
 mod call;
 mod error;
-mod fallback;
+pub(crate) mod fallback;
 mod flow;
 mod gate;
 mod passage;
@@ -22,8 +49,9 @@ use quorate_core::Rng;
 
 pub use self::call::{Call, Operation};
 pub use self::error::{ByCallError, CallError, CallErrorKind};
-pub use self::fallback::{AtOnce, Fallback, FallbackCall, WithFallback};
-pub use self::gate::{Ended, Gate, GateKind, PacedLimiter, Pass, Turn};
+#[doc(alias("admission policy"))]
+pub use self::gate::Gate;
+pub use self::gate::{Ended, GateKind, Pass, Turn};
 use self::plan::Plan;
 pub use self::registry::{Registry, RegistryError};
 pub use self::stages::{StageError, StageWarning, Stages};
@@ -32,32 +60,11 @@ use quorate_core::{Outcome, Time};
 
 /// Runs calls through a list of policies, such as timeouts, retries and a circuit breaker.
 ///
-/// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async code (here
-/// with the `tokio` feature), [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`)
-/// for services. By default any `Err` counts as a server failure; use [`Call::judged`] to exclude client errors.
+/// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async code,
+/// [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`) for services. By default
+/// any `Err` counts as a server failure; use [`Call::judged`] to exclude client errors.
 ///
-/// ```
-/// use std::{io, sync::Arc, time::Duration};
-/// use quorate_resilience::{
-///     Breaker, BreakerConfig, BudgetConfig, Pipeline, RetryBudget, RetryConfig, RetryPolicy, Stages, TokioClock,
-/// };
-///
-/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let budget = Arc::new(RetryBudget::new(BudgetConfig::default())?);
-/// let stages = Stages::new()
-///     .idempotent()
-///     .timeout(Duration::from_secs(2)) // whole call
-///     .retry(RetryPolicy::new(RetryConfig::default())?.with_budget(budget))
-///     .breaker(Arc::new(Breaker::new(BreakerConfig::default())?))
-///     .timeout(Duration::from_millis(500)); // each attempt
-/// let users = Pipeline::new("users", TokioClock::new(), stages)?;
-///
-/// let fetch = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) };
-/// assert_eq!(users.call(|ctx| fetch(ctx.attempt)).await?, "Ada");
-/// # Ok(())
-/// # }
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

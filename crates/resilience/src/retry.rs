@@ -1,6 +1,25 @@
-//! Retry policies.
+//! Retries with exponential backoff and jitter, and retry budgets.
+//!
+//! [`RetryPolicy`] decides whether and when to retry. A budget bounds the extra load: use [`RetryBudget`] (Finagle),
+//! [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS). The example drives one call's [`Attempts`] without a pipeline.
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_resilience::retry::{Failure, NoRetry, RetryConfig, RetryPolicy};
+//! use quorate_resilience::{Outcome, Rng, Time};
+//!
+//! let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("valid config");
+//! let now = Time::from_millis(1);
+//! let mut attempts = policy.begin(now, Time::MAX, Rng::from_seed(7));
+//! let pause = attempts.retry(now, Failure::new(Outcome::NotDone)).expect("one more is allowed");
+//! assert!(pause <= Duration::from_millis(50));
+//! assert_eq!(attempts.retry(now + pause, Failure::new(Outcome::NotDone)), Err(NoRetry::Attempts));
+//! ```
 
 mod after;
+mod budget;
 mod failure;
 mod pauses;
 mod smooth;
@@ -11,12 +30,15 @@ use std::time::Duration;
 use quorate_core::{Jitter, Outcome, Rng, Time};
 use thiserror::Error;
 
+#[doc(alias("retry budget", "retry storm"))]
+pub use self::budget::RetryBudget;
+pub use self::budget::{Budget, BudgetConfig, Charge, Paid, ThrottleBudget, TokenBudget, TokenConfig};
 use self::failure::Cause;
 pub use self::failure::{Failure, Hint};
 pub use self::pauses::Pauses;
 use self::pauses::Pausing;
 pub use self::smooth::{SmoothBackoff, spread_pause};
-use crate::{Budget, Charge, ConfigError};
+use crate::ConfigError;
 
 /// Attempt limit and backoff settings for a [`RetryPolicy`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,19 +92,9 @@ impl RetryConfig {
 
 /// A retry policy with exponential backoff, jitter, server hints and an optional retry budget.
 ///
-/// Pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one [`Attempts`] per call:
+/// Pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one [`Attempts`] per call.
 ///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::{Failure, NoRetry, Outcome, RetryConfig, RetryPolicy, Rng, Time};
-///
-/// let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("valid config");
-/// let now = Time::from_millis(1);
-/// let mut attempts = policy.begin(now, Time::MAX, Rng::from_seed(7));
-/// let pause = attempts.retry(now, Failure::new(Outcome::NotDone)).expect("one more is allowed");
-/// assert!(pause <= Duration::from_millis(50));
-/// assert_eq!(attempts.retry(now + pause, Failure::new(Outcome::NotDone)), Err(NoRetry::Attempts));
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///
@@ -115,8 +127,7 @@ impl RetryPolicy {
         Ok(Self { config, pauses: Pauses::Doubling, budget: None, idempotent: false, own_rejections: false })
     }
 
-    /// Charges retries to `budget`: an `Arc` of a [`RetryBudget`](crate::RetryBudget),
-    /// [`ThrottleBudget`](crate::ThrottleBudget) or [`TokenBudget`](crate::TokenBudget).
+    /// Charges retries to `budget`: an `Arc` of a [`RetryBudget`], [`ThrottleBudget`] or [`TokenBudget`].
     #[must_use]
     pub fn with_budget(mut self, budget: impl Into<Budget>) -> Self {
         self.budget = Some(budget.into());

@@ -1,8 +1,31 @@
+//! Adaptive timeouts and deadline propagation.
+//!
+//! [`AdaptiveTimeout`] follows recent latencies, and [`Deadline`] passes the remaining time to downstream services.
+//! For a fixed timeout, use [`Stages::timeout`](crate::Stages::timeout).
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_resilience::timeout::{AdaptiveTimeout, TimeoutConfig};
+//! use quorate_resilience::Time;
+//!
+//! let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("valid config");
+//! let now = Time::from_millis(1);
+//! assert_eq!(timeout.get(now), Duration::from_secs(1), "nothing is known yet");
+//! (0..100).for_each(|_| timeout.record(now, Duration::from_millis(20)));
+//! let wait = timeout.get(now);
+//! assert!(Duration::from_millis(40) <= wait && wait < Duration::from_millis(42));
+//! ```
+
+mod deadline;
+
 use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Time;
 
+pub use self::deadline::Deadline;
 use crate::{ConfigError, Quantile, Rate};
 
 /// Configuration for an [`AdaptiveTimeout`].
@@ -53,17 +76,7 @@ impl TimeoutConfig {
 /// A timed-out call is recorded as twice the time waited. With successes alone, the timeout could not grow when the
 /// server slows down.
 ///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::{AdaptiveTimeout, Time, TimeoutConfig};
-///
-/// let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("valid config");
-/// let now = Time::from_millis(1);
-/// assert_eq!(timeout.get(now), Duration::from_secs(1), "nothing is known yet");
-/// (0..100).for_each(|_| timeout.record(now, Duration::from_millis(20)));
-/// let wait = timeout.get(now);
-/// assert!(Duration::from_millis(40) <= wait && wait < Duration::from_millis(42));
-/// ```
+/// See the [module documentation](self#example) for an example.
 pub struct AdaptiveTimeout {
     config: TimeoutConfig,
     quantile: Quantile,

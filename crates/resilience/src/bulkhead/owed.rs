@@ -3,7 +3,7 @@
 use quorate_core::Time;
 
 use super::{Bulkhead, LIMIT_SHIFT, WAITING};
-use crate::onward::APART_NANOS;
+use crate::clock::step::APART_NANOS;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
 /// A partition's reservation.

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::{Gate, PacedLimiter};
+use super::Gate;
 use crate::{
     AdaptiveLimiter, AdaptiveTimeout, Breaker, Bulkhead, BulkheadLine, CubicLimiter, HedgePolicy, LimitLaw,
-    Observer, RateLimiter, RetryPolicy, SharedThrottle, ShedLine, Timer,
+    Observer, PacedLimiter, RateLimiter, RetryPolicy, SharedThrottle, ShedLine, Timer,
 };
 
 /// A builder for the policies of a [`Pipeline`](crate::Pipeline), listed outermost first.

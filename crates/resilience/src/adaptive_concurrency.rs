@@ -1,4 +1,23 @@
-//! Adaptive concurrency limits.
+//! Adaptive concurrency limits, which follow the latency and overload signals of a server.
+//!
+//! [`AdaptiveLimiter`] enforces the limit that [`Aimd`], [`Vegas`], [`Gradient`] or [`MinRtt`] computes. For a fixed
+//! limit, use a [`bulkhead`](crate::bulkhead).
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+//! use quorate_resilience::Time;
+//!
+//! let law = Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("valid config");
+//! let limiter = AdaptiveLimiter::new(law);
+//! let (now, later) = (Time::from_millis(0), Time::from_millis(10));
+//! let (one, two) = (limiter.acquire(now).expect("one"), limiter.acquire(now).expect("two"));
+//! assert!(limiter.acquire(now).is_err());
+//! one.success(later);
+//! two.success(later);
+//! assert!(limiter.limit() > 2, "successes raise the limit");
+//! ```
 
 mod aimd;
 mod gradient;
@@ -14,7 +33,9 @@ use quorate_core::Time;
 
 pub use self::aimd::{Aimd, AimdConfig};
 pub use self::gradient::{Gradient, GradientConfig};
-pub use self::law::{LimitLaw, LimitSample};
+#[doc(alias("limit algorithm"))]
+pub use self::law::LimitLaw;
+pub use self::law::LimitSample;
 pub use self::min_rtt::{MinRtt, MinRttConfig};
 pub use self::permit::AdaptivePermit;
 pub use self::vegas::{Vegas, VegasConfig};
@@ -27,18 +48,7 @@ use crate::{Priority, Rate, Rejected, RejectedBy};
 /// *drop* is a call that timed out or that the server rejected for overload. The last three algorithms need calls of
 /// similar cost; for mixed workloads use `Aimd`, or one limiter per kind of call.
 ///
-/// ```
-/// use quorate_resilience::{AdaptiveLimiter, Aimd, AimdConfig, Time};
-///
-/// let law = Aimd::new(AimdConfig { initial: 2, ..AimdConfig::default() }).expect("valid config");
-/// let limiter = AdaptiveLimiter::new(law);
-/// let (now, later) = (Time::from_millis(0), Time::from_millis(10));
-/// let (one, two) = (limiter.acquire(now).expect("one"), limiter.acquire(now).expect("two"));
-/// assert!(limiter.acquire(now).is_err());
-/// one.success(later);
-/// two.success(later);
-/// assert!(limiter.limit() > 2, "successes raise the limit");
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

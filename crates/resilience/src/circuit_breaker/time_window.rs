@@ -6,7 +6,7 @@ use quorate_core::Time;
 
 use super::state::Ending;
 use super::window::Counts;
-use crate::onward::{APART_NANOS, GoneBack};
+use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A ring of time slices, each aligned to a multiple of its length.

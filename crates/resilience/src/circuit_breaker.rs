@@ -1,4 +1,24 @@
-//! The circuit breaker.
+//! A circuit breaker, which stops calls to a failing or slow dependency and probes for recovery.
+//!
+//! [`Breaker`] opens when the rate of failed or slow calls in its [`Window`] reaches a [`BreakerConfig`] threshold.
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig, BreakerState, Window};
+//! use quorate_resilience::Time;
+//!
+//! let config = BreakerConfig { window: Window::Calls(4), minimum_calls: 4, ..BreakerConfig::default() };
+//! let breaker = Breaker::new(config).expect("valid config");
+//! let now = Time::from_millis(1);
+//! for _ in 0..4 {
+//!     breaker.acquire(now).expect("it is closed").failure(now);
+//! }
+//! assert_eq!(breaker.state(now), BreakerState::Open);
+//! let rejected = breaker.acquire(now).expect_err("it is open");
+//! assert!(rejected.retry_after.is_some_and(|after| after > Duration::from_secs(4)));
+//! ```
 
 mod config;
 mod count_window;
@@ -34,20 +54,7 @@ use crate::{Clock, ConfigError, Rejected};
 /// [`call`](Self::call), or [`Stages::breaker`](crate::Stages::breaker) in a pipeline. Report only the server's faults
 /// as failures; otherwise one client's bad requests can open the circuit for all.
 ///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Time, Window};
-///
-/// let config = BreakerConfig { window: Window::Calls(4), minimum_calls: 4, ..BreakerConfig::default() };
-/// let breaker = Breaker::new(config).expect("valid config");
-/// let now = Time::from_millis(1);
-/// for _ in 0..4 {
-///     breaker.acquire(now).expect("it is closed").failure(now);
-/// }
-/// assert_eq!(breaker.state(now), BreakerState::Open);
-/// let rejected = breaker.acquire(now).expect_err("it is open");
-/// assert!(rejected.retry_after.is_some_and(|after| after > Duration::from_secs(4)));
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

@@ -3,7 +3,7 @@ use std::time::Duration;
 use quorate_core::{Rng, Time};
 
 use super::{LimitLaw, LimitSample};
-use crate::onward::APART_NANOS;
+use crate::clock::step::APART_NANOS;
 use crate::{ConfigError, Rate};
 
 /// The gradient controller of Envoy's adaptive concurrency filter, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).

@@ -4,7 +4,7 @@ use quorate_core::Time;
 
 use super::state::{Kind, Word};
 use super::{Breaker, BreakerEvent, BreakerState, Counts};
-use crate::onward::APART_NANOS;
+use crate::clock::step::APART_NANOS;
 use crate::sync::Ordering;
 
 impl Breaker {

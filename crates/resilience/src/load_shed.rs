@@ -1,5 +1,27 @@
-//! Load-shedding queues.
+//! Load shedding, which drops the least useful calls when a server is overloaded.
+//!
+//! [`ShedLine`] is the thread-safe pipeline stage, and [`ShedQueue`] is its sans-IO queue. [`Codel`] detects persistent
+//! queueing delay. [`Dagor`] sheds by priority and has no queue of its own.
+//!
+//! # Example
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_resilience::load_shed::{Popped, ShedQueue, ShedQueueConfig};
+//! use quorate_resilience::{Priority, Time};
+//!
+//! let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("valid config");
+//! queue.set_service_time(Duration::from_millis(10));
+//! let (now, deadline) = (Time::from_millis(0), Time::from_millis(100));
+//! assert!(queue.push(now, "call", Priority::Critical, deadline).is_ok());
+//! match queue.pop(Time::from_millis(95)) {
+//!     Some(Popped::Shed(call, why)) => println!("{call}: {why}"), // it would end at 105 ms
+//!     other => panic!("{other:?}"),
+//! }
+//! ```
 
+mod codel;
+mod dagor;
 mod line;
 
 use std::fmt;
@@ -7,9 +29,12 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+pub use self::codel::{Codel, CodelConfig};
+pub use self::dagor::{Dagor, DagorConfig};
+#[doc(alias("load shedding"))]
 pub use self::line::ShedLine;
 use crate::lists::{List, Lists};
-use crate::{Codel, CodelConfig, ConfigError, Priority, Rejected, RejectedBy};
+use crate::{ConfigError, Priority, Rejected, RejectedBy};
 
 /// A load-shedding priority queue with deadlines, CoDel and adaptive LIFO ("Fail at Scale", Maurer, 2015).
 ///
@@ -17,19 +42,7 @@ use crate::{Codel, CodelConfig, ConfigError, Priority, Rejected, RejectedBy};
 /// normally FIFO. While [`Codel`] detects persistent delay, it switches to LIFO, because the newest caller is the most
 /// likely to be still waiting. It then also sheds the oldest lowest-priority calls at CoDel's drop rate.
 ///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::{Popped, Priority, ShedQueue, ShedQueueConfig, Time};
-///
-/// let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("valid config");
-/// queue.set_service_time(Duration::from_millis(10));
-/// let (now, deadline) = (Time::from_millis(0), Time::from_millis(100));
-/// assert!(queue.push(now, "call", Priority::Critical, deadline).is_ok());
-/// match queue.pop(Time::from_millis(95)) {
-///     Some(Popped::Shed(call, why)) => println!("{call}: {why}"), // it would end at 105 ms
-///     other => panic!("{other:?}"),
-/// }
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

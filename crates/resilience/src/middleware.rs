@@ -1,4 +1,25 @@
-//! Tower middleware for pipelines.
+//! Tower middleware (feature `tower`).
+//!
+//! [`PipelineLayer`] runs a service's requests through a [`Pipeline`].
+//!
+//! # Example
+//!
+//! ```
+//! use std::{convert::Infallible, sync::Arc, time::Duration};
+//! use quorate_resilience::middleware::PipelineLayer;
+//! use quorate_resilience::{Pipeline, Stages, TokioClock};
+//! use tower::{ServiceBuilder, ServiceExt};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let pipeline = Pipeline::new("double", TokioClock::new(), Stages::new().timeout(Duration::from_secs(1)))?;
+//! let service = ServiceBuilder::new()
+//!     .layer(PipelineLayer::new(Arc::new(pipeline)))
+//!     .service_fn(|number: u32| async move { Ok::<_, Infallible>(2 * number) });
+//! assert_eq!(service.oneshot(21).await?, 42);
+//! # Ok(())
+//! # }
+//! ```
 
 mod context;
 mod fallback;
@@ -29,21 +50,7 @@ use crate::{ByResult, Call, CallError, Judge, Pipeline, StageError, Timer};
 /// [`once`](Self::once). To propagate tenants and deadlines, use [`with_context`](Self::with_context). The error is a
 /// [`CallError`] around the inner service's, which may be boxed.
 ///
-/// ```
-/// use std::{convert::Infallible, sync::Arc, time::Duration};
-/// use quorate_resilience::{Pipeline, PipelineLayer, Stages, TokioClock};
-/// use tower::{ServiceBuilder, ServiceExt};
-///
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let pipeline = Pipeline::new("double", TokioClock::new(), Stages::new().timeout(Duration::from_secs(1)))?;
-/// let service = ServiceBuilder::new()
-///     .layer(PipelineLayer::new(Arc::new(pipeline)))
-///     .service_fn(|number: u32| async move { Ok::<_, Infallible>(2 * number) });
-/// assert_eq!(service.oneshot(21).await?, 42);
-/// # Ok(())
-/// # }
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Limits
 ///

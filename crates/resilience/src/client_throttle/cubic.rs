@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::onward::Onward;
+use crate::clock::step::Onward;
 
 /// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive mode.
 ///

@@ -11,18 +11,7 @@ use crate::sync::Apart;
 
 /// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
 ///
-/// ```
-/// use quorate_resilience::{Quota, RateLimiter, Time};
-///
-/// let limiter = RateLimiter::new(Quota::per_second(2, 5).expect("valid config"));
-/// let now = Time::from_millis(0);
-/// for _ in 0..5 {
-///     limiter.check(now).expect("the burst");
-/// }
-/// let rejected = limiter.check(now).expect_err("the burst is used up");
-/// assert_eq!(rejected.retry_after.map(|after| after.as_millis()), Some(500));
-/// assert!(limiter.check(Time::from_millis(500)).is_ok());
-/// ```
+/// See the [module documentation](super#example) for an example.
 ///
 /// # Guarantees
 ///

@@ -1,4 +1,24 @@
-//! Pipeline events and observers.
+//! Pipeline events, for logs, metrics and tests.
+//!
+//! An [`Observer`] receives a pipeline's [`Event`]s. [`Recorder`] stores them, and `MetricsObserver` (feature `metrics`)
+//! exports them.
+//!
+//! # Example
+//!
+//! ```
+//! use std::sync::Arc;
+//! use quorate_resilience::events::{EventKind, Recorder};
+//! use quorate_resilience::{ManualClock, Pipeline, Stages};
+//!
+//! let recorder = Recorder::new(100);
+//! let stages = Stages::new().observer(Arc::new(recorder.clone()));
+//! let pipeline = Pipeline::new("users", ManualClock::new(), stages).expect("valid stages");
+//! let _ = pipeline.call_blocking(|_| Ok::<_, ()>(1), |_| {});
+//! assert_eq!(recorder.take(), [EventKind::Succeeded { attempts: 1, hedged: false }]);
+//! ```
+
+#[cfg(feature = "metrics")]
+mod metrics;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,6 +27,8 @@ use std::time::Duration;
 
 use quorate_core::{Outcome, Time};
 
+#[cfg(feature = "metrics")]
+pub use self::metrics::MetricsObserver;
 use crate::{BreakerEvent, RejectedBy, StageWarning};
 
 /// Receives the events of a [`Pipeline`](crate::Pipeline). It runs on the calling thread with no lock held, and must
@@ -102,16 +124,7 @@ pub enum EventKind {
 /// A bounded event log for tests. Use it as a pipeline's [`Observer`] or a breaker's [`listener`](Self::listener).
 /// Clones share the log.
 ///
-/// ```
-/// use std::sync::Arc;
-/// use quorate_resilience::{EventKind, ManualClock, Pipeline, Recorder, Stages};
-///
-/// let recorder = Recorder::new(100);
-/// let stages = Stages::new().observer(Arc::new(recorder.clone()));
-/// let pipeline = Pipeline::new("users", ManualClock::new(), stages).expect("valid stages");
-/// let _ = pipeline.call_blocking(|_| Ok::<_, ()>(1), |_| {});
-/// assert_eq!(recorder.take(), [EventKind::Succeeded { attempts: 1, hedged: false }]);
-/// ```
+/// See the [module documentation](self#example) for an example.
 #[derive(Clone)]
 pub struct Recorder {
     most: usize,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::onward::{APART_NANOS, GoneBack};
+use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
 

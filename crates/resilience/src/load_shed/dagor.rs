@@ -3,47 +3,9 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::onward::APART_NANOS;
+use crate::clock::step::APART_NANOS;
 use crate::sync::{AtomicU64, Ordering, try_hold};
 use crate::{ConfigError, Rejected, RejectedBy};
-
-/// The load-shedding priority of a call ("criticality" in chapter 21 of Google's SRE book).
-///
-/// Propagate it downstream, so that all calls made for one request have the same priority.
-#[doc(alias("criticality"))]
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Default)]
-pub enum Priority {
-    /// Batch work that can be retried later. It is shed first.
-    Sheddable,
-    /// Work that tolerates a delay of minutes or hours.
-    SheddablePlus,
-    /// User-facing work.
-    Critical,
-    /// Essential work with reserved capacity. This is the default, so unlabelled calls are shed last.
-    #[default]
-    CriticalPlus,
-}
-
-impl Priority {
-    /// All priorities, lowest first.
-    pub const ALL: [Self; 4] = [Self::Sheddable, Self::SheddablePlus, Self::Critical, Self::CriticalPlus];
-
-    /// Returns the index in [`Priority::ALL`].
-    pub const fn level(self) -> usize {
-        self as usize
-    }
-}
-
-impl fmt::Display for Priority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sheddable => "sheddable",
-            Self::SheddablePlus => "sheddable plus",
-            Self::Critical => "critical",
-            Self::CriticalPlus => "critical plus",
-        })
-    }
-}
 
 /// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
 ///

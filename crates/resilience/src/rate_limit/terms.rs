@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::Quota;
-use crate::onward::{APART_NANOS, GoneBack};
+use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 
 /// The current quota and its recent predecessors.

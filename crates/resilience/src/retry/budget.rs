@@ -1,8 +1,6 @@
 //! Budgets that limit retries and hedged requests.
 
 mod any;
-mod cubic;
-mod cubic_limiter;
 mod tokens;
 
 use std::fmt;
@@ -11,10 +9,8 @@ use std::time::Duration;
 use quorate_core::Time;
 
 pub use self::any::{Budget, Charge};
-pub use self::cubic::CubicRate;
-pub use self::cubic_limiter::CubicLimiter;
 pub use self::tokens::{Paid, ThrottleBudget, TokenBudget, TokenConfig};
-use crate::onward::{APART_NANOS, GoneBack};
+use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Quota, RateLimiter};
 

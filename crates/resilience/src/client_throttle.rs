@@ -1,5 +1,24 @@
-//! Client-side admission control.
+//! Client-side throttling, which sends fewer calls while a server reports overload.
+//!
+//! [`Admission`] rejects calls at random, as in Google's SRE book and Envoy. [`CubicLimiter`] adapts a rate limit, as
+//! the AWS SDKs do.
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::client_throttle::{Admission, AdmissionConfig};
+//! use quorate_resilience::Time;
+//!
+//! let admission = Admission::new(AdmissionConfig::default()).expect("valid config");
+//! let now = Time::from_millis(0);
+//! for _ in 0..100 {
+//!     admission.record(now, false);
+//! }
+//! assert_eq!(admission.refusing(now).to_string(), "99.0099 %");
+//! ```
 
+mod cubic;
+mod cubic_limiter;
 mod gate;
 mod recent;
 
@@ -8,6 +27,8 @@ use std::time::Duration;
 
 use quorate_core::{Rng, Time};
 
+pub use self::cubic::CubicRate;
+pub use self::cubic_limiter::CubicLimiter;
 use self::recent::Recent;
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rate, Rejected, RejectedBy};
@@ -17,16 +38,7 @@ use crate::{ConfigError, Rate, Rejected, RejectedBy};
 /// Rejecting calls costs a server work, so this stops them at the client and lets enough through to detect recovery. It
 /// implements chapter 21 of Google's SRE book, or Envoy's admission control with [`AdmissionRule::SuccessRate`].
 ///
-/// ```
-/// use quorate_resilience::{Admission, AdmissionConfig, Time};
-///
-/// let admission = Admission::new(AdmissionConfig::default()).expect("valid config");
-/// let now = Time::from_millis(0);
-/// for _ in 0..100 {
-///     admission.record(now, false);
-/// }
-/// assert_eq!(admission.refusing(now).to_string(), "99.0099 %");
-/// ```
+/// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///

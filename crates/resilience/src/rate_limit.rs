@@ -1,0 +1,49 @@
+//! Rate limiting: token buckets, sliding windows and throttles.
+//!
+//! | Task | Type |
+//! |---|---|
+//! | Reject calls above a [`Quota`], globally or per key | [`RateLimiter`], [`KeyedLimiter`] |
+//! | Limit calls per sliding window | [`SlidingCounter`] (approximate), [`SlidingLog`] (exact) |
+//! | Delay calls above a quota | [`SharedThrottle`] (fair between tenants), [`PacedLimiter`] |
+//!
+//! # Example
+//!
+//! ```
+//! use quorate_resilience::rate_limit::{Quota, RateLimiter};
+//! use quorate_resilience::Time;
+//!
+//! let limiter = RateLimiter::new(Quota::per_second(2, 5).expect("valid config"));
+//! let now = Time::from_millis(0);
+//! for _ in 0..5 {
+//!     limiter.check(now).expect("the burst");
+//! }
+//! let rejected = limiter.check(now).expect_err("the burst is used up");
+//! assert_eq!(rejected.retry_after.map(|after| after.as_millis()), Some(500));
+//! assert!(limiter.check(Time::from_millis(500)).is_ok());
+//! ```
+
+mod cell;
+mod fair_queue;
+mod gcra;
+mod key;
+mod keyed;
+mod log;
+mod paced;
+mod quota;
+mod sliding;
+mod terms;
+mod throttle;
+
+pub use self::fair_queue::{FairEntry, FairQueue, FairQueueConfig};
+#[doc(alias("rate limit", "rate limiter", "rate limiting", "GCRA", "token bucket"))]
+pub use self::gcra::RateLimiter;
+pub use self::gcra::Reservation;
+pub use self::key::{IpPrefix, LimiterKey};
+#[doc(alias("rate limit", "rate limiter", "rate limiting"))]
+pub use self::keyed::KeyedLimiter;
+pub use self::keyed::KeysFull;
+pub use self::log::SlidingLog;
+pub use self::paced::PacedLimiter;
+pub use self::quota::Quota;
+pub use self::sliding::SlidingCounter;
+pub use self::throttle::{Admit, Released, SharedThrottle, Throttle};
