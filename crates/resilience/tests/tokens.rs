@@ -187,6 +187,22 @@ fn retry_after_is_seconds_or_a_date_in_any_form() {
 }
 
 #[test]
+fn retry_after_accepts_dates_that_a_strict_parser_rejects() {
+    let (in_1994, in_2030) = (784_111_777, 1_893_456_000);
+    for (value, now, seconds) in [
+        ("Mon, 06 Nov 1994 08:50:37 GMT", in_1994, 60), // The day was a Sunday.
+        ("Sun, 06 Nov 1994 08:49:60 GMT", in_1994, 23),
+        ("Sun Nov 6 08:50:37 1994", in_1994, 60),
+        ("Monday, 29-Feb-04 00:00:00 GMT", in_1994, 0),
+        ("Wednesday, 01-Jan-70 00:00:00 GMT", in_2030, 3_155_760_000 - in_2030),
+    ] {
+        let hint = Hint::from_retry_after(value, Duration::from_secs(now));
+        assert_eq!(hint, Some(Hint::After(Duration::from_secs(seconds))), "{value}");
+    }
+    assert_eq!(Hint::from_retry_after("Thu, 29 Feb 1900 00:00:00 GMT", Duration::ZERO), None);
+}
+
+#[test]
 fn deadlines_cross_the_wire_as_what_is_left() {
     let now = Time::from_millis(5_000);
     for (left, header) in [

@@ -1,6 +1,6 @@
 //! Parsing of the `Retry-After` header.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use super::Hint;
 
@@ -25,84 +25,53 @@ impl Hint {
             // Saturate on overflow.
             return Some(Self::After(Duration::from_secs(value.parse().unwrap_or(u64::MAX))));
         }
-        let date = Duration::from_secs(unix_seconds(value, wall_clock.as_secs())?);
+        let date = parse_date(value, wall_clock)?;
         Some(Self::After(date.saturating_sub(wall_clock)))
     }
 }
 
-/// A date as seconds since the Unix epoch; zero if it is before that.
-fn unix_seconds(date: &str, now: u64) -> Option<u64> {
-    let mut words = date.split_ascii_whitespace();
-    let weekday = words.next()?;
-    if let Some(name) = weekday.strip_suffix(',') {
-        let parsed = if SHORT_DAYS.contains(&name) {
-            // Sun, 06 Nov 1994 08:49:37 GMT
-            let (day, month, year) = (words.next()?, words.next()?, words.next()?);
-            seconds(number(year, 4)?, month_of(month)?, number(day, 2)?, words.next()?)?
-        } else if LONG_DAYS.contains(&name) {
-            // Sunday, 06-Nov-94 08:49:37 GMT
-            let mut parts = words.next()?.split('-');
-            let (day, month, year) = (parts.next()?, parts.next()?, number(parts.next()?, 2)?);
-            let year = full_year(year, now);
-            seconds(year, month_of(month)?, number(day, 2)?, words.next()?)?
-        } else {
-            return None;
-        };
-        return (words.next()? == "GMT" && words.next().is_none()).then_some(parsed);
-    }
-    // Sun Nov  6 08:49:37 1994
-    let (month, day, time, year) = (words.next()?, words.next()?, words.next()?, words.next()?);
-    if !SHORT_DAYS.contains(&weekday) || words.next().is_some() {
-        return None;
-    }
-    seconds(number(year, 4)?, month_of(month)?, number(day, day.len().clamp(1, 2))?, time)
+/// The time from the Unix epoch to an HTTP date, or zero for an earlier date.
+///
+/// httpdate rejects leap seconds, years before 1970 and mismatched weekdays, and reads two-digit years as 1970 to 2069.
+/// RFC 9110 asks recipients to be more lenient, so the date is first rewritten into the form that httpdate accepts.
+fn parse_date(date: &str, now: Duration) -> Option<Duration> {
+    let is_weekday =
+        |word: &str, suffix| WEEKDAYS.iter().any(|day| word.strip_suffix(suffix) == Some(&day[..3]));
+    let (day, month, year, time) = match Vec::from_iter(date.split_ascii_whitespace().take(7))[..] {
+        // Sun, 06 Nov 1994 08:49:37 GMT
+        [weekday, day, month, year, time, "GMT"] if is_weekday(weekday, ",") && day.len() == 2 => {
+            (day, month, number(year, 4)?, time)
+        }
+        // Sunday, 06-Nov-94 08:49:37 GMT
+        [weekday, date, time, "GMT"] if WEEKDAYS.contains(&weekday.strip_suffix(',')?) => {
+            let (day, rest) = date.split_once('-').filter(|(day, _)| day.len() == 2)?;
+            let (month, year) = rest.split_once('-')?;
+            (day, month, full_year(number(year, 2)?, now), time)
+        }
+        // Sun Nov  6 08:49:37 1994
+        [weekday, month, day, time, year] if is_weekday(weekday, "") => (day, month, number(year, 4)?, time),
+        _ => return None,
+    };
+    let (time, leap) =
+        time.strip_suffix(":60").map_or((time.to_owned(), 0), |minute| (format!("{minute}:59"), 1));
+    // The calendar repeats every 400 years, so an early date is valid if it is valid 2,000 years later.
+    let checked_year = if year < 1970 { year + 2000 } else { year };
+    let parse = |weekday: &&str| {
+        httpdate::parse_http_date(&format!("{weekday:.3}, {day:0>2} {month} {checked_year} {time} GMT")).ok()
+    };
+    let since_epoch = WEEKDAYS.iter().find_map(parse)?.duration_since(UNIX_EPOCH).ok()?;
+    Some(if year < 1970 { Duration::ZERO } else { since_epoch + Duration::from_secs(leap) })
 }
-
-const SHORT_DAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
-const LONG_DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 
 fn number(digits: &str, len: usize) -> Option<u64> {
-    let right = digits.len() == len && digits.bytes().all(|digit| digit.is_ascii_digit());
-    if right { digits.parse().ok() } else { None }
+    digits.parse().ok().filter(|_| digits.len() == len && !digits.starts_with('+'))
 }
 
-fn month_of(name: &str) -> Option<u64> {
-    MONTHS.iter().position(|month| *month == name).map(|index| index as u64 + 1)
-}
-
-/// Two digits that seem more than 50 years ahead are in the past (RFC 9110, section 5.6.7).
-fn full_year(digits: u64, now: u64) -> u64 {
-    let this_year = 1970 + now / 31_556_952;
+/// A two-digit year that seems more than 50 years ahead is in the past (RFC 9110, section 5.6.7).
+fn full_year(digits: u64, now: Duration) -> u64 {
+    let this_year = 1970 + now.as_secs() / 31_556_952;
     let year = this_year - this_year % 100 + digits;
     if year > this_year + 50 { year - 100 } else { year }
 }
 
-fn seconds(year: u64, month: u64, day: u64, time: &str) -> Option<u64> {
-    let mut parts = time.split(':');
-    let (hour, minute) = (number(parts.next()?, 2)?, number(parts.next()?, 2)?);
-    // A leap second is 60.
-    let second = number(parts.next()?, 2)?;
-    if parts.next().is_some() || hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    if day == 0 || day > days_in(year, month) {
-        return None;
-    }
-    // Years begin in March, so that the leap day is the last of one.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 1;
-    const DAYS_TO_1970: u64 = 719_468;
-    let Some(days) = days.checked_sub(DAYS_TO_1970) else { return Some(0) };
-    Some(days * 86_400 + hour * 3_600 + minute * 60 + second)
-}
-
-fn days_in(year: u64, month: u64) -> u64 {
-    match month {
-        4 | 6 | 9 | 11 => 30,
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        _ => 31,
-    }
-}
+const WEEKDAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
