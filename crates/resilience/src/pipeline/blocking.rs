@@ -11,7 +11,8 @@ impl<C: Clock> Pipeline<C> {
     /// Runs a blocking operation through the stages. `wait` performs delays; pass `std::thread::sleep`.
     ///
     /// The pipeline cannot interrupt `op`, which must enforce [`CallContext::deadline`] itself, for example with socket
-    /// timeouts. A late success is still returned. No hedges are sent. Wait queues are polled every millisecond.
+    /// timeouts. A late success is still returned. No hedges are sent. A queued call polls, with pauses of up to
+    /// 1 ms.
     ///
     /// ```
     /// use std::sync::Arc;

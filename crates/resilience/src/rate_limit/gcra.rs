@@ -15,8 +15,8 @@ use crate::sync::Apart;
 ///
 /// # Guarantees
 ///
-/// - In any interval, at most `burst + rate * interval` permits are granted across all threads, including around
-///   [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
+/// - In any interval of a steady clock, at most `burst + rate * interval` permits are granted across all threads,
+///   including around [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
 /// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller takes
 ///   them.
 /// - A clock step grants at most one extra burst; see [`Clock`](crate::Clock).
