@@ -80,3 +80,9 @@ impl<C: Timer> Timer for Arc<C> {
         (**self).sleep(duration)
     }
 }
+
+/// A duration in nanoseconds, saturating at about 584 years.
+#[inline]
+pub(crate) fn nanos(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}

@@ -5,7 +5,7 @@ use quorate_core::Time;
 
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Rate};
+use crate::{ConfigError, Rate, clock};
 
 /// A streaming estimate of a latency percentile over a rolling window.
 ///
@@ -71,7 +71,7 @@ impl Quantile {
         let counts = [(); 2].map(|()| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
         Ok(Self {
             quantile,
-            span: u64::try_from(span.as_nanos()).unwrap_or(u64::MAX),
+            span: clock::nanos(span),
             latest: AtomicU64::new(0),
             gone_back: GoneBack::default(),
             counts,

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use super::state::PROBES_MAX;
 use super::window::Window;
+use crate::clock::nanos;
 use crate::{ConfigError, Rate};
 
 /// Configuration for a circuit breaker ([`Breaker`](crate::Breaker)).
@@ -100,7 +101,6 @@ impl BreakerConfig {
 
     /// Length of open period number `attempt`, from zero. `draw` is 64 random bits.
     pub(super) fn break_of(&self, attempt: u32, draw: u64) -> Duration {
-        let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         let whole = u128::from(nanos(self.open_for)) << attempt.min(64);
         let whole = whole.min(u128::from(nanos(self.open_max)));
         let spread = whole * u128::from(self.jitter.get()) / 1_000_000;

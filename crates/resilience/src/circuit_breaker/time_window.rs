@@ -6,6 +6,7 @@ use quorate_core::Time;
 
 use super::state::Ending;
 use super::window::Counts;
+use crate::clock;
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 
@@ -44,7 +45,7 @@ const EPOCH_BITS: u32 = 6;
 
 impl TimeWindow {
     pub(crate) fn new(span: Duration, slices: u32) -> Self {
-        let span = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+        let span = clock::nanos(span);
         let words = slices.max(1).next_power_of_two() as usize * KINDS;
         let slice = (span / u64::from(slices.max(1))).max(1);
         let count_bits = (u64::BITS - (slice / 4).leading_zeros()).clamp(24, 46);

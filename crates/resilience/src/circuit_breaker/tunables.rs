@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::BreakerConfig;
 use super::window::Window;
+use crate::clock::nanos;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 use crate::{ConfigError, Rate};
 
@@ -125,10 +126,6 @@ impl Tunables {
 }
 
 /// Converts to nanoseconds, saturating.
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
 fn duration(nanos: &AtomicU64) -> Duration {
     match nanos.load(Ordering::Relaxed) {
         u64::MAX => Duration::MAX,

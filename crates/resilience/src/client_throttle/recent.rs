@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use crate::clock;
 use crate::sync::{AtomicU64, Ordering};
 
 /// Counts of all calls and of the accepted ones over the recent past, in slices.
@@ -20,7 +21,7 @@ const SLICES: usize = 16;
 
 impl Recent {
     pub(super) fn new(span: Duration) -> Self {
-        let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX);
+        let nanos = clock::nanos(span);
         Self {
             slice: (nanos / SLICES as u64).max(1),
             latest: AtomicU64::new(0),

@@ -5,7 +5,7 @@ use quorate_core::Time;
 
 use crate::clock::step::APART_NANOS;
 use crate::sync::{AtomicU64, Ordering, try_hold};
-use crate::{ConfigError, Rejected, RejectedBy};
+use crate::{ConfigError, Rejected, RejectedBy, clock};
 
 /// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
 ///
@@ -164,7 +164,7 @@ impl Dagor {
     fn is_over(&self, now: Time) -> bool {
         let (now, end) = (now.as_nanos(), self.window_end.load(Ordering::Relaxed));
         // An end this far ahead predates a clock step.
-        let window = u64::try_from(self.config.window.as_nanos()).unwrap_or(u64::MAX);
+        let window = clock::nanos(self.config.window);
         now >= end
             || end - now > window.saturating_add(APART_NANOS.max(window))
             || self.count.load(Ordering::Relaxed) >= self.config.window_calls

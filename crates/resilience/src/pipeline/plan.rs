@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use super::gate::{Gate, GateKind};
 use super::stages::{Limit, Stage, StageError, StageWarning, Stages};
-use crate::{Budget, HedgePolicy, Observer, RetryPolicy};
+use crate::{Budget, HedgePolicy, Observer, RetryPolicy, clock};
 
 /// An immutable, validated form of the stages.
 pub(super) struct Plan {
@@ -130,7 +130,7 @@ impl Plan {
 impl Level {
     fn find_shortest(&mut self) {
         let nanos = |(_, limit): &(usize, Limit)| match limit {
-            Limit::Fixed(timeout) => Some(u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX)),
+            Limit::Fixed(timeout) => Some(clock::nanos(*timeout)),
             Limit::Adaptive(_) => None,
         };
         self.shortest = self.limits.iter().try_fold(u64::MAX, |least, limit| Some(least.min(nanos(limit)?)));

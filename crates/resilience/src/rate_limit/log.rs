@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::sliding::{in_range, nanos};
+use super::sliding::in_range;
+use crate::clock::nanos;
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};

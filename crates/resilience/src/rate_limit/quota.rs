@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use crate::ConfigError;
+use crate::clock;
 
 /// A rate limit: a sustained rate and a burst size.
 ///
@@ -43,7 +44,7 @@ impl Quota {
             ("per", "1 ns to a day", !per.is_zero() && per <= DAY),
             ("burst", "at least 1 and able to refill within a day", burst > 0 && whole <= DAY.as_nanos()),
         ])?;
-        let nanos = u64::try_from(per.as_nanos()).unwrap_or(u64::MAX);
+        let nanos = clock::nanos(per);
         let (interval, ticks) = fraction(nanos, u64::from(permits));
         let (exact, kept) =
             (u128::from(nanos) * u128::from(ticks), u128::from(interval) * u128::from(permits));

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use crate::clock::nanos;
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
 use crate::{ConfigError, Rejected, RejectedBy};
@@ -184,10 +185,6 @@ fn pack(seen: Seen) -> u64 {
 
 pub(super) fn in_range(window: Duration) -> bool {
     (Duration::from_millis(1)..=Duration::from_secs(24 * 3600)).contains(&window)
-}
-
-pub(super) fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 impl fmt::Debug for SlidingCounter {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::Quota;
+use crate::clock;
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Mutex, MutexGuard, Ordering, hold};
 
@@ -217,7 +218,7 @@ impl Term {
     /// A duration, at most a few days, in ticks.
     pub(super) fn ticks_in(&self, duration: Duration) -> u64 {
         let ticks = self.ticks.load(Ordering::Relaxed);
-        u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX).saturating_mul(ticks)
+        clock::nanos(duration).saturating_mul(ticks)
     }
 
     /// So many ticks as a duration, rounded up.

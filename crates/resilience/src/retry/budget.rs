@@ -12,7 +12,7 @@ pub use self::any::{Budget, Charge};
 pub use self::tokens::{Paid, ThrottleBudget, TokenBudget, TokenConfig};
 use crate::clock::step::{APART_NANOS, GoneBack};
 use crate::sync::{AtomicU64, Ordering};
-use crate::{ConfigError, Quota, RateLimiter};
+use crate::{ConfigError, Quota, RateLimiter, clock};
 
 /// A retry budget: it limits retries and hedges to a percentage of recent calls, plus a small reserve.
 ///
@@ -111,7 +111,7 @@ impl RetryBudget {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(config: BudgetConfig) -> Result<Self, ConfigError> {
         config.check()?;
-        let span = u64::try_from(config.span.as_nanos()).unwrap_or(u64::MAX);
+        let span = clock::nanos(config.span);
         let at_once = u64::from(config.reserve_per_second) * span / 1_000_000_000;
         let reserve = match u32::try_from(at_once) {
             Ok(burst @ 1..) => Some(RateLimiter::new(Quota::per_second(config.reserve_per_second, burst)?)),
