@@ -33,8 +33,9 @@ use crate::{ConfigError, Rate, clock};
 ///
 /// # Cost
 ///
-/// 16 KiB. Recording is two atomic additions. The estimate is cached, and recomputed on every 64th sample or when older
-/// than 1/16 of the span. Samples that race with a window rotation may be lost.
+/// 16 KiB. Recording is two atomic additions. The estimate is cached, and recomputed for a span's first 20 samples,
+/// then once per 64 samples, and when read at an age above 1/16 of the span. Samples that race with a window rotation
+/// may be lost.
 #[doc(alias("percentile", "histogram"))]
 pub struct Quantile {
     quantile: Rate,

@@ -12,9 +12,9 @@ use crate::{ConfigError, Rejected, RejectedBy, clock};
 /// Each call has a [`level`](Self::level) made of a business priority and a user priority. Rotate user priorities
 /// hourly, so that the same users are not always shed.
 ///
-/// By default, the admission threshold is updated every second or 2,000 calls. If mean queueing delay exceeds 20 ms, it
-/// admits 5 % fewer calls. Otherwise it admits a further 1 % of arrivals. It reopens at most 1 % of the levels without
-/// arrivals at a time, because clients that know [`served_below`](Self::served_below) hide their demand.
+/// By default, the first call after 1 s or 2,000 calls updates the admission threshold. If mean queueing delay exceeds
+/// 20 ms, it admits 5 % fewer calls. Otherwise it admits a further 1 % of arrivals. It reopens at most 1 % of the
+/// levels without arrivals at a time, because clients that know [`served_below`](Self::served_below) hide their demand.
 ///
 /// ```
 /// use std::time::Duration;
