@@ -7,12 +7,12 @@ use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
 use quorate_benches::{cpu_nanos, measure, medians, selected};
-use quorate_core::Rng;
-use quorate_sim::check::read::{ModelName, parse};
-use quorate_sim::check::txn::{Access, Ordering, Status, Transaction, Workload, list_append};
-use quorate_sim::check::{
+use quorate_check::read::{ModelName, parse};
+use quorate_check::txn::{Access, Ordering, Status, Transaction, Workload, list_append};
+use quorate_check::{
     Budget, Call, CasRegister, History, Kv, Operation, Register, Reply, Value, linearizable,
 };
+use quorate_core::Rng;
 
 fn main() {
     match std::env::var_os("QUORATE_HISTORIES").map(PathBuf::from) {

@@ -3,6 +3,10 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "check")]
+#[cfg_attr(docsrs, doc(cfg(feature = "check")))]
+#[doc(alias("linearizability", "Jepsen"))]
+pub use quorate_check as check;
 #[cfg(feature = "clocks")]
 #[cfg_attr(docsrs, doc(cfg(feature = "clocks")))]
 #[doc(alias("logical clock", "vector clock", "HLC"))]

@@ -16,10 +16,9 @@
 //! | Check safety and liveness | [`World::invariant`], [`World::demand`] |
 //! | Generate requests and record a history | [`Clients`], [`Recorder`] |
 //! | Model-check a small cluster | [`Explorer`] |
-//! | Check linearizability, weaker models or transaction isolation | [`check`], or the `quorate-check` binary |
+//! | Check linearizability, weaker models or transaction isolation | [`check`] (the `quorate-check` crate), or the `quorate-check` program |
 //!
-//! The crate's `README.md` lists limits and guarantees. See also `docs/simulation.md`,
-//! `docs/checker.md` and `docs/design.md`.
+//! The crate's `README.md` lists limits and guarantees. See also `docs/simulation.md` and `docs/design.md`.
 //!
 //! # Example
 //!
@@ -27,7 +26,6 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-pub mod check;
 mod clients;
 mod clock;
 #[cfg(feature = "tokio")]
@@ -62,6 +60,8 @@ pub use partition::{Partition, PartitionKind};
 #[doc(alias("fault model", "failure model"))]
 pub use promise::Promise;
 pub use promise::{ClockPromise, DiskPromise};
+#[doc(inline)]
+pub use quorate_check as check;
 pub use quorate_core::{Core, Fingerprint, NodeId, Rng, Time};
 pub use recorder::{Recorder, Ticket};
 #[doc(alias("injected fault"))]

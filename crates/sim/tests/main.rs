@@ -2,12 +2,13 @@
 
 mod support;
 
-mod check;
 mod clients;
 #[cfg(feature = "tokio")]
 mod driver;
 mod explorer;
 mod faults;
 mod laws;
+#[cfg(feature = "cli")]
+mod program;
 mod reports;
 mod seeds;

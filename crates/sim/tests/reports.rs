@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
+use quorate_sim::check::{AppendList, Budget, Call, Value};
 use quorate_sim::{
-    Action, ClockPromise, Event, Faults, Node, Partition, PartitionKind, Promise, Run, Seeds, Swarm, Trace,
-    Violation, WallClock, World,
+    Action, ClockPromise, Event, Faults, Node, Partition, PartitionKind, Promise, Recorder, Run, Seeds,
+    Swarm, Trace, Violation, WallClock, World,
 };
 
 /// Passes numbers round and adds them up; a sum beyond a bound is the promise that breaks.
@@ -219,3 +220,18 @@ fn a_cluster_that_never_gets_there_breaks_the_demand() {
 }
 
 const DISK_TASK: u64 = 1 << 20;
+
+#[test]
+fn a_report_names_the_answer_that_was_wrong() {
+    let recorder = Recorder::new();
+    drop(recorder.invoke(9, Value::Nil, Call::Append(1_000.into())));
+    for number in 0..60 {
+        let append = recorder.invoke(1, Value::Nil, Call::Append(number.into()));
+        recorder.returned(append, Value::Nil);
+    }
+    let read = recorder.invoke(2, Value::Nil, Call::Read);
+    recorder.returned(read, Value::list((0..60).filter(|number| *number != 50)));
+    let found = recorder.demand_linearizable(&AppendList, &Budget::default(), &Trace::new(60));
+    let detail = found.expect_err("an item is missing").detail;
+    assert!(detail.contains("p2 read -> [0 1 2"), "{detail}");
+}

@@ -1,0 +1,326 @@
+mod blocks;
+mod branch;
+mod decided;
+pub(crate) mod intern;
+mod memo;
+mod minimal;
+mod prepare;
+mod search;
+mod sources;
+mod table;
+#[cfg(test)]
+mod tests;
+mod turns;
+mod wander;
+mod zones;
+
+use super::history::{History, Operation, Reply};
+use super::model::{Decision, Model};
+use super::value::Value;
+use intern::Interner;
+use prepare::Prepared;
+use search::{Progress, Search};
+
+pub(super) use minimal::minimal_spelt;
+pub use minimal::{Minimal, Start, minimal};
+pub(super) use prepare::Item;
+
+/// Checks linearizability: each operation appears to take effect atomically between its invocation and its response.
+///
+/// Keys are checked separately, because linearizability is local (Herlihy and Wing, "Linearizability", TOPLAS 1990,
+/// section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its invocation, or
+/// never. A history with no successful operation holds trivially.
+///
+/// To explain a [`Verdict::Violated`], reduce it with [`minimal()`] and print [`Minimal::lines`].
+///
+/// ```
+/// use quorate_check::{Budget, Call, History, Register, Value, linearizable};
+///
+/// // A read that overlaps a write may return the old value.
+/// let mut history = History::new();
+/// let write = history.invoke(1, "x".into(), Call::Write(5.into()));
+/// let read = history.invoke(2, "x".into(), Call::Read);
+/// history.returned(write, Value::Nil);
+/// history.returned(read, Value::Nil);
+/// assert!(linearizable(&Register::default(), &history, &Budget::default()).holds());
+/// ```
+///
+/// # Algorithm and cost
+///
+/// The problem is NP-complete. If `budget` runs out, the result is [`Verdict::Unknown`].
+///
+/// Histories of reads and unique writes take O(n log n) with the zone algorithm (Gibbons and Korach, "Testing Shared
+/// Memories", SIAM J. Comput. 1997, section 4). Others use a memoized depth-first search with just-in-time
+/// linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The crate's `docs/design.md` lists the
+/// optimizations.
+#[doc(alias("linearizability", "Knossos", "Porcupine"))]
+pub fn linearizable<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
+    decide(model, history.operations(), budget, FIRST_TURN)
+}
+
+fn decide<M: Model>(
+    model: &M,
+    operations: &[Operation<M::Input, M::Output>],
+    budget: &Budget,
+    first_turn: u64,
+) -> Verdict {
+    let mut undecided = Vec::new();
+    let mut orders = Vec::new();
+    let objects = objects(model, operations);
+    let has_parts = objects.windows(2).any(|pair| pair[0].0 == pair[1].0);
+    for (key, ids) in objects {
+        match zones::decide(model, operations, &ids) {
+            Some(Ok(order)) => orders.push((key, order)),
+            Some(Err(core)) => return zones::violation(model, operations, key, core),
+            None => undecided.push((key, ids)),
+        }
+    }
+    // Most searches are over in their first turn, and leave their memory to the next.
+    let mut fresh = undecided.into_iter().map(|(key, ids)| {
+        let items: Vec<Item> = ids.into_iter().map(Item::whole).collect();
+        (key, Search::new(model, operations, Prepared::new(model, operations, &items)))
+    });
+    let mut open = Vec::new();
+    let mut limit = first_turn;
+    let mut spent = 0u64;
+    while fresh.len() + open.len() > 0 {
+        let mut still_open = Vec::new();
+        for (key, mut search) in fresh.by_ref().chain(open) {
+            let allowed = limit.min(budget.configurations.saturating_sub(spent));
+            let before = search.configurations();
+            let progress = search.run(allowed, budget.bytes);
+            spent += search.configurations() - before;
+            match progress {
+                Progress::Done => orders.push((key, search.order())),
+                Progress::Stuck => {
+                    let ids = search.ids();
+                    let (longest, blocked) = search.longest();
+                    let violation = Violation { key, longest, blocked };
+                    // Looking ahead, a search gives up before it comes to the operation that is wrong.
+                    return Verdict::Violated(if search.looks_ahead() {
+                        locate(model, operations, &ids, search.configurations(), violation)
+                    } else {
+                        violation
+                    });
+                }
+                Progress::Paused if before == 0 && allowed == first_turn => {
+                    let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
+                    match blocks::decide(model, operations, &items) {
+                        Some(Ok(order)) => {
+                            orders.push((key, order));
+                            continue;
+                        }
+                        Some(Err(core)) => return zones::violation(model, operations, key, core),
+                        None => {}
+                    }
+                    match decided::decide(model, operations, &search.prepared) {
+                        Decision::Order(order) => orders.push((key, order)),
+                        Decision::Impossible => {
+                            let (longest, blocked) = search.longest();
+                            let violation = Violation { key, longest, blocked };
+                            return Verdict::Violated(decided::locate(
+                                model,
+                                operations,
+                                &search.ids(),
+                                violation,
+                            ));
+                        }
+                        Decision::Unclear => still_open.push((key, search)),
+                    }
+                }
+                Progress::Paused => {
+                    // Where depth does not help, chance may.
+                    let mut other = Search::new(model, operations, search.prepared.clone());
+                    let found =
+                        other.wander(limit.min(budget.configurations.saturating_sub(spent)), budget.bytes);
+                    spent += other.configurations();
+                    if found {
+                        orders.push((key, other.order()));
+                    } else {
+                        still_open.push((key, search));
+                    }
+                }
+            }
+        }
+        let bytes: usize = still_open.iter().map(|(_, search)| search.bytes()).sum();
+        if spent >= budget.configurations || bytes >= budget.bytes {
+            if let Some((key, _)) = still_open.into_iter().next() {
+                return Verdict::Unknown(Exhausted { key, configurations: spent });
+            }
+            break;
+        }
+        open = still_open;
+        limit = limit.saturating_mul(TURN_GROWTH);
+    }
+    Verdict::Holds(Witness { orders: if has_parts { joined(operations, orders) } else { orders } })
+}
+
+/// The result of a consistency check.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    /// The history satisfies the property.
+    Holds(Witness),
+    /// The history violates the property.
+    Violated(Violation),
+    /// The budget ran out before the check finished.
+    Unknown(Exhausted),
+}
+
+/// A valid sequential order of a history's operations.
+#[doc(alias = "linearization")]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Witness {
+    /// The ordered operation IDs for each key. Unknown reads, and unknown operations that the order does not need, are
+    /// omitted.
+    pub orders: Vec<(Value, Vec<usize>)>,
+}
+
+/// The point at which a history has no valid order. Pass it to [`minimal()`] for a small counterexample.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Violation {
+    /// The affected key.
+    pub key: Value,
+    /// The longest valid order found among operations invoked before `blocked` returned. It can be shorter than the
+    /// longest possible if the search ended early.
+    pub longest: Vec<usize>,
+    /// The ID of the first operation found whose response leaves no valid order. If no search was needed, it is any of
+    /// the conflicting operations.
+    pub blocked: usize,
+}
+
+/// Details of a check that ran out of budget.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Exhausted {
+    /// One undecided key.
+    pub key: Value,
+    /// The number of search states visited, across all keys.
+    pub configurations: u64,
+}
+
+/// Resource limits after which a check returns [`Verdict::Unknown`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Budget {
+    /// The maximum number of search states, across all keys. Each takes about a microsecond; one with many concurrent
+    /// operations counts as several. Default: 10 million.
+    pub configurations: u64,
+    /// The limit on the estimated size of cached search and model states ([`Model::weight`]), in bytes. Actual memory
+    /// use can be several times higher. Default: 1 GiB.
+    pub bytes: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self { configurations: 10_000_000, bytes: 1 << 30 }
+    }
+}
+
+impl Verdict {
+    /// Returns whether the property was proved. False for an unknown verdict.
+    pub const fn holds(&self) -> bool {
+        matches!(self, Self::Holds(_))
+    }
+
+    /// Returns whether the property was refuted. False for an unknown verdict.
+    pub const fn is_violated(&self) -> bool {
+        matches!(self, Self::Violated(_))
+    }
+}
+
+/// Bisects for the first response that leaves no valid order. A probe that exceeds its budget counts as valid, which
+/// can only move the result later.
+fn locate<M: Model>(
+    model: &M,
+    operations: &[Operation<M::Input, M::Output>],
+    ids: &[usize],
+    configurations: u64,
+    mut violation: Violation,
+) -> Violation {
+    let mut returns: Vec<(u64, usize)> =
+        ids.iter().filter_map(|id| Some((operations[*id].returned()?, *id))).collect();
+    returns.sort_unstable();
+    let limit = configurations.saturating_mul(TURN_GROWTH).saturating_add(FIRST_TURN);
+    let (mut low, mut high) = (0, returns.len().saturating_sub(1));
+    while low <= high {
+        let middle = usize::midpoint(low, high);
+        let Some(&(end, blocked)) = returns.get(middle) else { break };
+        let items = Item::until(operations, ids, end);
+        let mut search = Search::new(model, operations, Prepared::new(model, operations, &items));
+        if search.run(limit, usize::MAX) == Progress::Stuck {
+            let (longest, _) = search.longest();
+            violation = Violation { longest, blocked, ..violation };
+            match middle.checked_sub(1) {
+                Some(below) => high = below,
+                None => break,
+            }
+        } else {
+            low = middle + 1;
+        }
+    }
+    violation
+}
+
+/// Groups the IDs of non-failed operations by key, and then by [`Model::part`].
+fn objects<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>]) -> Vec<(Value, Vec<usize>)> {
+    let mut found = Vec::new();
+    for (key, ids) in keys(operations) {
+        let part = |id: &usize| Some((model.part(&operations[*id].call)?, *id));
+        let parts: Option<Vec<(Value, usize)>> = ids.iter().map(part).collect();
+        let Some(mut parts) = parts else {
+            found.push((key, ids));
+            continue;
+        };
+        parts.sort();
+        for part in parts.chunk_by(|a, b| a.0 == b.0) {
+            found.push((key.clone(), part.iter().map(|(_, id)| *id).collect()));
+        }
+    }
+    found
+}
+
+fn keys<I, O>(operations: &[Operation<I, O>]) -> Vec<(Value, Vec<usize>)> {
+    let alive = |id: &usize| !matches!(operations[*id].reply, Reply::Failed);
+    let single = operations.windows(2).all(|pair| pair[0].key == pair[1].key);
+    match operations.first() {
+        Some(first) if single => vec![(first.key.clone(), (0..operations.len()).filter(alive).collect())],
+        _ => {
+            let (mut numbers, mut by_key) = (Interner::new(), Vec::new());
+            for id in (0..operations.len()).filter(alive) {
+                let key = &operations[id].key;
+                let number = numbers.number(key) as usize;
+                if number == by_key.len() {
+                    by_key.push((key.clone(), Vec::new()));
+                }
+                by_key[number].1.push(id);
+            }
+            by_key.sort_unstable();
+            by_key
+        }
+    }
+}
+
+/// One order for each key from those of its parts, in which everything happens as early as it can.
+pub(super) fn joined<I, O>(
+    operations: &[Operation<I, O>],
+    mut orders: Vec<(Value, Vec<usize>)>,
+) -> Vec<(Value, Vec<usize>)> {
+    orders.sort_by(|a, b| a.0.cmp(&b.0));
+    let join = |parts: &[(Value, Vec<usize>)]| {
+        let mut all: Vec<(u64, usize, usize)> = Vec::new();
+        for (_, order) in parts {
+            let mut now = 0;
+            for id in order {
+                now = operations[*id].invoked.max(now);
+                all.push((now, all.len(), *id));
+            }
+        }
+        all.sort_unstable();
+        (parts[0].0.clone(), all.into_iter().map(|(_, _, id)| id).collect())
+    };
+    orders.chunk_by(|a, b| a.0 == b.0).map(join).collect()
+}
+
+// Most objects are decided within their first turn; the factor wastes at most a third of all turns.
+const FIRST_TURN: u64 = 1_000;
+const TURN_GROWTH: u64 = 4;
+/// What a state costs beside itself: its places in the table of states and in the table of steps.
+pub(super) const STATE_BYTES: usize = 128;

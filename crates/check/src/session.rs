@@ -1,0 +1,279 @@
+//! Session guarantees: read your writes, monotonic reads, monotonic writes and writes follow reads.
+
+mod order;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::history::{History, Reply};
+use super::linear::intern::QuickMap;
+use super::models::Call;
+use super::value::Value;
+use order::{Demand, Order};
+
+/// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section
+/// 4). Each process is one session.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Guarantee {
+    /// A read returns the session's last write or a later version.
+    ReadYourWrites,
+    /// A read returns the version that the session last read, or a later one.
+    MonotonicReads,
+    /// A write is ordered after the session's earlier writes.
+    MonotonicWrites,
+    /// A write is ordered after the versions that the session has read.
+    WritesFollowReads,
+    /// A read returns a written value or the initial one, as the paper assumes. The offending read is both `first` and
+    /// `second` in the [`BrokenGuarantee`].
+    NoThinAir,
+}
+
+/// A violated session guarantee, with the two operations of one session that it relates.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BrokenGuarantee {
+    /// The violated guarantee.
+    pub guarantee: Guarantee,
+    /// The earlier operation's ID.
+    pub first: usize,
+    /// The later operation's ID.
+    pub second: usize,
+    /// For a violation across objects, two reads by another session: one that sees `second`, and a later one that
+    /// misses `first`.
+    pub seen: Option<(usize, usize)>,
+}
+
+/// How the checker orders the versions of an object.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VersionOrder {
+    /// Values are integers in version order, such as timestamps or log positions, with [`Value::Nil`] first. Writes
+    /// that did not return are ignored. Equal values are one version, so retried writes are allowed.
+    Values,
+    /// The order is inferred. Each session's reads must follow some order of all writes in which each write comes after
+    /// its own session's earlier reads and writes. Sessions can order concurrent writes differently. Written values
+    /// must be unique per object.
+    Sessions,
+}
+
+/// The reason a version order cannot be inferred.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum SessionError {
+    /// These operations write the same value to one object, or write the initial value [`Value::Nil`]. Reads cannot be
+    /// matched to writes.
+    NotDifferentiated(usize, usize),
+}
+
+/// Checks the session guarantees. Returns the violations, ordered by their last operation.
+///
+/// Each operation is compared with its session's last read and write of the same object. A session that reads a write
+/// must also see, on other objects, what the writer had read or written before it. Only that one hop is followed; use
+/// [`causal`](super::causal::causal) for longer chains. Failed and unknown operations, and calls other than
+/// [`Call::Read`] and [`Call::Write`], are ignored.
+///
+/// At most one violation is reported per operation and guarantee. If several reads of a session miss the same write of
+/// another, only the first is reported.
+///
+/// With [`VersionOrder::Sessions`], reading an unwritten value is also a violation. An unknown write counts if it was
+/// read, and follows its session's earlier operations. Objects that other calls may have changed are skipped. At most
+/// 64 write-order violations are reported.
+///
+/// ```
+/// use quorate_check::session::{Guarantee, SessionError, VersionOrder, sessions};
+/// use quorate_check::{Call, History, Value};
+///
+/// let mut history = History::new();
+/// for call in [Call::Write(5.into()), Call::Read] {
+///     let id = history.invoke(1, "x".into(), call);
+///     history.returned(id, Value::Nil);
+/// }
+/// let violations = sessions(&history, VersionOrder::Values)?;
+/// assert_eq!(violations[0].guarantee, Guarantee::ReadYourWrites);
+/// # Ok::<(), SessionError>(())
+/// ```
+///
+/// # Cost
+///
+/// For n operations and s sessions, this takes O(n · s · log n) time and about O(n) memory. An unknown write that was
+/// read adds work for each read since its session's last known write.
+///
+/// # Errors
+///
+/// With [`VersionOrder::Sessions`], fails if a value is written twice to one object or nil is written.
+#[doc(alias = "session guarantees")]
+pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
+    let log = Log::gather(history, order);
+    let writers = log.writers();
+    let demands = (0..log.sessions.len()).map(|own| [log.within(own), log.across(own, &writers)].concat());
+    let mut broken = match order {
+        VersionOrder::Values => demands
+            .flatten()
+            .filter(|demand| demand.newer.value < demand.older.value)
+            .map(|demand| demand.breach())
+            .collect(),
+        VersionOrder::Sessions => Order::new(&log)?.breaches(demands),
+    };
+    let place = |breach: &BrokenGuarantee| {
+        let last = breach.seen.map_or(breach.second, |(_, last)| last);
+        (history.operations()[last].invoked, last, breach.guarantee)
+    };
+    broken.sort_by_key(place);
+    broken.dedup_by_key(|breach| place(breach));
+    Ok(broken)
+}
+
+/// A read or a write.
+struct Step<'a> {
+    id: usize,
+    object: usize,
+    is_write: bool,
+    /// An unknown write may happen after what its session did next, so nothing is held against it.
+    is_known: bool,
+    value: &'a Value,
+}
+
+struct Log<'a> {
+    /// The steps of each session, in order.
+    sessions: Vec<Vec<Step<'a>>>,
+    /// For each session and object the places of its reads and of its known writes.
+    places: Vec<QuickMap<usize, [Vec<usize>; 2]>>,
+}
+
+/// Who wrote a value: the session and the place, unless several did.
+type Writers<'a> = QuickMap<(usize, &'a Value), Option<(usize, usize)>>;
+
+impl<'a> Log<'a> {
+    fn gather(history: &'a History, order: VersionOrder) -> Self {
+        let operations = history.operations();
+        let mut objects: QuickMap<&Value, usize> = QuickMap::default();
+        let mut sessions: BTreeMap<u64, Vec<Step<'a>>> = BTreeMap::new();
+        let mut ids: Vec<usize> = (0..operations.len()).collect();
+        if order == VersionOrder::Sessions {
+            // Other calls have unknown effects and could restore an earlier value.
+            let others = operations.iter().filter(|operation| {
+                operation.reply != Reply::Failed && !matches!(operation.call, Call::Read | Call::Write(_))
+            });
+            let unclear: BTreeSet<&Value> = others.map(|operation| &operation.key).collect();
+            ids.retain(|id| !unclear.contains(&operations[*id].key));
+        }
+        ids.sort_by_key(|id| (operations[*id].invoked, *id));
+        for id in ids {
+            let operation = &operations[id];
+            let (is_write, value) = match (&operation.call, &operation.reply) {
+                (Call::Read, Reply::Returned { output, .. }) => (false, output),
+                (Call::Write(value), Reply::Returned { .. }) => (true, value),
+                (Call::Write(value), Reply::Unknown) if order == VersionOrder::Sessions => (true, value),
+                _ => continue,
+            };
+            let next = objects.len();
+            let object = *objects.entry(&operation.key).or_insert(next);
+            let step = Step { id, object, is_write, is_known: operation.output().is_some(), value };
+            sessions.entry(operation.process).or_default().push(step);
+        }
+        let sessions: Vec<Vec<Step<'a>>> = sessions.into_values().collect();
+        let mut places: Vec<QuickMap<usize, [Vec<usize>; 2]>> = Vec::new();
+        for steps in &sessions {
+            let mut own: QuickMap<usize, [Vec<usize>; 2]> = QuickMap::default();
+            for (place, step) in steps.iter().enumerate().filter(|(_, step)| step.is_known) {
+                own.entry(step.object).or_default()[usize::from(step.is_write)].push(place);
+            }
+            places.push(own);
+        }
+        Self { sessions, places }
+    }
+
+    fn writers(&self) -> Writers<'a> {
+        let mut writers: Writers<'a> = QuickMap::default();
+        for (session, steps) in self.sessions.iter().enumerate() {
+            for (place, step) in steps.iter().enumerate().filter(|(_, step)| step.is_write) {
+                let own = Some((session, place));
+                writers.entry((step.object, step.value)).and_modify(|writer| *writer = None).or_insert(own);
+            }
+        }
+        writers
+    }
+
+    /// Holds each step against the last that the session wrote and read before of the same object.
+    fn within(&self, session: usize) -> Vec<Demand<'_>> {
+        let mut demands = Vec::new();
+        let mut last: QuickMap<usize, [Option<&Step<'a>>; 2]> = QuickMap::default();
+        for newer in self.sessions[session].iter().filter(|step| step.is_known) {
+            let last = last.entry(newer.object).or_default();
+            demands.extend(last.iter().flatten().map(|older| Demand { older, newer, through: None }));
+            last[usize::from(newer.is_write)] = Some(newer);
+        }
+        demands
+    }
+
+    /// Holds each read against what the writers of what was read before had written and read by then.
+    fn across(&self, session: usize, writers: &Writers<'a>) -> Vec<Demand<'_>> {
+        let mut demands = Vec::new();
+        // Of each other session and object, how many reads and writes an earlier read was held against. Later
+        // reads must not fall behind that one, so each is demanded once.
+        let mut passed: QuickMap<(usize, usize), [usize; 2]> = QuickMap::default();
+        // Of each other session the two latest writes of different objects that were seen, and by which read.
+        let mut learnt: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
+        for read in self.sessions[session].iter().filter(|step| !step.is_write) {
+            for (other, seen) in &learnt {
+                let steps = &self.sessions[*other];
+                let latest = seen.iter().find(|(place, _)| steps[*place].object != read.object);
+                let (Some((write, by)), Some(places)) = (latest, self.places[*other].get(&read.object))
+                else {
+                    continue;
+                };
+                let through = Some((steps[*write].id, *by));
+                for (places, passed) in places.iter().zip(passed.entry((*other, read.object)).or_default()) {
+                    let before = places.partition_point(|place| place < write);
+                    let news = places[*passed..before].iter().rev();
+                    demands.extend(news.map(|place| Demand { older: &steps[*place], newer: read, through }));
+                    *passed = before;
+                }
+            }
+            if let Some(Some((other, place))) = writers.get(&(read.object, read.value)) {
+                if *other != session {
+                    self.learn(*other, *place, read.id, learnt.entry(*other).or_default());
+                }
+            }
+        }
+        demands
+    }
+
+    fn learn(&self, other: usize, place: usize, by: usize, seen: &mut Vec<(usize, usize)>) {
+        let object = |place: usize| self.sessions[other][place].object;
+        if let Some(known) = seen.iter_mut().find(|(known, _)| object(*known) == object(place)) {
+            if known.0 < place {
+                *known = (place, by);
+            }
+        } else {
+            seen.push((place, by));
+        }
+        seen.sort_unstable_by_key(|(place, _)| std::cmp::Reverse(*place));
+        seen.truncate(2);
+    }
+}
+
+impl fmt::Display for Guarantee {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::ReadYourWrites => "read your writes",
+            Self::MonotonicReads => "monotonic reads",
+            Self::MonotonicWrites => "monotonic writes",
+            Self::WritesFollowReads => "writes follow reads",
+            Self::NoThinAir => "no read out of thin air",
+        })
+    }
+}
+
+impl fmt::Display for SessionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotDifferentiated(first, second) => {
+                write!(
+                    f,
+                    "operations {first} and {second} write a repeated or initial value; use unique values"
+                )
+            }
+        }
+    }
+}
+
+impl std::error::Error for SessionError {}

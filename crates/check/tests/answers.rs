@@ -1,0 +1,165 @@
+//! What the answers in recorded histories mean: who timed out, who was refused, what a counter told, what nil is.
+
+use quorate_check::read::{FailedCas, ModelName, NilRead, ReadErrorKind, parse};
+use quorate_check::{Budget, CasRegister, Counter, History, Kv, Model, Reply, Value, Verdict, linearizable};
+
+fn history(text: &str, model: ModelName) -> History {
+    let recording = parse(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error}"));
+    recording.history(model).unwrap_or_else(|error| panic!("{text}: {error}")).history
+}
+
+fn verdict<M>(text: &str, name: ModelName, model: &M) -> Verdict
+where
+    M: Model<Input = quorate_check::Call, Output = Value>,
+{
+    linearizable(model, &history(text, name), &Budget::default())
+}
+
+#[test]
+fn a_timeout_is_one_wherever_it_is_told() {
+    let log = |lines: [&str; 2]| lines.map(|line| format!("INFO  jepsen.util - 0 {line}\n")).concat();
+    let edn = |value: &str, error: &str| {
+        format!(
+            "{{:process 0 :type :invoke :f :write :value 3}}\n\
+             {{:process 0 :type :fail :f :write :value {value} :error {error}}}"
+        )
+    };
+    let json = |value: &str| {
+        format!(
+            "{{\"process\":0,\"type\":\"invoke\",\"f\":\"write\",\"value\":3}}\n\
+             {{\"process\":0,\"type\":\"fail\",\"f\":\"write\",{value}}}"
+        )
+    };
+    for text in [
+        log([":invoke :write 3", ":fail :write :timed-out"]),
+        log([":invoke :write 3", ":fail :write 3 :timed-out"]),
+        log([":invoke :write [7 3]", ":fail :write [7 :timed-out]"]),
+        log([":invoke :cas [7 [1 2]]", ":fail :cas [7 :timed-out]"]),
+        log([":invoke :cas [1 2]", ":fail :cas [1 2] :timed-out"]),
+        edn("3", ":timed-out"),
+        edn("3", "[:timeout \"no answer\"]"),
+        edn(":timed-out", "nil"),
+        json("\"value\":\"timed-out\""),
+        json("\"value\":\":timed-out\""),
+        json("\"value\":3,\"error\":\"timeout\""),
+    ] {
+        let history = history(&text, ModelName::CasRegister);
+        assert_eq!(history.operations()[0].reply, Reply::Unknown, "{text}");
+    }
+    for text in [
+        edn("3", ":refused"),
+        json("\"value\":\"refused\""),
+        // Here it is what was to be written.
+        json("\"value\":\"timeout\"").replace("\"value\":3", "\"value\":\"timeout\""),
+    ] {
+        let history = history(&text, ModelName::CasRegister);
+        assert_eq!(history.operations()[0].reply, Reply::Failed, "{text}");
+    }
+}
+
+#[test]
+fn a_refused_compare_and_set_tells_nothing_of_the_value() {
+    let log = |fail: &str| {
+        let lines = [":invoke :write 1", ":ok :write 1", ":invoke :cas [1 2]", fail];
+        lines.map(|line| format!("INFO  jepsen.util - 0 {line}\n")).concat()
+    };
+    let holds = |fail: &str| verdict(&log(fail), ModelName::CasRegister, &CasRegister::default()).holds();
+    assert!(!holds(":fail :cas [1 2]") && !holds(":fail :cas [1 2] nil"));
+    assert!(holds(":fail :cas [1 2] :connection-refused") && holds(":fail :cas :connection-refused"));
+    assert!(holds(":fail :cas [1 2] java.net.ConnectException: no (route"));
+    let keyed = log(":fail :cas [7 :connection-refused]").replace(" [1 2]", " [7 [1 2]]");
+    let keyed = keyed.replace(":write 1", ":write [7 1]");
+    assert!(verdict(&keyed, ModelName::CasRegister, &CasRegister::default()).holds());
+    let recording = parse(keyed.as_bytes(), None).unwrap().failed_cas(FailedCas::Mismatch);
+    assert_eq!(
+        recording.history(ModelName::CasRegister).unwrap().history.operations()[1].reply,
+        Reply::Failed
+    );
+}
+
+/// Additions one after the other.
+fn additions(calls: &[(&str, &str)]) -> String {
+    let lines = calls.iter().map(|(asked, told)| {
+        format!(
+            "{{:process 0 :type :invoke :f :add :value {asked}}}\n{{:process 0 :type :ok :f :add :value {told}}}\n"
+        )
+    });
+    lines.collect()
+}
+
+#[test]
+fn a_counter_answers_with_sums_or_with_what_was_added() {
+    let holds = |calls: &[(&str, &str)]| verdict(&additions(calls), ModelName::Counter, &Counter).holds();
+    assert!(holds(&[("nil", "1"), ("nil", "2")]) && !holds(&[("nil", "1"), ("nil", "2"), ("nil", "2")]));
+    assert!(holds(&[("nil", "1"), ("nil", "1")]), "without a value one is added");
+    assert!(holds(&[("5", "5"), ("5", "10")]) && !holds(&[("5", "5"), ("5", "10"), ("5", "5")]));
+    assert!(holds(&[("5", "5"), ("5", "5"), ("2", "2")]), "these are the arguments");
+    assert!(holds(&[("5", "nil"), ("5", "true")]));
+}
+
+#[test]
+fn a_counter_that_answers_with_what_was_added_is_held_against_its_reads() {
+    for (function, told) in [("incr", 1), ("decr", -1)] {
+        let run = |function: &str, told: i64| {
+            format!(
+                "{{:process 0 :type :invoke :f :{function}}}{{:process 0 :type :ok :f :{function} :value {told}}}\n"
+            )
+        };
+        let text = |read: i64| run(function, told).repeat(2) + &run("read", read);
+        assert!(verdict(&text(2 * told), ModelName::Counter, &Counter).holds(), "{function}");
+        assert!(verdict(&text(told), ModelName::Counter, &Counter).is_violated(), "{function}");
+    }
+}
+
+#[test]
+fn a_read_of_nil_saw_nothing_unless_told_otherwise() {
+    let text = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}\n\
+                {:process 0 :type :invoke :f :read}{:process 0 :type :ok :f :read :value nil}";
+    assert!(verdict(text, ModelName::Register, &CasRegister::default()).is_violated());
+    let recording = parse(text.as_bytes(), None).unwrap().nil_read(NilRead::Nothing);
+    let history = recording.history(ModelName::Register).unwrap().history;
+    assert!(linearizable(&CasRegister::default(), &history, &Budget::default()).holds());
+}
+
+#[test]
+fn a_get_may_name_its_key_alone() {
+    let text = |told: &str| {
+        format!(
+            "{{:process 0 :type :invoke :f :put :value [\"a\" 1]}}{{:process 0 :type :ok :f :put :value [\"a\" 1]}}\n\
+             {{:process 0 :type :invoke :f :get :value \"a\"}}{{:process 0 :type :ok :f :get :value {told}}}"
+        )
+    };
+    for (told, holds) in [("1", true), ("2", false), ("[\"a\" 1]", true), ("[\"a\" 2]", false)] {
+        assert_eq!(verdict(&text(told), ModelName::Kv, &Kv::default()).holds(), holds, "{told}");
+    }
+    let wrong = text("1").replace(":value [\"a\" 1]", ":value 1");
+    let error = parse(wrong.as_bytes(), None).unwrap().history(ModelName::Kv).unwrap_err();
+    assert!(error.line == 1 && matches!(error.kind, ReadErrorKind::BadValue { .. }));
+    let late = text("1") + "\n{:process 0 :type :invoke :f :put :value 1}";
+    assert_eq!(parse(late.as_bytes(), None).unwrap().history(ModelName::Kv).unwrap_err().line, 3);
+}
+
+#[test]
+fn a_history_of_another_kind_is_refused() {
+    let read = |told: &str| {
+        format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {told}}}")
+    };
+    for (model, told) in
+        [(ModelName::AppendList, "\"x\""), (ModelName::Set, "3"), (ModelName::Counter, "[1]")]
+    {
+        let text = read(told);
+        let error = parse(text.as_bytes(), None).unwrap().history(model).expect_err(told);
+        assert!(matches!(error.kind, ReadErrorKind::BadValue { .. }), "{error}");
+    }
+}
+
+#[test]
+fn a_history_without_operations_holds_in_every_format() {
+    for text in [
+        "{:process :nemesis :type :info :f :start}",
+        "{\"process\":\"nemesis\",\"type\":\"info\",\"f\":\"start\"}",
+        "INFO  jepsen.util - :nemesis :info :start nil",
+    ] {
+        assert!(history(text, ModelName::Register).operations().is_empty(), "{text}");
+    }
+}

@@ -1,0 +1,85 @@
+use quorate_check::{Operation, Reply, Value};
+
+use super::specs::Spec;
+
+/// What an order of operations must keep.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// What was over before another began comes before it.
+    RealTime,
+    /// What a process did before it did another comes before it.
+    Process,
+}
+
+/// Whether some order explains all objects together, by trying every one.
+pub(crate) fn has_order(spec: Spec, operations: &[Operation], order: Order) -> bool {
+    has_order_from(spec, &spec.initial(), operations, order)
+}
+
+/// The same of objects that begin in this state.
+pub(crate) fn has_order_from(spec: Spec, initial: &[Value], operations: &[Operation], order: Order) -> bool {
+    let alive: Vec<&Operation> =
+        operations.iter().filter(|operation| !matches!(operation.reply, Reply::Failed)).collect();
+    let mut keys: Vec<&Value> = alive.iter().map(|operation| &operation.key).collect();
+    keys.sort();
+    keys.dedup();
+    let states = vec![initial.to_vec(); keys.len()];
+    extend(spec, &alive, &keys, &states, 0, order)
+}
+
+fn extend(
+    spec: Spec,
+    operations: &[&Operation],
+    keys: &[&Value],
+    states: &[Vec<Value>],
+    done: u32,
+    order: Order,
+) -> bool {
+    let waits = |index: usize| done & 1 << index == 0 && operations[index].output().is_some();
+    if !(0..operations.len()).any(waits) {
+        return true;
+    }
+    for (index, operation) in operations.iter().enumerate() {
+        let comes_later = (0..operations.len()).any(|other| {
+            waits(other)
+                && other != index
+                && match order {
+                    Order::RealTime => {
+                        operations[other].returned().is_some_and(|end| end < operation.invoked)
+                    }
+                    Order::Process => {
+                        operations[other].process == operation.process
+                            && (operations[other].invoked, other) < (operation.invoked, index)
+                    }
+                }
+        });
+        if done & 1 << index != 0 || comes_later {
+            continue;
+        }
+        let object = keys.binary_search(&&operation.key).expect("every key is among the keys");
+        if let Some(after) = spec.step(&states[object], &operation.call, operation.output()) {
+            let mut states = states.to_vec();
+            states[object] = after;
+            if extend(spec, operations, keys, &states, done | 1 << index, order) {
+                return true;
+            }
+        }
+    }
+    false
+}
+
+/// Whether the items fit in any order, by trying every one.
+pub(crate) fn any_order(items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
+    fn from(at: usize, items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
+        if at == items.len() {
+            return fits(items);
+        }
+        (at..items.len()).any(|other| {
+            items.swap(at, other);
+            let found = from(at + 1, items, fits);
+            items.swap(at, other);
+            found
+        })
+    }
+    from(0, items, fits)
+}

@@ -1,0 +1,316 @@
+//! Files as they are met, and files that nobody should have made.
+
+use proptest::prelude::*;
+use quorate_check::read::{FailedCas, Format, ModelName, ReadError, ReadErrorKind, parse};
+use quorate_check::txn::Workload;
+use quorate_check::{Budget, Call, CasRegister, History, Queue, Reply, Value, linearizable};
+use quorate_core::Rng;
+
+fn history(text: &str, model: ModelName) -> Result<History, ReadError> {
+    parse(text.as_bytes(), None)?.history(model).map(|recorded| recorded.history)
+}
+
+fn error(text: &str, model: ModelName) -> (u32, u32, ReadErrorKind) {
+    let error = history(text, model).expect_err("a file that is wrong");
+    (error.line, error.column, error.kind)
+}
+
+#[test]
+fn the_format_is_told_from_the_file() {
+    for (text, format) in [
+        ("{:process 0, :type :invoke, :f :read, :value nil}", Format::Edn),
+        ("\u{feff}\n [ {:process 0 :type :invoke :f :read}]", Format::Edn),
+        ("; a remark\n({:process 0 :type :invoke :f :read})", Format::Edn),
+        ("#jepsen.history.Op{:process 0 :type :invoke :f :read}", Format::Edn),
+        ("[]", Format::Edn),
+        ("{:process 0, :type :invoke, :f :get, :key \"0\", :value nil}", Format::PorcupineKv),
+        ("{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}", Format::JsonLines),
+        ("[{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}]", Format::JsonLines),
+        ("INFO  jepsen.util - 0\t:invoke\t:read\tnil", Format::JepsenLog),
+        ("2016-01-02 10:00:00 INFO [worker 3] jepsen.util: 3 :invoke :read nil", Format::JepsenLog),
+    ] {
+        let recording = parse(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!(recording.format(), format, "{text}");
+    }
+}
+
+#[test]
+fn all_formats_give_the_same_history() {
+    let edn = "[{:process 0, :type :invoke, :f :cas, :value [1 2]} ; nobody knows\n\
+               {:type :info, :f :cas, :value :timed-out, :process 0, :error :timeout},\n\
+               {:process 1, :type :invoke, :f :read}{:process 1, :type :ok, :f :read, :value -7}]";
+    let json = "{\"process\":0,\"type\":\"invoke\",\"f\":\"cas\",\"value\":[1,2],\"time\":1.5e3}\r\n\
+                {\"process\":0,\"type\":\"info\",\"f\":\"cas\",\"value\":null}\r\n\
+                {\"process\":1,\"type\":\"invoke\",\"f\":\"read\",\"value\":null}\r\n\
+                {\"process\":1,\"type\":\"ok\",\"f\":\"read\",\"value\":-7}";
+    let log = "INFO  jepsen.core - Worker 0 starting\r\nINFO  jepsen.util - 0\t:invoke\t:cas\t[1 2]\r\n\
+               INFO  jepsen.util - 0\t:info\t:cas\t:timed-out\r\nINFO  jepsen.util - :nemesis :info :start nil\r\n\
+               java.lang.Exception: at 3\r\n\
+               INFO  jepsen.util - 1 :invoke :read nil\r\nINFO  jepsen.util - 1 :ok :read -7\r\n";
+    let expected = history(edn, ModelName::CasRegister).unwrap();
+    assert_eq!(expected.operations().len(), 2);
+    assert_eq!(expected.operations()[0].reply, Reply::Unknown);
+    assert_eq!(expected.operations()[1].output(), Some(&Value::Int(-7)));
+    for text in [json, log] {
+        assert_eq!(history(text, ModelName::CasRegister).unwrap(), expected, "{text}");
+    }
+}
+
+#[test]
+fn pairs_are_keys_only_where_every_value_is_one() {
+    let keyed = "{:process 0 :type :invoke :f :cas :value [7 [1 2]]}{:process 0 :type :ok :f :cas :value [7 [1 2]]}\
+                 {:process 0 :type :invoke :f :read :value [8 nil]}{:process 0 :type :ok :f :read :value [8 1]}";
+    let keyed = history(keyed, ModelName::CasRegister).unwrap();
+    let keys: Vec<&Value> = keyed.operations().iter().map(|operation| &operation.key).collect();
+    assert_eq!(keys, [&Value::Int(7), &Value::Int(8)]);
+    assert_eq!(keyed.operations()[0].call, Call::Cas { expected: 1.into(), new: 2.into() });
+    assert_eq!(keyed.operations()[1].output(), Some(&Value::Int(1)));
+    let plain = "{:process 0 :type :invoke :f :cas :value [1 2]}{:process 0 :type :ok :f :cas :value [1 2]}";
+    assert_eq!(history(plain, ModelName::CasRegister).unwrap().operations()[0].key, Value::Nil);
+    let vectors = "{:process 0 :type :invoke :f :write :value [1 2]}{:process 1 :type :invoke :f :read}";
+    let vectors = history(vectors, ModelName::Register).unwrap();
+    assert_eq!(vectors.operations()[0].call, Call::Write(Value::list([1i64, 2])));
+}
+
+#[test]
+fn a_failed_cas_tells_of_a_mismatch_in_logs_alone() {
+    let log = "INFO  jepsen.util - 0 :invoke :write 1\nINFO  jepsen.util - 0 :ok :write 1\n\
+               INFO  jepsen.util - 0 :invoke :cas [1 2]\nINFO  jepsen.util - 0 :fail :cas [1 2]\n";
+    let edn = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}\
+               {:process 0 :type :invoke :f :cas :value [1 2]}{:process 0 :type :fail :f :cas :value [1 2]}";
+    let holds = |text: &str, tells: Option<FailedCas>| {
+        let recording = parse(text.as_bytes(), None).unwrap();
+        let recording = match tells {
+            Some(tells) => recording.failed_cas(tells),
+            None => recording,
+        };
+        let history = recording.history(ModelName::CasRegister).unwrap().history;
+        linearizable(&CasRegister::default(), &history, &Budget::default()).holds()
+    };
+    assert!(!holds(log, None));
+    assert!(holds(edn, None));
+    assert!(holds(log, Some(FailedCas::Nothing)));
+    assert!(!holds(edn, Some(FailedCas::Mismatch)));
+}
+
+#[test]
+fn an_operation_without_an_end_is_unknown() {
+    let text = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :invoke :f :write :value 2}\
+                {:process 0 :type :ok :f :write :value 2}{:process 5 :type :invoke :f :write :value 3}";
+    let history = history(text, ModelName::Register).unwrap();
+    let replies: Vec<bool> =
+        history.operations().iter().map(|operation| operation.reply == Reply::Unknown).collect();
+    assert_eq!(replies, [true, false, true]);
+}
+
+fn read_of(spelt: &str, format: &str) -> Value {
+    let text = match format {
+        "json" => format!(
+            "{{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}}\n\
+             {{\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":{spelt}}}"
+        ),
+        _ => format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {spelt}}}"),
+    };
+    let history = history(&text, ModelName::Register).expect("a read that was written above");
+    history.operations()[0].output().cloned().expect("an answer")
+}
+
+#[test]
+fn numbers_are_equal_however_they_are_spelt() {
+    let alike = |format: &str, spelt: &[&str]| {
+        for other in spelt {
+            assert_eq!(read_of(spelt[0], format), read_of(other, format), "{} and {other}", spelt[0]);
+        }
+    };
+    let long = "123456789012345678901234567890";
+    alike("edn", &[long, &format!("{long}N"), &format!("+{long}"), &format!("00{long}N")]);
+    alike("edn", &["-123456789012345678901234567890", "-0123456789012345678901234567890N"]);
+    alike("edn", &["7", "+7", "7N"]);
+    alike("edn", &["1.5", "1.50", "+01.5", "15e-1"]);
+    alike("json", &["1", "1.0", "10e-1", "1e0", "100E-2"]);
+    alike("json", &["-2000", "-2e3", "-2000.00"]);
+    alike("json", &["0.25", "25e-2", "0.250"]);
+    alike("json", &["0", "-0", "0.0", "-0.0", "0e9"]);
+    alike("json", &["123456789012345678901234567890", "123456789012345678901234567890.0"]);
+    // In Clojure a floating-point number is never equal to an integer.
+    assert_ne!(read_of("1.0", "edn"), read_of("1", "edn"));
+    assert_ne!(read_of("1e99999999999999999999", "json"), read_of("1e9999999999999999999", "json"));
+    assert_eq!(read_of("1e400000", "json"), Value::Number("1e400000".into()));
+    for format in ["edn", "json"] {
+        let least = "1e-9223372036854775808";
+        assert_eq!(read_of(least, format), Value::Number(least.into()));
+    }
+    assert_eq!(read_of("22/7", "edn"), Value::Number("22/7".into()));
+}
+
+#[test]
+fn a_write_that_timed_out_may_have_happened_whatever_its_type() {
+    let log = "INFO  jepsen.util - 0 :invoke :write 3\nINFO  jepsen.util - 0 :fail :write :timed-out\n\
+               INFO  jepsen.util - 1 :invoke :read nil\nINFO  jepsen.util - 1 :ok :read 3\n";
+    let timed_out = history(log, ModelName::CasRegister).unwrap();
+    assert_eq!(timed_out.operations()[0].reply, Reply::Unknown);
+    assert!(linearizable(&CasRegister::default(), &timed_out, &Budget::default()).holds());
+    let refused = history(&log.replace(":timed-out", ":refused"), ModelName::CasRegister).unwrap();
+    assert_eq!(refused.operations()[0].reply, Reply::Failed);
+}
+
+#[test]
+fn remarks_and_commas_between_events_are_passed_over() {
+    let json = "{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}";
+    let log = "0\t:invoke\t:read\tnil";
+    let edn = "{:process 0 :type :invoke :f :read}";
+    for (text, format) in [
+        (format!("# made by hand\n{json},\n// a remark\n{json},\n"), Format::JsonLines),
+        (format!("// made by hand\n[{json},\n{json}]"), Format::JsonLines),
+        (format!("; made by hand\n{log}\n{log}\n"), Format::JepsenLog),
+        (format!("# made by hand\n{log}\n{log}\n"), Format::JepsenLog),
+        (format!("# made by hand\n{edn}\n# more\n{edn}"), Format::Edn),
+        (format!("; made by hand\n{edn}{edn}"), Format::Edn),
+    ] {
+        let recording = parse(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!((recording.format(), recording.events().len()), (format, 2), "{text}");
+    }
+}
+
+#[test]
+fn a_drain_dequeues_all_that_it_returns_in_its_order() {
+    let put = |item: i64| {
+        format!(
+            "{{:process 0 :type :invoke :f :enqueue :value {item}}}{{:process 0 :type :ok :f :enqueue :value {item}}}\n"
+        )
+    };
+    let with = |items: &str| {
+        let drain = format!(
+            "{{:process 1 :type :invoke :f :drain}}\n{{:process 1 :type :ok :f :drain :value {items}}}"
+        );
+        history(&(put(1) + &put(2) + &put(3) + &drain), ModelName::Queue)
+    };
+    let holds = |items: &str| linearizable(&Queue, &with(items).unwrap(), &Budget::default()).holds();
+    assert!(holds("[1 2 3]") && holds("[1 2]") && holds("[]"));
+    assert!(!holds("[2 1]") && !holds("[1 2 3 4]") && !holds("[1 1]"));
+    let drained = "{:process 1 :type :invoke :f :drain}\n{:process 1 :type :ok :f :drain :value [1 2]}\n\
+                   {:process 0 :type :invoke :f :enqueue :value 7}";
+    let drained = put(1) + drained;
+    let recording = parse(drained.as_bytes(), None);
+    assert_eq!(recording.unwrap().history(ModelName::Queue).unwrap().lines, [1, 2, 2, 4]);
+    // Nobody knows how much a drain took that did not come back.
+    assert!(matches!(
+        error(&(put(1) + "{:process 1 :type :invoke :f :drain}"), ModelName::Queue).2,
+        ReadErrorKind::BadValue { .. }
+    ));
+    let empty = "{:process 0 :type :invoke :f :dequeue}{:process 0 :type :ok :f :dequeue :value :empty}";
+    assert_eq!(history(empty, ModelName::Queue).unwrap().operations()[0].output(), Some(&Value::Nil));
+}
+
+#[test]
+fn a_compare_and_set_may_name_its_parts() {
+    let text = "{\"process\":0,\"type\":\"invoke\",\"f\":\"cas\",\"value\":{\"old\":1,\"new\":2}}";
+    let expected = Call::Cas { expected: 1.into(), new: 2.into() };
+    assert_eq!(history(text, ModelName::CasRegister).unwrap().operations()[0].call, expected);
+}
+
+#[test]
+fn errors_name_the_line_and_the_column() {
+    let good = "{:process 0 :type :invoke :f :read}\n";
+    let with = |bad: &str| error(&format!("{good}{bad}"), ModelName::Register);
+    assert_eq!(with("  nonsense"), (2, 3, ReadErrorKind::Expected("an event in braces")));
+    assert_eq!(with("{:process 0"), (2, 1, ReadErrorKind::Unfinished("event")));
+    assert_eq!(with("{:type :ok :f :read}"), (2, 1, ReadErrorKind::Missing("process")));
+    assert_eq!(with("{:process 7 :type :ok :f :read}"), (2, 1, ReadErrorKind::Orphan));
+    assert_eq!(with("{:process 7 :type :no :f :read}").2, ReadErrorKind::UnknownType("no".into()));
+    assert_eq!((with("ä {:process 1}").0, with("{:process 7 :type :ok :f \"ä").1), (2, 26));
+    assert!(matches!(with("{:process 7 :type :invoke :f :fly}").2, ReadErrorKind::UnknownFunction { .. }));
+    assert_eq!(error("", ModelName::Register).2, ReadErrorKind::NoEvents);
+    let two = format!("[{good}]\n[{good}]");
+    assert_eq!(error(&two, ModelName::Register).0, 3, "two histories are not one");
+    assert_eq!(error("some text\n", ModelName::Register).2, ReadErrorKind::NoEvents);
+    assert_eq!(
+        parse(b"{\n \xff", None).unwrap_err(),
+        ReadError { line: 2, column: 2, kind: ReadErrorKind::NotUtf8 }
+    );
+    let torn = "INFO  jepsen.util - 3\t:invoke\t:read\tnil\nINFO  jepsen.util - 3\t:o";
+    assert_eq!(error(torn, ModelName::Register).0, 2);
+}
+
+#[test]
+fn deep_nesting_is_an_error_and_no_overflow() {
+    for (open, format) in
+        [("[", Format::Edn), ("{:a ", Format::Edn), ("#{", Format::Edn), ("[", Format::JsonLines)]
+    {
+        let deep = open.repeat(1_000_000);
+        let text = match format {
+            Format::JsonLines => format!("{{\"process\":0,\"value\":{deep}"),
+            _ => format!("{{:process 0 :value {deep}"),
+        };
+        assert_eq!(parse(text.as_bytes(), Some(format)).unwrap_err().kind, ReadErrorKind::TooDeep);
+    }
+    for text in
+        ["#_".repeat(1_000_000), "#_ [".repeat(1_000_000), "#a ".repeat(1_000_000), "^".repeat(1_000_000)]
+    {
+        assert!(parse(text.as_bytes(), Some(Format::Edn)).is_err());
+    }
+}
+
+const SEEDS: [&str; 5] = [
+    "[{:process 0, :type :invoke, :f :txn, :value [[:append 1 \"a\\n\"] [:r :x #{1 2N -3.5 \\c}]]} ; x\n #_ {:a 1}]",
+    "{:process 4, :type :ok, :f :get, :key \"3\", :value \"x \\u00e4 y\"}\n#a.b{:process 4 :type :fail :f :put}",
+    "{\"process\":0,\"type\":\"invoke\",\"f\":\"read\",\"value\":{\"a\":[1,true,null,\"\\ud83d\\ude00\"]}}\n",
+    "INFO  jepsen.util - 4\t:invoke\t:cas\t[2 4]\r\nINFO  jepsen.util - 4\t:fail\t:cas\t[2 4] :error\n",
+    "({:process 1 :type :invoke :f :enqueue :value 5}{:process 1 :type :info :f :enqueue :value nil})",
+];
+
+/// Reads the bytes in every way there is; whatever they are, it must come back.
+fn read_all(bytes: &[u8]) {
+    for format in [None].into_iter().chain(Format::ALL.map(Some)) {
+        let Ok(recording) = parse(bytes, format) else { continue };
+        for model in ModelName::ALL {
+            let _ = recording.history(model);
+        }
+        for workload in [Workload::ListAppend, Workload::RwRegister] {
+            let _ = recording.transactions(workload);
+        }
+    }
+}
+
+#[test]
+fn damaged_files_are_read_or_refused() {
+    for seed in 0..20_000 {
+        let mut rng = Rng::from_seed(seed);
+        let mut bytes = SEEDS[rng.index(SEEDS.len())].as_bytes().to_vec();
+        for _ in 0..=rng.index(6) {
+            let at = rng.index(bytes.len());
+            match rng.index(4) {
+                0 => bytes[at] = rng.next_u64() as u8,
+                1 => bytes.truncate(at.max(1)),
+                2 => {
+                    let donor = SEEDS[rng.index(SEEDS.len())].as_bytes();
+                    let from = rng.index(donor.len());
+                    let to = (from + rng.index(12)).min(donor.len());
+                    bytes.splice(at..at, donor[from..to].iter().copied());
+                }
+                _ => {
+                    let end = (at + rng.index(8)).min(bytes.len());
+                    bytes.drain(at..end);
+                }
+            }
+            if bytes.is_empty() {
+                bytes.push(b' ');
+            }
+        }
+        read_all(&bytes);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, cases: 500, ..ProptestConfig::default() })]
+
+    #[test]
+    fn arbitrary_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+        read_all(&bytes);
+    }
+
+    #[test]
+    fn arbitrary_brackets_are_read_or_refused(text in "[\\[\\](){}#_^:\"\\\\a1 ;,\n-]{0,120}") {
+        read_all(text.as_bytes());
+    }
+}
