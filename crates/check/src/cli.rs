@@ -12,6 +12,7 @@ use std::{env, fs, io};
 use crate::read::{self, ModelName};
 use crate::txn::Workload;
 use crate::{AppendList, Counter, Kv, Lock, Queue, Register, Set, Value};
+use clap::{CommandFactory, Parser};
 use options::{Options, What};
 
 /// Prints a line, ignoring a closed pipe: the exit status still carries the verdict.
@@ -29,26 +30,16 @@ use say;
 ///
 /// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error.
 pub fn main() -> ExitCode {
-    let arguments: Vec<String> = match env::args_os().skip(1).map(|argument| argument.into_string()).collect()
-    {
-        Ok(arguments) => arguments,
-        Err(argument) => {
-            return complain(&format!("the argument {} is not UTF-8", argument.to_string_lossy()));
-        }
-    };
-    if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
-        say!("{}", HELP.trim_end());
+    // clap would report an invalid argument that precedes `--help`.
+    if env::args_os().skip(1).any(|argument| argument == "--help" || argument == "-h") {
+        let _ = Options::command().print_help();
         return ExitCode::SUCCESS;
     }
-    match Options::read(&arguments).and_then(|options| run(&options)) {
-        Ok(code) => code,
-        Err(message) => complain(&message),
-    }
-}
-
-fn complain(message: &str) -> ExitCode {
-    warn(message);
-    ExitCode::from(UNKNOWN)
+    let options = Options::try_parse().map_err(|error| error.to_string().replacen("error: ", "", 1));
+    options.and_then(|options| run(&options)).unwrap_or_else(|message| {
+        warn(message.trim_end());
+        ExitCode::from(UNKNOWN)
+    })
 }
 
 fn warn(message: &str) {
@@ -62,7 +53,8 @@ fn run(options: &Options) -> Result<ExitCode, String> {
     } else {
         fs::read(&options.file)
     };
-    let bytes = bytes.map_err(|error| format!("{}: {error}", options.file.display()))?;
+    let bytes =
+        bytes.map_err(|error| format!("{}: cannot read the history: {error}", options.file.display()))?;
     let failed = |error: &dyn Display| format!("{}: {error}", options.file.display());
     let mut recording = read::parse(&bytes, options.format).map_err(|error| failed(&error))?;
     if let Some(tells) = options.failed_cas {
@@ -92,7 +84,10 @@ fn run(options: &Options) -> Result<ExitCode, String> {
             ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
                 transactions::check(options, &recording, Workload::RwRegister, &initial)
             }
-            _ => Err(failed(&format!("contains transactions, which model {} does not support", name.name()))),
+            _ => Err(failed(&format!(
+                "contains transactions, which model {} does not support; use list-append or rw-register",
+                name.name()
+            ))),
         },
         What::Model(name) => {
             let recorded = recording.history(name).map_err(|error| failed(&error))?;
@@ -149,32 +144,3 @@ fn held(is_drawn: bool) -> ExitCode {
 const VIOLATED: u8 = 1;
 const UNKNOWN: u8 = 2;
 const TOLD_MAX: usize = 40;
-
-const HELP: &str = "\
-quorate-check FILE --model MODEL [OPTIONS]
-
-Checks a recorded history against a consistency model or isolation level.
-Pass - as FILE to read standard input.
-
-  --model MODEL        register, cas-register, kv, counter, queue, set, lock or append-list;
-                       for transactions: list-append or rw-register
-  --format FORMAT      edn, jepsen-log, porcupine-kv or json-lines (default: detected)
-  --picture OUT.SVG    write a diagram of the history or its counterexample
-  --consistency C      linearizable (default) or sequential;
-                       for reads and unique writes, also: causal, causal-convergent,
-                       causal-memory or session;
-                       for transactions: strict-serializable (default), session-serializable,
-                       serializable, snapshot-isolation, read-committed or read-uncommitted
-  --failed-cas WHAT    meaning of a failed compare-and-set: mismatch (default for jepsen-log)
-                       or nothing (default for other formats)
-  --nil-read WHAT      meaning of a nil read: absent (default) or nothing, which matches
-                       any state, as in Knossos
-  --initial VALUE      initial value of a register or entry, in the file's syntax
-                       (default: nil); transaction anomalies print it as nil
-  --budget N           search states to visit before reporting unknown (default: 10000000)
-
-Exit status:
-  0  the history passed
-  1  the history violates the model
-  2  unknown verdict, invalid input, or a pass whose diagram could not be written
-";

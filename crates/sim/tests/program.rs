@@ -194,3 +194,37 @@ fn of_a_long_history_a_person_reads_a_few_lines() {
     let svg = fs::read_to_string(&picture).expect("the picture");
     assert!(svg.contains("the state was 4") && svg.contains("read → 2") && !svg.contains("write"), "{svg}");
 }
+
+#[test]
+fn help_lists_the_options_whatever_else_is_passed() {
+    for arguments in [&["--help"][..], &["-h"], &["--model", "nonsense", "--help"]] {
+        let output = run(arguments);
+        assert_eq!(output.status.code(), Some(0), "{arguments:?}");
+        let text = String::from_utf8_lossy(&output.stdout);
+        for option in "model format picture consistency failed-cas nil-read initial budget".split(' ') {
+            assert!(text.contains(&format!("--{option} ")), "{text}");
+        }
+    }
+}
+
+#[test]
+fn options_may_repeat_and_values_may_start_with_a_hyphen() {
+    let file = scratch("negative.edn");
+    let read = "{:process 0 :type :invoke :f :read}{:process 0 :type :ok :f :read :value -5}";
+    fs::write(&file, read).expect("a scratch file");
+    let file = file.to_str().expect("a path in UTF-8");
+    for (options, code) in [
+        ("--model register --initial -5 --", 0),
+        ("--model=queue --model=register --initial=1 --initial=-5", 0),
+        ("--model register --initial -5 --initial -x", 1),
+        ("--model register --initial --", 1),
+        ("--model register --picture=", 1),
+        ("--model register --initial -5 --format edn --failed-cas mismatch --nil-read absent --budget +9", 0),
+        ("--model register --budget -1", 2),
+        ("--model register second-file", 2),
+    ] {
+        let output = run(&options.split(' ').chain([file]).collect::<Vec<_>>());
+        assert_eq!(output.status.code(), Some(code), "{options}: {output:?}");
+        assert!(code != 2 || output.stderr.starts_with(b"quorate-check: "), "{options}: {output:?}");
+    }
+}

@@ -19,8 +19,8 @@ pub(super) fn check<M: Model<Input = Call, Output = Value>>(
 ) -> Result<ExitCode, String> {
     let property = options.consistency.as_deref().unwrap_or("linearizable");
     let verdict = match property {
-        "linearizable" => linearizable(model, &recorded.history, &options.budget),
-        "sequential" => sequential(model, &recorded.history, &options.budget),
+        "linearizable" => linearizable(model, &recorded.history, &options.budget()),
+        "sequential" => sequential(model, &recorded.history, &options.budget()),
         _ => return weaker(options, recorded, &from_nil(model, &recorded.history), property),
     };
     let operations = recorded.history.operations();
@@ -104,7 +104,7 @@ fn weaker(
         |one: &Operation| one.reply != Reply::Failed && !matches!(one.call, Call::Read | Call::Write(_));
     if let Some(id) = history.operations().iter().position(is_other) {
         return Err(format!(
-            "{file}: cannot check {property}: line {} is neither a read nor a write",
+            "{file}: cannot check {property}: line {} is neither a read nor a write; use linearizable or sequential",
             line(recorded, id)
         ));
     }

@@ -1,21 +1,50 @@
 use std::path::PathBuf;
+use std::str::FromStr;
+
+use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::Budget;
 use crate::read::{FailedCas, Format, ModelName, NilRead};
 use crate::txn::Workload;
 
-/// Parsed command-line options.
+/// Checks a recorded history against a consistency model or isolation level.
+#[derive(Parser)]
+#[command(name = "quorate-check", args_override_self = true, after_help = EXIT_STATUS)]
 pub(super) struct Options {
+    /// The history file, or - for standard input
+    #[arg(value_parser = PathBuf::from_str)]
     pub(super) file: PathBuf,
+    /// The object that the history operates on; list-append and rw-register are for transactions
+    #[arg(long = "model", value_name = "MODEL", value_parser = one_of(models()))]
     pub(super) what: What,
+    /// The file's format [default: detected]
+    #[arg(long, value_parser = one_of(Format::ALL.map(|format| (format.name(), format))))]
     pub(super) format: Option<Format>,
+    /// Write a diagram of the history or its counterexample
+    #[arg(long, value_name = "OUT.SVG", allow_hyphen_values = true, value_parser = PathBuf::from_str)]
     pub(super) picture: Option<PathBuf>,
-    pub(super) failed_cas: Option<FailedCas>,
-    pub(super) nil_read: Option<NilRead>,
-    /// Unparsed, because its syntax depends on the file's format.
-    pub(super) initial: Option<String>,
+    /// linearizable (default) or sequential;
+    /// for reads and unique writes, also: causal, causal-convergent, causal-memory or session;
+    /// for transactions: strict-serializable (default), session-serializable, serializable,
+    /// snapshot-isolation, read-committed or read-uncommitted
+    #[arg(long, value_name = "LEVEL", verbatim_doc_comment)]
     pub(super) consistency: Option<String>,
-    pub(super) budget: Budget,
+    /// What a failed compare-and-set means [default: mismatch for jepsen-log, otherwise nothing]
+    #[arg(long, value_name = "MEANING")]
+    #[arg(value_parser = one_of([("mismatch", FailedCas::Mismatch), ("nothing", FailedCas::Nothing)]))]
+    pub(super) failed_cas: Option<FailedCas>,
+    /// What a nil read means; nothing matches any state, as in Knossos [default: absent]
+    #[arg(long, value_name = "MEANING")]
+    #[arg(value_parser = one_of([("absent", NilRead::Absent), ("nothing", NilRead::Nothing)]))]
+    pub(super) nil_read: Option<NilRead>,
+    /// The initial value of a register or entry, in the file's syntax; transaction anomalies print it as nil
+    /// [default: nil]
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    pub(super) initial: Option<String>,
+    /// Search states to visit before reporting unknown
+    #[arg(long, value_name = "N", default_value_t = Budget::default().configurations)]
+    budget: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -25,113 +54,30 @@ pub(super) enum What {
 }
 
 impl Options {
-    pub(super) fn read(arguments: &[String]) -> Result<Self, String> {
-        let mut file = None;
-        let mut what = None;
-        let mut options = Self {
-            file: PathBuf::new(),
-            what: What::Transactions(Workload::ListAppend),
-            format: None,
-            picture: None,
-            failed_cas: None,
-            nil_read: None,
-            initial: None,
-            consistency: None,
-            budget: Budget::default(),
-        };
-        let mut arguments = arguments.iter();
-        let mut only_files = false;
-        while let Some(argument) = arguments.next() {
-            if only_files || argument == "-" || !argument.starts_with('-') {
-                if file.replace(PathBuf::from(argument)).is_some() {
-                    return Err(format!("unexpected argument {argument}; pass exactly one history file"));
-                }
-                continue;
-            }
-            if argument == "--" {
-                only_files = true;
-                continue;
-            }
-            let (name, inline) = match argument.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (argument.as_str(), None),
-            };
-            if !OPTIONS.contains(&name) {
-                return Err(format!("unknown option {name}; see --help"));
-            }
-            let value = inline.or_else(|| arguments.next().cloned());
-            let value = value.ok_or_else(|| format!("{name} needs a value"))?;
-            if name == "--model" {
-                what = Some(What::named(&value)?);
-            } else {
-                options.set(name, &value)?;
-            }
-        }
-        options.file = file.ok_or("missing history file; see --help")?;
-        options.what = what.ok_or_else(|| format!("missing model; pass --model {}", models()))?;
-        Ok(options)
-    }
-
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        match name {
-            "--format" => {
-                let names = Format::ALL.map(Format::name).join(", ");
-                let format = Format::named(value);
-                self.format =
-                    Some(format.ok_or_else(|| format!("unknown format {value}; expected one of {names}"))?);
-            }
-            "--picture" => self.picture = Some(PathBuf::from(value)),
-            "--failed-cas" => {
-                self.failed_cas = Some(match value {
-                    "mismatch" => FailedCas::Mismatch,
-                    "nothing" => FailedCas::Nothing,
-                    _ => return Err(format!("--failed-cas must be mismatch or nothing, not {value}")),
-                });
-            }
-            "--nil-read" => {
-                self.nil_read = Some(match value {
-                    "absent" => NilRead::Absent,
-                    "nothing" => NilRead::Nothing,
-                    _ => return Err(format!("--nil-read must be absent or nothing, not {value}")),
-                });
-            }
-            "--initial" => self.initial = Some(value.to_owned()),
-            "--consistency" => self.consistency = Some(value.to_owned()),
-            _ => {
-                let number = value.parse();
-                let number =
-                    number.map_err(|_| format!("--budget must be a non-negative integer, not {value}"))?;
-                self.budget.configurations = number;
-            }
-        }
-        Ok(())
+    pub(super) fn budget(&self) -> Budget {
+        Budget { configurations: self.budget, ..Budget::default() }
     }
 }
 
-impl What {
-    fn named(name: &str) -> Result<Self, String> {
-        match name {
-            "list-append" => Ok(Self::Transactions(Workload::ListAppend)),
-            "rw-register" => Ok(Self::Transactions(Workload::RwRegister)),
-            _ => {
-                let model = ModelName::named(name).map(Self::Model);
-                model.ok_or_else(|| format!("unknown model {name}; expected one of {}", models()))
-            }
-        }
-    }
+fn models() -> impl Iterator<Item = (&'static str, What)> {
+    ModelName::ALL.into_iter().map(|model| (model.name(), What::Model(model))).chain([
+        ("list-append", What::Transactions(Workload::ListAppend)),
+        ("rw-register", What::Transactions(Workload::RwRegister)),
+    ])
 }
 
-fn models() -> String {
-    ModelName::ALL.map(ModelName::name).join("|") + "|list-append|rw-register"
+/// Parses a name into its value. Deriving `ValueEnum` instead would put clap into the public API of these types.
+fn one_of<T: Copy + Send + Sync + 'static>(
+    choices: impl IntoIterator<Item = (&'static str, T)>,
+) -> impl TypedValueParser<Value = T> {
+    let (names, values): (Vec<_>, Vec<_>) = choices.into_iter().unzip();
+    PossibleValuesParser::new(names.clone()).map(move |name| {
+        values[names.iter().position(|known| *known == name).expect("clap checked the name")]
+    })
 }
 
-const OPTIONS: [&str; 8] = [
-    "--model",
-    "--format",
-    "--picture",
-    "--failed-cas",
-    "--nil-read",
-    "--initial",
-    "--consistency",
-    "--budget",
-];
+const EXIT_STATUS: &str = "\
+Exit status:
+  0  the history passed
+  1  the history violates the model
+  2  unknown verdict, invalid input, or a pass whose diagram could not be written";

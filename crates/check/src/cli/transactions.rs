@@ -29,7 +29,7 @@ pub(super) fn check(
     let order = if report.refutes(level) || report.proves(level) {
         Ok(None)
     } else {
-        order(&checked, workload, level, &options.budget)
+        order(&checked, workload, level, &options.budget())
     };
     if let Ok(Some(anomaly)) = &order {
         report.anomalies.push(anomaly.clone());
