@@ -453,3 +453,13 @@ impl fmt::Display for Anomaly {
 fn contradiction(kind: AnomalyKind, transactions: Vec<usize>, detail: String) -> Anomaly {
     Anomaly { kind, transactions, edges: Vec::new(), proofs: Vec::new(), detail }
 }
+
+/// Adds an anomaly without a cycle, unless enough of its kind were reported.
+fn report(anomalies: &mut Vec<Anomaly>, kind: AnomalyKind, transactions: Vec<usize>, detail: String) {
+    if anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < TOLD_MAX {
+        anomalies.push(contradiction(kind, transactions, detail));
+    }
+}
+
+/// The maximum number of reported anomalies of one kind, and of transactions in a lost update.
+const TOLD_MAX: usize = 16;

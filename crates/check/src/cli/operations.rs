@@ -230,7 +230,7 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
     let listed = |items: &[String]| {
         let more = items.len().saturating_sub(DIFFERENT_MAX);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        shorten(items[..items.len().min(DIFFERENT_MAX)].join(", ")) + &more
+        picture::cut_middle(&items[..items.len().min(DIFFERENT_MAX)].join(", "), LINE_MAX) + &more
     };
     match (lacking.is_empty(), strange.is_empty()) {
         (true, true) => None,
@@ -253,17 +253,10 @@ fn describe(recorded: &Recorded, id: usize) -> String {
         None => "-> unknown".to_owned(),
     };
     let line = line(recorded, id);
-    shorten(format!("line {line:<5} process {process:<4} {} {answer}", operation.asked()))
-}
-
-/// Without the middle of a long line: an answer may be wrong at its end.
-fn shorten(text: String) -> String {
-    let count = text.chars().count();
-    if count <= LINE_MAX {
-        return text;
-    }
-    let half = LINE_MAX / 2;
-    text.chars().take(half).chain(['…']).chain(text.chars().skip(count - half)).collect()
+    picture::cut_middle(
+        &format!("line {line:<5} process {process:<4} {} {answer}", operation.asked()),
+        LINE_MAX,
+    )
 }
 
 fn paint(
@@ -284,6 +277,7 @@ fn paint(
 
 /// Events that may be walked over to find a small part of a history that is violated: some seconds.
 const EFFORT: u64 = 30_000_000;
-const LINE_MAX: usize = 160;
+/// A longer line is cut to 80 characters on each side of an ellipsis.
+const LINE_MAX: usize = 161;
 /// The maximum number of differing items to print.
 const DIFFERENT_MAX: usize = 8;

@@ -272,20 +272,23 @@ fn word<'a>(cursor: &mut Cursor<'a>) -> &'a str {
 }
 
 fn is_word(byte: u8) -> bool {
-    WORD[byte as usize]
+    !DELIMITER[byte as usize]
 }
 
-/// Which bytes belong to words. A table, because most of a history's bytes are held against it.
-const WORD: [bool; 256] = {
-    let mut table = [true; 256];
-    let others = b" \t\n\r\x0b\x0c,;\"()[]{}";
-    let mut index = 0;
-    while index < others.len() {
-        table[others[index] as usize] = false;
-        index += 1;
+/// The bytes that end a word.
+const DELIMITER: [bool; 256] = table(b" \t\n\r\x0b\x0c,;\"()[]{}");
+/// The bytes that are blank, or may begin a comment or a discarded value.
+const BLANK: [bool; 256] = table(b" \t\n\r\x0b\x0c,;#");
+
+/// A lookup table for a set of bytes, because most bytes of a history are tested against one.
+const fn table(mut members: &[u8]) -> [bool; 256] {
+    let mut table = [false; 256];
+    while let [byte, rest @ ..] = members {
+        table[*byte as usize] = true;
+        members = rest;
     }
     table
-};
+}
 
 /// Passes blanks, comments and discarded values.
 #[inline(always)]
@@ -298,18 +301,6 @@ pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
         _ => skip_all_blank(cursor),
     }
 }
-
-/// Which bytes are blanks, or begin a comment.
-const BLANK: [bool; 256] = {
-    let mut table = [false; 256];
-    let blanks = b" \t\n\r\x0b\x0c,;#";
-    let mut index = 0;
-    while index < blanks.len() {
-        table[blanks[index] as usize] = true;
-        index += 1;
-    }
-    table
-};
 
 #[inline(never)]
 fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {

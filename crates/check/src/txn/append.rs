@@ -5,8 +5,8 @@ use super::super::linear::intern::QuickMap;
 use super::super::value::Value;
 use super::graph::{Graph, Kind};
 use super::{
-    Access, Anomaly, AnomalyKind, Edge, Isolation, Ordering, Report, Status, Transaction, contradiction,
-    cycle,
+    Access, Anomaly, AnomalyKind, Edge, Isolation, Ordering, Report, Status, TOLD_MAX, Transaction, cycle,
+    report,
 };
 
 /// Finds anomalies in transactions that append to and read lists.
@@ -89,12 +89,6 @@ fn items(value: &Value) -> &[Value] {
 }
 
 impl<'a> Lists<'a> {
-    fn report(&mut self, kind: AnomalyKind, transactions: Vec<usize>, detail: String) {
-        if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < TOLD_MAX {
-            self.anomalies.push(contradiction(kind, transactions, detail));
-        }
-    }
-
     fn gather(&mut self, graph: &mut Graph) {
         for (id, transaction) in self.transactions.iter().enumerate() {
             let mut last: QuickMap<u32, &Value> = QuickMap::default();
@@ -173,7 +167,7 @@ impl<'a> Lists<'a> {
             if twice.insert(item, ()).is_some() {
                 self.lists[number as usize].is_broken = true;
                 let detail = format!("T{reader} read {item} in {} more than once", graph.key_value(number));
-                self.report(AnomalyKind::Duplicate, vec![reader], detail);
+                report(&mut self.anomalies, AnomalyKind::Duplicate, vec![reader], detail);
                 return;
             }
         }
@@ -187,7 +181,7 @@ impl<'a> Lists<'a> {
                     "T{id} and T{other} read versions of {key} where neither is a prefix of the other"
                 );
                 self.lists[number as usize].is_broken = true;
-                self.report(AnomalyKind::IncompatibleOrder, vec![id, other], detail);
+                report(&mut self.anomalies, AnomalyKind::IncompatibleOrder, vec![id, other], detail);
                 return;
             }
         }
@@ -198,7 +192,7 @@ impl<'a> Lists<'a> {
             if !writer.is_last && !own(&writer) && !list.is_repeated {
                 let by = writer.transaction;
                 let detail = format!("T{id} read {last} in {key}, after which T{by} appended more");
-                self.report(AnomalyKind::G1b, vec![id, by], detail);
+                report(&mut self.anomalies, AnomalyKind::G1b, vec![id, by], detail);
             }
         }
         // Of a prefix of the longest read only the reads of the longest are looked through item by item.
@@ -207,7 +201,7 @@ impl<'a> Lists<'a> {
         let looked: &[Value] = if is_longest { read } else { std::slice::from_ref(last) };
         if let Some(item) = looked.iter().find(|item| !list.writers.contains_key(item)) {
             let detail = format!("T{id} read {item} in {key}, which was never appended");
-            self.report(AnomalyKind::ThinAirRead, vec![id], detail);
+            report(&mut self.anomalies, AnomalyKind::ThinAirRead, vec![id], detail);
         }
     }
 
@@ -297,7 +291,7 @@ impl<'a> Lists<'a> {
                 readers.iter().map(|id| format!("T{id}")).collect::<Vec<_>>().join(", "),
                 graph.key_value(key)
             );
-            self.report(AnomalyKind::LostUpdate, readers, detail);
+            report(&mut self.anomalies, AnomalyKind::LostUpdate, readers, detail);
         }
     }
 
@@ -327,6 +321,3 @@ impl<'a> Lists<'a> {
 fn appends(transaction: &Transaction, list: &Value) -> bool {
     transaction.accesses.iter().filter_map(Access::written).any(|(key, _)| key == list)
 }
-
-/// The maximum number reported per kind of anomaly.
-const TOLD_MAX: usize = 16;

@@ -2,7 +2,7 @@ use super::super::linear::intern::QuickMap;
 use super::super::value::Value;
 use super::graph::{Graph, Kind, process_pairs, real_time_pairs};
 use super::{
-    Access, Anomaly, AnomalyKind, Isolation, Ordering, Report, Status, Transaction, contradiction, cycle,
+    Access, Anomaly, AnomalyKind, Isolation, Ordering, Report, Status, TOLD_MAX, Transaction, cycle, report,
 };
 
 /// Finds anomalies in transactions that write and read registers.
@@ -91,12 +91,6 @@ impl Register<'_> {
 }
 
 impl<'a> Registers<'a> {
-    fn report(&mut self, kind: AnomalyKind, transactions: Vec<usize>, detail: String) {
-        if self.anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < TOLD_MAX {
-            self.anomalies.push(contradiction(kind, transactions, detail));
-        }
-    }
-
     fn gather(&mut self, graph: &mut Graph) {
         for (id, transaction) in self.transactions.iter().enumerate() {
             let mut last: QuickMap<u32, usize> = QuickMap::default();
@@ -153,7 +147,7 @@ impl<'a> Registers<'a> {
                             };
                             let detail =
                                 format!("T{id} read {value} from {key}, where it {why} {held} before");
-                            self.report(kind, vec![id], detail);
+                            report(&mut self.anomalies, kind, vec![id], detail);
                         }
                         let version = self.read_from_others(number, id, key, value);
                         if before.is_none_or(|held| !held.is_own) {
@@ -182,7 +176,7 @@ impl<'a> Registers<'a> {
         let register = &mut self.registers[number as usize];
         let Some(version) = register.numbers.get(value).copied() else {
             let detail = format!("T{id} read {value} from {key}, which was never written");
-            self.report(AnomalyKind::ThinAirRead, vec![id], detail);
+            report(&mut self.anomalies, AnomalyKind::ThinAirRead, vec![id], detail);
             return None;
         };
         if register.is_repeated {
@@ -193,13 +187,13 @@ impl<'a> Registers<'a> {
         let Some(writer) = writer else { return Some(version) };
         if self.transactions[writer].status == Status::Aborted {
             let detail = format!("T{id} read {value} from {key}, written by aborted transaction T{writer}");
-            self.report(AnomalyKind::G1a, vec![id, writer], detail);
+            report(&mut self.anomalies, AnomalyKind::G1a, vec![id, writer], detail);
         } else if writer == id {
             let detail = format!("T{id} read {value} from {key} before it wrote it");
-            self.report(AnomalyKind::Internal, vec![id], detail);
+            report(&mut self.anomalies, AnomalyKind::Internal, vec![id], detail);
         } else if is_intermediate {
             let detail = format!("T{id} read {value} from {key}, an intermediate write of T{writer}");
-            self.report(AnomalyKind::G1b, vec![id, writer], detail);
+            report(&mut self.anomalies, AnomalyKind::G1b, vec![id, writer], detail);
         }
         Some(version)
     }
@@ -292,10 +286,7 @@ impl<'a> Registers<'a> {
                 updaters.iter().map(|id| format!("T{id}")).collect::<Vec<_>>().join(", "),
                 graph.key_value(key)
             );
-            self.report(AnomalyKind::LostUpdate, updaters, detail);
+            report(&mut self.anomalies, AnomalyKind::LostUpdate, updaters, detail);
         }
     }
 }
-
-/// The maximum number reported per kind of anomaly.
-const TOLD_MAX: usize = 16;

@@ -2,6 +2,7 @@
 
 use super::super::super::linear::intern::QuickMap;
 use super::super::super::value::Value;
+use super::super::report;
 use super::super::{Access, AnomalyKind, Status};
 use super::{Lists, Writer, items};
 
@@ -63,7 +64,7 @@ impl Lists<'_> {
                     };
                     known.see(read);
                     let detail = format!("T{id} read a version of {key} that contradicts its earlier {what}");
-                    self.report(kind, vec![id], detail);
+                    report(&mut self.anomalies, kind, vec![id], detail);
                 }
             }
         }
@@ -92,7 +93,7 @@ impl Lists<'_> {
                             let detail = format!(
                                 "T{id} appended {value} to {key} before {item}, which was there first"
                             );
-                            self.report(AnomalyKind::IncompatibleOrder, vec![id], detail);
+                            report(&mut self.anomalies, AnomalyKind::IncompatibleOrder, vec![id], detail);
                         }
                         _ => {
                             first.insert(number, (place, value));
@@ -102,7 +103,7 @@ impl Lists<'_> {
                 Access::Read { key, value } if transaction.is_committed() => {
                     if let Some((_, item)) = later.filter(|(place, _)| *place < items(value).len()) {
                         let detail = format!("T{id} read {item} in {key} before it appended it");
-                        self.report(AnomalyKind::Internal, vec![id], detail);
+                        report(&mut self.anomalies, AnomalyKind::Internal, vec![id], detail);
                     }
                 }
                 Access::Read { .. } => {}
