@@ -9,6 +9,7 @@ use quorate_core::{Rng, Time};
 use crate::network::Link;
 use crate::partition::PartitionKind;
 use crate::promise::DiskPromise;
+use crate::reduction::StrikeKind;
 
 /// The fault injection settings of one run.
 ///
@@ -136,6 +137,20 @@ pub enum Victim {
 }
 
 impl Faults {
+    /// The schedule of a recurring fault, if it is enabled.
+    pub(crate) fn rhythm(&self, kind: StrikeKind) -> Option<Rhythm> {
+        match kind {
+            StrikeKind::Cut if !self.partition_kinds.is_empty() => self.partitions.clone(),
+            StrikeKind::Crash if !self.victims.is_empty() => self.crashes.clone(),
+            StrikeKind::Slow => self.slowness.clone(),
+            StrikeKind::Clog => self.clogs.clone(),
+            StrikeKind::Pause => self.pauses.clone(),
+            StrikeKind::Stall => self.disks.stalls.clone(),
+            StrikeKind::Jump => self.clocks.jumps.clone(),
+            _ => None,
+        }
+    }
+
     /// Returns settings with no faults.
     pub fn none() -> Self {
         Self {

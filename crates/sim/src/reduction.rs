@@ -2,6 +2,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use quorate_core::Rng;
+
 /// The result of shrinking: options to pin, and faults and tasks to skip, when running a seed.
 ///
 /// Pass its text form in `QUORATE_REDUCE` to replay a shrunk run.
@@ -34,6 +36,19 @@ pub struct Strike {
     pub kind: StrikeKind,
     /// Its index among the faults of that kind, from 0.
     pub number: u64,
+}
+
+impl Strike {
+    /// Gives each fault its own RNG, so that removing one does not change the others.
+    pub(crate) fn rng(self, seed: u64) -> Rng {
+        let kind = (self.kind as u64 + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
+        Rng::from_seed(seed ^ kind ^ self.number.wrapping_mul(0xa076_1d64_78bd_642f))
+    }
+
+    /// A second RNG for the fault, which is independent of the one that selects its effect.
+    pub(crate) fn timing_rng(self, seed: u64) -> Rng {
+        Self { number: self.number | (1 << 63), ..self }.rng(seed)
+    }
 }
 
 /// A kind of injected fault that shrinking can remove individually.

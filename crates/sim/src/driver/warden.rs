@@ -75,20 +75,13 @@ impl Plot {
     }
 
     fn rhythm(&self, kind: StrikeKind) -> Option<Rhythm> {
-        let faults = self.faults.as_ref()?;
-        match kind {
-            StrikeKind::Cut if !faults.partition_kinds.is_empty() => faults.partitions.clone(),
-            StrikeKind::Crash if !faults.victims.is_empty() => faults.crashes.clone(),
-            StrikeKind::Slow => faults.slowness.clone(),
-            StrikeKind::Clog => faults.clogs.clone(),
-            _ => None,
-        }
+        self.faults.as_ref()?.rhythm(kind)
     }
 
     fn schedule_next(&mut self, now: Time, kind: StrikeKind) {
         if let Some(rhythm) = self.rhythm(kind) {
             let number = self.strikes.get(&kind).copied().unwrap_or(0);
-            let mut rng = self.rng_of(Strike { kind, number: number | WHEN });
+            let mut rng = Strike { kind, number }.timing_rng(self.seed);
             self.push(rhythm.next(now, &mut rng), Fault::Rhythmic(kind));
         }
     }
@@ -99,12 +92,6 @@ impl Plot {
         let strike = Strike { kind, number: *count };
         *count += 1;
         (!self.reduction.without_faults.contains(&strike)).then_some(strike)
-    }
-
-    /// The draws of one fault depend on nothing but which it is: leaving out another changes none of them.
-    fn rng_of(&self, strike: Strike) -> Rng {
-        let kind = (strike.kind as u64 + 1).wrapping_mul(KIND);
-        Rng::from_seed(self.seed ^ kind ^ strike.number.wrapping_mul(NTH))
     }
 }
 
@@ -131,8 +118,7 @@ fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
             Fault::Coup(strike, node) => {
                 let coup = cluster.0.plot.borrow().faults.as_ref().and_then(|faults| faults.coups.clone());
                 if let Some(coup) = coup {
-                    let mut rng =
-                        cluster.0.plot.borrow().rng_of(Strike { number: strike.number | WHEN, ..strike });
+                    let mut rng = strike.timing_rng(cluster.0.plot.borrow().seed);
                     crash_for(cluster, now, node, rng.duration(coup.lasting));
                 }
             }
@@ -156,7 +142,7 @@ fn rhythmic<P: Program>(cluster: &Cluster<P>, now: Time, kind: StrikeKind) {
     };
     let (Some(strike), Some(rhythm), Some(faults)) = (strike, rhythm, faults) else { return };
     cluster.0.trace.struck(strike);
-    let mut rng = cluster.0.plot.borrow().rng_of(strike);
+    let mut rng = strike.rng(cluster.0.plot.borrow().seed);
     let lasting = rng.duration(rhythm.lasting);
     if kind == StrikeKind::Crash {
         let victim = faults.victims[rng.index(faults.victims.len())];
@@ -194,7 +180,7 @@ fn plot<P: Program>(cluster: &Cluster<P>, now: Time) {
     for node in risen {
         let Some(strike) = plot.next_strike(StrikeKind::Coup) else { continue };
         cluster.0.trace.struck(strike);
-        let mut rng = plot.rng_of(strike);
+        let mut rng = strike.rng(plot.seed);
         if rng.chance(coup.chance) {
             let at = now + rng.duration(coup.after.clone());
             plot.push(at, Fault::Coup(strike, node));
@@ -230,8 +216,3 @@ const RHYTHMIC: [StrikeKind; 4] = [StrikeKind::Cut, StrikeKind::Slow, StrikeKind
 const TICK: Duration = Duration::from_millis(5);
 /// The resolution of Tokio's timers.
 const TICK_MIN: Duration = Duration::from_millis(1);
-// Odd numbers without a pattern, by which the draws for different purposes are kept apart.
-const KIND: u64 = 0xd6e8_feb8_6659_fd93;
-const NTH: u64 = 0xa076_1d64_78bd_642f;
-/// Separates the RNG for a fault's time from the RNG for its effect.
-const WHEN: u64 = 1 << 63;

@@ -233,16 +233,29 @@ where
     /// Has a cause act on a copy of the node.
     fn act(&self, place: u32, cause: Cause) -> Result<Acted<N>, Violation> {
         let local = &self.nodes[place as usize];
-        let mut node = local.node.clone();
-        let mut now = local.now;
+        let (mut node, mut now, mut life) = (local.node.clone(), local.now, local.life);
+        let actions = self.apply(local.slot, &mut node, &mut now, &mut life, cause)?;
+        Ok((node, now, life, actions))
+    }
+
+    /// Applies one step to a node and returns its actions.
+    pub(super) fn apply(
+        &self,
+        slot: usize,
+        node: &mut N,
+        now: &mut Time,
+        life: &mut u64,
+        cause: Cause,
+    ) -> Result<Vec<Action<N>>, Violation> {
         let event = match cause {
             Cause::Crash => {
-                let life = local.life + 1;
-                let (node, actions) = self.start(local.slot, life, now, Some(node))?;
-                return Ok((node, now, life, actions));
+                *life += 1;
+                let (again, actions) = self.start(slot, *life, *now, Some(node.clone()))?;
+                *node = again;
+                return Ok(actions);
             }
             Cause::Deadline => {
-                now = now.max(node.deadline().unwrap_or(now));
+                *now = (*now).max(node.deadline().unwrap_or(*now));
                 Event::Deadline
             }
             Cause::Offer(offer) => Event::Task((self.explorer.offers[offer].task)()),
@@ -253,9 +266,8 @@ where
                 Parcel::Task { task, .. } => Event::Task(task.clone()),
             },
         };
-        node.handle(now, event);
-        let actions = drain(&mut node)?;
-        Ok((node, now, local.life, actions))
+        node.handle(*now, event);
+        drain(node)
     }
 
     pub(super) fn start(

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use quorate_core::Time;
 
 use super::Scene;
-use super::catalogue::{CASCADE_MAX, Catalogue, Cause, Parcel, drain, endless, message_text};
+use super::catalogue::{CASCADE_MAX, Catalogue, Cause, drain, endless, message_text};
 use crate::node::{Action, Event, Node};
 use crate::violation::Violation;
 
@@ -46,34 +46,10 @@ where
         cause: Cause,
         crash_after: Option<usize>,
     ) -> Result<(), Violation> {
-        let actions = self.act_on(walk, slot, cause)?;
+        let (node, now, life) = &mut walk.nodes[slot];
+        let actions = self.apply(slot, node, now, life, cause)?;
         self.carry_out(walk, slot, actions, crash_after, CASCADE_MAX)?;
         self.judge(walk)
-    }
-
-    fn act_on(&self, walk: &mut Walk<N, H>, slot: usize, cause: Cause) -> Result<Vec<Action<N>>, Violation> {
-        let (node, now, life) = &mut walk.nodes[slot];
-        let event = match cause {
-            Cause::Crash => {
-                *life += 1;
-                let (again, actions) = self.start(slot, *life, *now, Some(node.clone()))?;
-                *node = again;
-                return Ok(actions);
-            }
-            Cause::Deadline => {
-                *now = (*now).max(node.deadline().unwrap_or(*now));
-                Event::Deadline
-            }
-            Cause::Offer(offer) => Event::Task((self.explorer.offers[offer].task)()),
-            Cause::Parcel(parcel) => match &self.parcels[parcel as usize] {
-                Parcel::Message { from, message, .. } => {
-                    Event::Message { from: self.explorer.ids[*from], message: message.clone() }
-                }
-                Parcel::Task { task, .. } => Event::Task(task.clone()),
-            },
-        };
-        node.handle(*now, event);
-        drain(node)
     }
 
     /// Takes in what a node wants done, and does its urgent tasks, all of them or so many before a crash, those that a
@@ -109,7 +85,8 @@ where
         let sink = || cascade.checked_sub(1).ok_or_else(|| endless(self.explorer.ids[slot]));
         if crashed || crash_after == Some(0) {
             let cascade = sink()?;
-            let actions = self.act_on(walk, slot, Cause::Crash)?;
+            let (node, now, life) = &mut walk.nodes[slot];
+            let actions = self.apply(slot, node, now, life, Cause::Crash)?;
             return self.carry_out(walk, slot, actions, None, cascade);
         }
         let life = walk.nodes[slot].2;

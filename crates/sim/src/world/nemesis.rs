@@ -183,7 +183,7 @@ impl<N: Node> World<N> {
                 let coup = self.faults.as_ref().and_then(|faults| faults.coups.clone());
                 match coup.filter(|_| self.is_up(node)) {
                     Some(coup) => {
-                        let mut rng = self.rng_of(strike);
+                        let mut rng = strike.rng(self.seed);
                         let _ = rng.next_u64();
                         self.crash_within_limits(node, rng.duration(coup.lasting))
                     }
@@ -201,7 +201,7 @@ impl<N: Node> World<N> {
     fn strike_by_rhythm(&mut self, kind: StrikeKind) -> Result<(), Violation> {
         let Some(rhythm) = self.rhythm(kind) else { return Ok(()) };
         let Some(strike) = self.next_strike(kind) else { return Ok(()) };
-        let mut rng = self.rng_of(strike);
+        let mut rng = strike.rng(self.seed);
         let lasting = rng.duration(rhythm.lasting);
         match kind {
             StrikeKind::Cut | StrikeKind::Slow | StrikeKind::Clog => {
@@ -238,7 +238,7 @@ impl<N: Node> World<N> {
             return;
         };
         let Some(strike) = self.next_strike(StrikeKind::Coup) else { return };
-        let mut rng = self.rng_of(strike);
+        let mut rng = strike.rng(self.seed);
         if rng.chance(coup.chance) {
             let at = self.now + rng.duration(coup.after);
             self.push_fault(at, Fault::Coup(strike, node));
@@ -286,31 +286,14 @@ impl<N: Node> World<N> {
         Some(strike)
     }
 
-    /// Gives each fault its own RNG, so that removing one does not change the others.
-    fn rng_of(&self, strike: Strike) -> Rng {
-        Rng::from_seed(
-            self.seed ^ (strike.kind as u64 + 1).wrapping_mul(KIND) ^ strike.number.wrapping_mul(NTH),
-        )
-    }
-
     fn rhythm(&self, kind: StrikeKind) -> Option<Rhythm> {
-        let faults = self.faults.as_ref()?;
-        match kind {
-            StrikeKind::Cut if !faults.partition_kinds.is_empty() => faults.partitions.clone(),
-            StrikeKind::Crash if !faults.victims.is_empty() => faults.crashes.clone(),
-            StrikeKind::Slow => faults.slowness.clone(),
-            StrikeKind::Clog => faults.clogs.clone(),
-            StrikeKind::Pause => faults.pauses.clone(),
-            StrikeKind::Stall => faults.disks.stalls.clone(),
-            StrikeKind::Jump => faults.clocks.jumps.clone(),
-            _ => None,
-        }
+        self.faults.as_ref()?.rhythm(kind)
     }
 
     fn schedule_next(&mut self, kind: StrikeKind) {
         if let Some(rhythm) = self.rhythm(kind) {
             let number = self.strikes.get(&kind).copied().unwrap_or(0);
-            let mut rng = self.rng_of(Strike { kind, number: number | WHEN });
+            let mut rng = Strike { kind, number }.timing_rng(self.seed);
             let at = rhythm.next(self.now, &mut rng);
             self.push_fault(at, Fault::Rhythmic(kind));
         }
@@ -334,7 +317,3 @@ const RHYTHMIC: [StrikeKind; 7] = [
 pub(super) const REIGN: u64 = 0xe703_7ed1_a0b4_28db;
 pub(super) const NODE: u64 = 0x8ebc_6af0_9c88_c6e3;
 const LIFE: u64 = 0x5899_65cc_7537_4cc3;
-const KIND: u64 = 0xd6e8_feb8_6659_fd93;
-const NTH: u64 = 0xa076_1d64_78bd_642f;
-/// Separates the RNG for a fault's time from the RNG for its effect.
-const WHEN: u64 = 1 << 63;
