@@ -168,7 +168,10 @@ impl fmt::Display for BadPatternKind {
 impl fmt::Display for CausalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotReadOrWrite(id) => write!(f, "operation {id} is neither a read nor a write"),
+            Self::NotReadOrWrite(id) => write!(
+                f,
+                "operation {id} is neither a read nor a write; use the linearizability or sequential checker"
+            ),
             Self::NotDifferentiated(first, second) => {
                 write!(
                     f,

@@ -52,7 +52,7 @@ pub trait Model {
         output: Option<&Self::Output>,
     ) -> Option<Self::State>;
 
-    /// Classifies how an operation can change the state. The default, [`Effect::Any`], is always correct.
+    /// Classifies how an operation can change the state. The default, [`Effect::Any`], makes no assumption.
     fn effect(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Effect {
         Effect::Any
     }

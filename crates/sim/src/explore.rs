@@ -15,7 +15,7 @@ use self::catalogue::Catalogue;
 use crate::node::{Node, Start};
 use crate::violation::Violation;
 
-/// A bounded model checker that explores all event interleavings of a small cluster.
+/// A bounded model checker that explores the event interleavings of a small cluster, up to the configured bounds.
 ///
 /// It runs the same [`Node`] as a [`World`](crate::World). The search is breadth-first, so a counterexample is a
 /// shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
@@ -184,7 +184,7 @@ impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
 }
 
 impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
-    /// Adds an invariant that must hold in every state.
+    /// Adds an invariant that must hold in each explored state.
     #[doc(alias = "invariant")]
     #[must_use]
     pub fn property(

@@ -228,7 +228,8 @@ impl Seeds {
                 return Ok(());
             }
             let detail = format!(
-                "nondeterministic: first run had {} events (hash {:016x}), second had {events} (hash {hash:016x})",
+                "nondeterministic: first run had {} events (hash {:016x}), second had {events} (hash {hash:016x}); \
+                 look for a system clock, threads, hash-order iteration or unseeded randomness",
                 first.events(),
                 first.hash()
             );

@@ -476,3 +476,34 @@ fn a_rhythm_without_end_is_no_rhythm() {
     run_for(&mut world, 1_000);
     assert!(world.is_up(id(1)));
 }
+
+#[test]
+fn monotonic_clocks_never_run_backward() {
+    let jumps = Some(Rhythm { every: ms(20), lasting: ms(0)..ms(0) });
+    let clocks = Clocks { skew_max: ms(500), drift_ppm_max: 400_000, jumps, jump_max: ms(300) };
+    let (mut world, _) = world(3);
+    let mut last = [Time::ZERO; 3];
+    for turn in 0..1_000 {
+        match turn % 100 {
+            0 | 30 => world.unleash(Faults { clocks: clocks.clone(), ..Faults::none() }),
+            40 => world.crash(id(1)).unwrap(),
+            50 => world.start(id(1)).unwrap(),
+            60 => world.jump(id(2), ms(1), -1_000_000_000),
+            70 => world.drift(id(3), -500_000),
+            90 => world.heal().unwrap(),
+            _ => run_for(&mut world, 1),
+        }
+        let now = [1, 2, 3].map(|node| world.clock(id(node)));
+        assert!(now.iter().zip(&last).all(|(now, last)| now >= last), "turn {turn}: {last:?}, then {now:?}");
+        last = now;
+    }
+}
+
+#[test]
+fn a_node_can_crash_itself_beyond_the_failure_budget() {
+    let (mut world, _) = world(1);
+    world.unleash(Faults { down_max: Some(0), ..Faults::none() });
+    order(&mut world, 1, Order::Crash(20));
+    run_for(&mut world, 1);
+    assert!(!world.is_up(id(1)));
+}

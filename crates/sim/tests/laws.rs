@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 use quorate_sim::{
-    Coup, Faults, Node, Partition, PartitionKind, Promise, Run, Seeds, Swarm, Victim, Violation, World,
+    Action, Coup, Event, Faults, Node, Partition, PartitionKind, Promise, Run, Seeds, Swarm, Trace, Victim,
+    Violation, World,
 };
 
 use crate::support::{Heard, Order, Scribe, order, run_for, texts, world};
@@ -212,3 +213,24 @@ fn the_hashes_of_a_hundred_seeds_are_frozen() {
 }
 
 const FROZEN: &str = "72e614e0096ecddf";
+
+#[test]
+fn endless_actions_are_a_failure() {
+    struct Endless;
+    impl Node for Endless {
+        type Message = ();
+        type Task = ();
+
+        fn handle(&mut self, _: Time, _: Event<Self>) {}
+
+        fn poll(&mut self) -> Option<Action<Self>> {
+            Some(Action::After { delay: Duration::from_secs(1), task: () })
+        }
+
+        fn deadline(&self) -> Option<Time> {
+            None
+        }
+    }
+    let mut world = World::new(&mut Swarm::from_seed(1), &Trace::new(0), |_| Ok(Endless));
+    assert_eq!(world.add(1).unwrap_err().invariant, "polling ends");
+}

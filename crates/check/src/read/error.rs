@@ -64,19 +64,21 @@ impl fmt::Display for ReadErrorKind {
             Self::Expected(what) => write!(f, "expected {what}"),
             Self::Unfinished(what) => write!(f, "unterminated {what}"),
             Self::TooDeep => f.write_str("nesting exceeds 64 levels"),
-            Self::NotUtf8 => f.write_str("invalid UTF-8"),
-            Self::TooLong => f.write_str("input exceeds the 4 GiB limit"),
+            Self::NotUtf8 => f.write_str("invalid UTF-8; convert the file to UTF-8"),
+            Self::TooLong => f.write_str("input exceeds the 4 GiB limit; split the history by key"),
             Self::Missing(field) => write!(f, "event is missing the `{field}` field"),
             Self::UnknownType(name) => {
                 write!(f, "unknown event type {name}; expected invoke, ok, fail or info")
             }
             Self::UnknownFunction { model, function } => {
-                write!(f, "model {model} does not support operation {function}")
+                write!(f, "model {model} does not support operation {function}; select a model that does")
             }
             Self::BadValue { function, value, expected } => {
                 write!(f, "the value {value} of {function} should be {expected}")
             }
-            Self::Orphan => f.write_str("completion does not match a pending invocation of its process"),
+            Self::Orphan => f.write_str(
+                "completion does not match a pending invocation of its process; record an invoke event first, \
+                 and keep events in real-time order"),
             Self::NoEvents => f.write_str("no events found; check the file's format"),
         }
     }

@@ -264,7 +264,11 @@ impl<P: Program> Cluster<P> {
         let failed = |detail| Violation::new("a node starts", format!("n{node}: {detail}"));
         let started = timeout(START_MAX, self.0.program.start(boot)).await;
         let handle = started
-            .map_err(|_| failed(format!("Program::start timed out after {START_MAX:?}")))?
+            .map_err(|_| {
+                failed(format!(
+                    "Program::start timed out after {START_MAX:?}; move long waits into Boot::spawn"
+                ))
+            })?
             .map_err(failed)?;
         if let Some(slot) = self.0.slots.borrow_mut().get_mut(&node) {
             (slot.state, slot.tasks) = (State::Up(handle), tasks);

@@ -31,7 +31,9 @@ pub fn simulate<P: Program>(
 ) -> Result<(), Violation> {
     assert!(plan.nodes > 0, "Plan::nodes must be at least 1");
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.map_err(|error| Violation::new("a runtime starts", error.to_string()))?;
+    let runtime = runtime.map_err(|error| {
+        Violation::new("a runtime starts", format!("cannot create a Tokio runtime: {error}"))
+    })?;
     let local = LocalSet::new();
     let result = local.block_on(&runtime, async {
         let cluster = Cluster::new(run, plan, program);

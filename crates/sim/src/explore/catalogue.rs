@@ -377,7 +377,9 @@ pub(super) fn drain<N: Node>(node: &mut N) -> Result<Vec<Action<N>>, Violation> 
         if actions.len() > POLLS_MAX {
             return Err(Violation::new(
                 "polling ends",
-                format!("Node::poll returned over {POLLS_MAX} actions for one event"),
+                format!(
+                    "Node::poll returned over {POLLS_MAX} actions for one event; it must return None when idle"
+                ),
             ));
         }
     }

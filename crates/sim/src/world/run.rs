@@ -231,7 +231,9 @@ impl<N: Node> World<N> {
         while let Some(action) = self.slots.get_mut(&id).and_then(|slot| slot.node.poll()) {
             polled += 1;
             if polled > POLLS_MAX {
-                let detail = format!("n{id}: Node::poll returned over {POLLS_MAX} actions for one event");
+                let detail = format!(
+                    "n{id}: Node::poll returned over {POLLS_MAX} actions for one event; it must return None when idle"
+                );
                 let violation = Violation::new("polling ends", detail);
                 self.tell(Some(id), &violation);
                 return Err(violation);
