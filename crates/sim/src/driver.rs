@@ -40,8 +40,8 @@
 //!
 //! The runtime has one thread, and time advances only when all tasks are idle. For a seed to replay, the program must
 //! use `biased` in `tokio::select!`, read only Tokio's clock, and derive randomness from [`Boot::seed`]. It must use no
-//! threads except through `spawn_blocking`, for which the clock waits. A failure report warns if its seed did not
-//! replay.
+//! threads. The clock waits for `spawn_blocking`, but such a call ends at an arbitrary point among the tasks of the same
+//! instant, which can change the trace. A failure report warns if its seed did not replay.
 //!
 //! # Cost
 //!
