@@ -35,7 +35,7 @@ async fn start() -> Result<Vec<Node<Sink>>, Box<dyn Error>> {
     for id in 1..=3u64 {
         let (config, links) = (Config::new(id).bootstrap([1, 2, 3]), Arc::new(hub.links(id)));
         let draws = Draws { boot: BootId::new(id), seed: id };
-        nodes.push(Node::start_with(config, Memory::new(id.into()), Sink, links, draws).await?);
+        nodes.push(Node::start_with(config, Memory::new(u128::from(id)), Sink, links, draws).await?);
     }
     nodes[0].propose(COMMAND).await?;
     Ok(nodes)
