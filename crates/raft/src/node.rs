@@ -337,7 +337,7 @@ impl<S: StateMachine> Node<S> {
         StopReason::of(self.0.driver.shutdown().await)
     }
 
-    /// The number of peer messages dropped because the [`Inbox`] was full.
+    /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.
     pub fn messages_dropped(&self) -> u64 {
         self.0.driver.inbox().messages_dropped()
     }
