@@ -27,7 +27,9 @@ use crate::reconcile::{Item, Secret, Summary};
 pub(crate) struct AntiEntropy {
     /// By replica set, sorted.
     summaries: BTreeMap<Vec<NodeId>, Summary<Key>>,
-    changed: Changed,
+    /// Changes that are not in the summaries yet, and their keys, oldest first.
+    changed: KeyMap<Versions>,
+    order: VecDeque<Key>,
     /// Questions that wait until the summaries are up to date.
     asked: BTreeMap<NodeId, Question>,
     outgoing: Option<Outgoing>,
@@ -43,14 +45,6 @@ pub(crate) struct AntiEntropy {
     pub(super) push: PushQueue,
 }
 
-/// Changes that are not in the summaries yet.
-#[derive(Clone, Debug)]
-struct Changed {
-    versions: KeyMap<Versions>,
-    /// Oldest first.
-    order: VecDeque<Key>,
-}
-
 /// A record's version in the summary, and its current one.
 #[derive(Clone, Copy, Debug)]
 struct Versions {
@@ -58,22 +52,12 @@ struct Versions {
     after: Option<u128>,
 }
 
-impl Changed {
-    fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    fn pop(&mut self) -> Option<(Key, Versions)> {
-        self.versions.remove_entry(&self.order.pop_front()?)
-    }
-}
-
 impl AntiEntropy {
     pub(crate) fn new(store: StoreId) -> Self {
-        let versions = KeyMap::with_hasher(KeyHasher::new(store));
         Self {
             summaries: BTreeMap::new(),
-            changed: Changed { versions, order: VecDeque::new() },
+            changed: KeyMap::with_hasher(KeyHasher::new(store)),
+            order: VecDeque::new(),
             asked: BTreeMap::new(),
             outgoing: None,
             incoming: BTreeMap::new(),
@@ -101,14 +85,14 @@ impl AntiEntropy {
         if cx.config.anti_entropy.is_none() || before == after {
             return;
         }
-        if let Some(versions) = self.changed.versions.get_mut(key) {
+        if let Some(versions) = self.changed.get_mut(key) {
             versions.after = after;
             return;
         }
         // Copy, so that the key does not pin a network buffer.
         let own = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
-        self.changed.order.push_back(own.clone());
-        self.changed.versions.insert(own, Versions { before, after });
+        self.order.push_back(own.clone());
+        self.changed.insert(own, Versions { before, after });
         if self.changed.len() > CHANGED_MAX {
             self.apply_changes(cx, 2);
         }
@@ -117,10 +101,11 @@ impl AntiEntropy {
     /// Applies up to `count` queued changes. Returns whether none is left.
     fn apply_changes(&mut self, cx: &Ctx, count: usize) -> bool {
         for _ in 0..count {
-            let Some((key, Versions { before, after })) = self.changed.pop() else { break };
+            let oldest = self.order.pop_front().and_then(|key| self.changed.remove_entry(&key));
+            let Some((key, Versions { before, after })) = oldest else { break };
             self.apply_change(cx, key, before, after);
         }
-        self.changed.len() == 0
+        self.order.is_empty()
     }
 
     fn apply_change(&mut self, cx: &Ctx, key: Key, before: Option<u128>, after: Option<u128>) {
@@ -164,7 +149,7 @@ impl AntiEntropy {
         if let Some(outgoing) = &self.outgoing {
             return Some(outgoing.until);
         }
-        let has_any = !self.summaries.is_empty() || self.changed.len() > 0;
+        let has_any = !self.summaries.is_empty() || !self.order.is_empty();
         let is_settled = self.work.is_done() && !self.push.is_busy();
         (has_any && self.can_compare(cx) && is_settled).then_some(self.next)
     }
@@ -184,10 +169,8 @@ impl AntiEntropy {
                 self.question_received(cx, from, asked);
             }
         }
-        if self.outgoing.as_ref().is_some_and(|outgoing| outgoing.until <= cx.now) {
-            // No answer came to the last question.
-            self.outgoing = None;
-        }
+        // Abandon a session whose peer is silent.
+        self.outgoing.take_if(|outgoing| outgoing.until <= cx.now);
         if self.session_deadline(cx).is_none_or(|next| next > cx.now) {
             return;
         }

@@ -10,18 +10,13 @@ use quorate_core::{BootId, NodeId, Rng, StoreId, Time};
 
 use self::metadata::{Leftovers, Standing};
 pub(super) use self::outbox::{Deferred, Outbox};
-use super::config::Config;
-use super::io::{Event, Output};
 use super::layout::Layout;
-use super::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster};
-use super::progress::Progress;
 use super::version::Ordinals;
-use super::view::{Owners, View, Zone};
 use crate::clock::StampClock;
-use crate::error::Refusal;
-use crate::io::Urgency;
-use crate::key::{Key, KeyspaceId};
-use crate::manner::Manner;
+use crate::{
+    Answer, Ask, Body, CallId, Config, Epoch, Event, Key, KeyspaceId, Manner, Message, Output, Owners,
+    Progress, Refusal, Roster, Urgency, View, Zone,
+};
 
 /// The context that the node passes to a component with each call. It holds no component.
 #[derive(Clone, Debug)]

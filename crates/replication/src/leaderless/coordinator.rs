@@ -21,7 +21,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, StoreId, Time};
+use quorate_core::{NodeId, Time};
 
 pub(super) use self::background::Background;
 use self::consensus::{Proposer, Purge};
@@ -31,18 +31,14 @@ use self::promises::Promises;
 use self::repair::Repairing;
 use self::round::State;
 use self::spread::Spread;
-use crate::error::{Error, Refusal};
-use crate::io::Urgency;
-use crate::key::Key;
-use crate::leaderless::config::AskFirst;
+use self::write::ask_fallbacks;
 use crate::leaderless::context::Ctx;
 use crate::leaderless::hinted_handoff::PartialWrite;
-use crate::leaderless::io::Output;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Answer, Ask, Body, CallId, Epoch};
-use crate::leaderless::operation::{Done, Failure, Success};
-use crate::leaderless::staleness::AnswerTimes;
+use crate::leaderless::message::Reply;
 use crate::leaderless::tally::Tally;
+use crate::{
+    Answer, AnswerTimes, Ask, AskFirst, Done, Error, Failure, Key, Level, Manner, Output, Refusal, Success,
+};
 
 /// The operations in flight at this node.
 #[derive(Clone, Debug, Default)]
@@ -70,12 +66,10 @@ pub(crate) struct Coordinator {
 /// Work for another component, which the node routes.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
+    /// Store hints unless the remaining replicas answer.
     HandOff(PartialWrite),
     /// Replace this node's damaged record.
-    Rebuild {
-        key: Key,
-        record: Option<Bytes>,
-    },
+    Rebuild { key: Key, record: Option<Bytes> },
 }
 
 impl Coordinator {
@@ -123,19 +117,12 @@ impl Coordinator {
         }
     }
 
-    fn iter(&self) -> impl Iterator<Item = &Pending> {
-        self.operations.values().flatten().map(|pending| &**pending)
-    }
-
     /// Starts a round. The replicas are asked in this order, and `first` says how many at once.
-    fn begin(
-        &mut self,
-        cx: &mut Ctx,
-        pending: &mut Pending,
-        asks: Vec<(NodeId, Ask)>,
-        level: Level,
-        first: First,
-    ) {
+    fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<(NodeId, Ask)>, first: First) {
+        // A register is written back to a quorum, also by a background read of all replicas.
+        let is_write_back =
+            pending.manner == Manner::Register && matches!(pending.phase, Phase::Repair { .. });
+        let level = if is_write_back { Level::QUORUM } else { pending.level };
         pending.attempt += 1;
         pending.epoch = cx.epoch;
         let earlier = std::mem::take(&mut pending.round.tally);
@@ -151,65 +138,34 @@ impl Coordinator {
         };
         if let (AskFirst::Enough { hedge }, First::Enough) = (cx.config.ask, first) {
             let pause = self.hedging.pause(cx.now, hedge);
-            round.hedge = Some((hedge, pause));
-            round.hedge_at = Some(cx.now + pause);
+            round.hedge = Some((cx.now + pause, hedge, pause));
         }
         pending.round = round;
         for at in 0..pending.round.entries.len().min(count) {
-            self.ask(cx, pending, at);
+            pending.ask(cx, at);
         }
-    }
-
-    /// Sends the request of one entry, for the first time or again.
-    fn ask(&mut self, cx: &mut Ctx, pending: &mut Pending, at: usize) {
-        let call = cx.call(pending.number, pending.attempt);
-        let Some(entry) = pending.round.entries.get_mut(at) else { return };
-        if entry.state == State::Unsent {
-            entry.asked = cx.now;
-        }
-        entry.state = State::Sent;
-        let (node, ask) = (entry.node, entry.ask.clone());
-        let (key, manner) = (pending.key.clone(), pending.manner);
-        cx.send(node, Body::Request { call, key, manner, ask }, Urgency::Normal);
     }
 
     /// Handles a replica's reply. Returns it if no operation waits for it.
-    pub(crate) fn answered(
-        &mut self,
-        cx: &mut Ctx,
-        from: NodeId,
-        store: StoreId,
-        epoch: Epoch,
-        call: CallId,
-        answer: Answer,
-    ) -> Option<Answer> {
-        if let Some(pending) = self.take(call.operation) {
-            let asked = pending.round.entries.iter().position(|entry| entry.node == from);
-            match asked.filter(|_| call.attempt == pending.attempt) {
-                Some(at) => self.round_answered(cx, pending, at, store, epoch, answer),
-                None => self.put(pending),
-            }
+    pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: Answer) -> Option<Answer> {
+        if let Some(pending) = self.take(reply.call.operation) {
+            self.round_answered(cx, pending, reply, answer);
             return None;
         }
         // A finished write is not repeated with a later timestamp.
         let answer = if let Answer::Later { .. } = answer { Answer::Done } else { answer };
         if answer == Answer::Done {
-            self.accepted_late(from, store, epoch, call);
+            self.accepted_late(reply);
         }
-        self.spread.answered(from, epoch, call, &answer);
+        self.spread.answered(reply, &answer);
         Some(answer)
     }
 
-    fn round_answered(
-        &mut self,
-        cx: &mut Ctx,
-        mut pending: Box<Pending>,
-        at: usize,
-        store: StoreId,
-        epoch: Epoch,
-        answer: Answer,
-    ) {
-        let from = pending.round.entries[at].node;
+    fn round_answered(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
+        let asked = pending.round.entries.iter().position(|entry| entry.node == reply.from);
+        let Some(at) = asked.filter(|_| reply.call.attempt == pending.attempt) else {
+            return self.put(pending);
+        };
         match answer {
             Answer::Refused(refusal) => return self.refused(cx, pending, at, refusal),
             // A value from a broken clock does not stand in for the write.
@@ -220,14 +176,14 @@ impl Coordinator {
         }
         // A dot from any epoch is used, so that no second one is assigned.
         let is_mint = matches!(pending.phase, Phase::Mint);
-        if epoch != pending.epoch && !is_mint {
+        if reply.epoch != pending.epoch && !is_mint {
             return self.put(pending);
         }
         if let Answer::Outbid(ballot) = answer {
             return self.outbid(cx, pending, ballot);
         }
         let entry = &mut pending.round.entries[at];
-        if entry.state == State::Sent && from != cx.config.node {
+        if entry.state == State::Sent && reply.from != cx.config.node {
             let took = cx.now.since(entry.asked);
             match &pending.phase {
                 Phase::Read { .. } => self.hedging.read(cx.now, took),
@@ -237,21 +193,19 @@ impl Coordinator {
         }
         entry.state = State::Answered;
         match &pending.phase {
-            Phase::Read { .. } => self.read_answered(cx, pending, from, store, answer),
-            Phase::Tag => self.tag_answered(cx, pending, from, store, answer),
-            Phase::Mint => self.minted(cx, pending, from, store, epoch, answer),
-            Phase::Write { .. } | Phase::Repair { .. } => {
-                self.write_answered(cx, pending, from, store, answer)
-            }
-            Phase::Prepare { .. } => self.prepare_answered(cx, pending, from, store, answer),
-            Phase::Accept { .. } => self.accept_answered(cx, pending, from, store, answer),
+            Phase::Read { .. } => self.on_read(cx, pending, reply, answer),
+            Phase::Tag => self.on_tag(cx, pending, reply, answer),
+            Phase::Mint => self.on_mint(cx, pending, reply, answer),
+            Phase::Write { .. } | Phase::Repair { .. } => self.on_write(cx, pending, reply, answer),
+            Phase::Prepare { .. } => self.on_prepare(cx, pending, reply, answer),
+            Phase::Accept { .. } => self.on_accept(cx, pending, reply, answer),
             Phase::Waiting | Phase::Pause { .. } | Phase::Joined { .. } => self.put(pending),
         }
     }
 
     /// Reports an unusable reply, and keeps waiting.
-    fn drop_reply(&mut self, cx: &mut Ctx, pending: Box<Pending>, from: NodeId, reason: &'static str) {
-        cx.refuse(from, reason);
+    fn drop_reply(&mut self, cx: &mut Ctx, pending: Box<Pending>, reply: Reply, reason: &'static str) {
+        cx.refuse(reply.from, reason);
         self.put(pending);
     }
 
@@ -291,7 +245,6 @@ impl Coordinator {
                 self.resume(cx, pending);
             } else {
                 self.hedge(cx, &mut pending);
-                self.stand_in(cx, &mut pending);
                 self.resend(cx, &mut pending);
                 self.put(pending);
             }
@@ -300,16 +253,12 @@ impl Coordinator {
 
     /// Asks one more replica if a reply is late.
     fn hedge(&mut self, cx: &mut Ctx, pending: &mut Pending) {
-        let (Some(at), Some((hedge, pause))) = (pending.round.hedge_at, pending.round.hedge) else { return };
-        if cx.now < at {
-            return;
-        }
+        let Some((_, hedge, pause)) = pending.round.hedge.take_if(|(at, ..)| *at <= cx.now) else { return };
         let next = pending.round.entries.iter().position(|entry| entry.state == State::Unsent);
         // Without budget, the next resend asks the others.
-        let next = next.filter(|_| self.hedging.charge(hedge));
-        pending.round.hedge_at = next.map(|_| cx.now + pause);
-        if let Some(next) = next {
-            self.ask(cx, pending, next);
+        if let Some(next) = next.filter(|_| self.hedging.charge(hedge)) {
+            pending.round.hedge = Some((cx.now + pause, hedge, pause));
+            pending.ask(cx, next);
         }
     }
 
@@ -318,6 +267,7 @@ impl Coordinator {
         if cx.now < pending.round.resend_at {
             return;
         }
+        ask_fallbacks(cx, pending, |_, pending, owner| !pending.round.tally.has(owner));
         pending.round.back_off();
         pending.round.resend_at = cx.now + pending.round.resend_delay(cx.config.resend_after);
         if let Phase::Mint = pending.phase {
@@ -328,7 +278,7 @@ impl Coordinator {
             let entry = &pending.round.entries[at];
             // A fallback node or a hedge may have been asked just now.
             if entry.state != State::Answered && !(entry.state == State::Sent && entry.asked == cx.now) {
-                self.ask(cx, pending, at);
+                pending.ask(cx, at);
             }
         }
     }
@@ -340,12 +290,10 @@ impl Coordinator {
 
     /// Resumes the operations that wait for a reservation of timestamps or ordinals.
     pub(crate) fn resume_waiting(&mut self, cx: &mut Ctx) {
-        let waiting: Vec<u64> = self
-            .iter()
-            .filter(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number)
-            .map(|pending| pending.number)
-            .collect();
-        for number in waiting {
+        let operations = self.operations.values().flatten();
+        let waiting =
+            operations.filter(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number);
+        for number in waiting.map(|pending| pending.number).collect::<Vec<_>>() {
             if let Some(pending) = self.take(number) {
                 self.resume(cx, pending);
             }
@@ -393,15 +341,9 @@ impl Coordinator {
 
 impl Hash for Coordinator {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for pending in self.iter() {
-            (
-                pending.number,
-                &pending.key,
-                pending.attempt,
-                pending.phase.name(),
-                pending.round.fingerprint(),
-            )
-                .hash(state);
+        for pending in self.operations.values().flatten() {
+            (pending.number, &pending.key, pending.attempt, pending.phase.name()).hash(state);
+            pending.round.fingerprint().hash(state);
         }
         for (key, proposer) in &self.proposers {
             (key, proposer.is_busy()).hash(state);

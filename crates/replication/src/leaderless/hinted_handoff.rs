@@ -9,16 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
-use super::config::{HandOff, reply_timeout};
+use super::config::reply_timeout;
 use super::context::Ctx;
-use super::hints::Delivery;
-use super::io::{HintId, Output};
-use super::message::{Answer, Ask, CallId, Request};
+use super::message::{Reply, Request};
 use super::peers::Peers;
-use crate::error::Refusal;
-use crate::io::Urgency;
-use crate::key::Key;
-use crate::manner::Manner;
+use crate::{Answer, Ask, CallId, Delivery, HandOff, HintId, Key, Manner, Output, Refusal, Urgency};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct HintedHandoff {
@@ -123,13 +118,8 @@ impl HintedHandoff {
     }
 
     /// Handles a reply to a replay or a partial write. Returns the response time of the latter.
-    pub(super) fn answered(
-        &mut self,
-        cx: &mut Ctx,
-        from: NodeId,
-        number: u64,
-        answer: &Answer,
-    ) -> Option<Duration> {
+    pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Duration> {
+        let (from, number) = (reply.from, reply.call.operation);
         if let Some(replay) = self.replays.get_mut(&number).filter(|replay| replay.owners.contains(&from)) {
             replay.owners.retain(|owner| *owner != from);
             let delivered = match answer {

@@ -9,9 +9,7 @@ use quorate_core::{NodeId, StoreId, Time};
 
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
-use super::message::{Body, Epoch, Roster};
-use super::view::View;
-use crate::io::Urgency;
+use crate::{Body, Epoch, Roster, Urgency, View};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {

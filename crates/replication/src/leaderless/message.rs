@@ -69,6 +69,15 @@ pub(crate) struct Request {
     pub(crate) manner: Manner,
 }
 
+/// The sender and header of a [`Body::Reply`].
+#[derive(Clone, Copy)]
+pub(crate) struct Reply {
+    pub(crate) from: NodeId,
+    pub(crate) store: StoreId,
+    pub(crate) epoch: Epoch,
+    pub(crate) call: CallId,
+}
+
 /// The payload of a [`Message`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Body {

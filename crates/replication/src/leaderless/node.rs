@@ -12,17 +12,13 @@ use super::context::Ctx;
 use super::context::metadata::Leftovers;
 use super::coordinator::Coordinator;
 use super::hinted_handoff::HintedHandoff;
-use super::io::{Input, Output};
 use super::membership::Membership;
-use super::message::Epoch;
 use super::peers::Peers;
-use super::progress::Progress;
 use super::replica::{Job, Replica};
 use super::scan::Scans;
-use super::staleness::AnswerTimes;
 use super::state_transfer::{StateTransfer, TransferSource};
 use super::storage_scan::{Maintenance, StorageScan};
-use super::view::View;
+use crate::{AnswerTimes, Epoch, Input, Output, Progress, View};
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///

@@ -20,11 +20,8 @@ pub(super) use self::marks::Marks;
 use self::message::{Extension, Hello};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
-use super::io::{Event, Output};
-use super::message::{Body, Message};
-use super::view::View;
 use super::wire::put_view;
-use crate::io::Urgency;
+use crate::{Body, Event, Message, Output, Urgency, View};
 
 /// What this process incarnation knows about other nodes.
 #[derive(Clone, Debug)]

@@ -9,9 +9,7 @@ use quorate_core::Time;
 
 use super::context::Ctx;
 use super::coordinator::{Background, Coordinator};
-use super::io::Event;
-use crate::key::Key;
-use crate::manner::Manner;
+use crate::{Event, Key, Manner};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordRepair {

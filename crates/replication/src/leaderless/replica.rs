@@ -16,13 +16,10 @@ pub(super) use self::counters::Counters;
 use self::held::{Change, Held};
 use super::context::metadata::Leftovers;
 use super::context::{Ctx, Deferred};
-use super::io::{Event, Output};
-use super::message::{Answer, Ask, CallId, Epoch, Request};
+use super::message::Request;
 use super::record::{Record, Stored, Traits};
-use crate::error::Refusal;
-use crate::key::{Key, KeyHasher, KeyMap};
-use crate::manner::Manner;
-use crate::storage::Write;
+use crate::key::{KeyHasher, KeyMap};
+use crate::{Answer, Ask, CallId, Epoch, Event, Key, Manner, Output, Refusal, Write};
 
 /// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order, and a reply
 /// waits until the state that it reports is durable.

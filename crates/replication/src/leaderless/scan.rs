@@ -121,10 +121,8 @@ impl Scans {
             let stored = Stored::decode(Location::record(list.from.keyspace, key), record);
             Record::decode(&stored.record).is_ok_and(|record| record.tombstone().is_some())
         };
-        let mut keys = scanned
-            .records
-            .into_iter()
-            .filter_map(|(key, record)| (!is_deleted(&key, record)).then_some(key));
+        let records = scanned.records.into_iter();
+        let mut keys = records.filter_map(|(key, record)| (!is_deleted(&key, record)).then_some(key));
         let page = keys.by_ref().take(list.limit as usize).collect();
         next = keys.next().or(next);
         let listed = Listed { id: list.id, keys: page, next };

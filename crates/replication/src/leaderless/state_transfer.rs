@@ -19,12 +19,10 @@ pub(super) use self::checkpoint::Checkpoint;
 pub(super) use self::source::TransferSource;
 use super::context::metadata::Standing;
 use super::context::{Ctx, Deferred};
-use super::io::{Event, STATE_FILLING, STATE_STANDING};
-use super::message::{Body, Epoch, Message};
+use super::io::{STATE_FILLING, STATE_STANDING};
 use super::peers::Peers;
 use super::record::Record;
-use crate::io::Urgency;
-use crate::key::Key;
+use crate::{Body, Epoch, Event, Key, Message, Urgency};
 
 /// The receiving side of state transfer.
 #[derive(Clone, Debug)]

@@ -9,21 +9,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::Time;
 
 use self::handover::{Handover, is_recent};
 use super::anti_entropy::AntiEntropy;
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
-use super::io::ScanId;
-use super::message::Answer;
+use super::message::Reply;
 use super::record::{Record, Stored, Traits};
 use super::record_repair::RecordRepair;
 use super::replica::Replica;
 use super::tombstone_purge::TombstonePurge;
-use crate::key::{Key, after};
-use crate::manner::Manner;
-use crate::storage::Scanned;
+use crate::key::after;
+use crate::{Answer, Key, Manner, ScanId, Scanned};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct StorageScan {
@@ -208,11 +206,10 @@ impl StorageScan {
         cx: &mut Ctx,
         replica: &mut Replica,
         maintenance: &mut Maintenance,
-        from: NodeId,
-        number: u64,
+        reply: Reply,
         answer: &Answer,
     ) -> Step {
-        let Some(key) = self.handover.answered(cx, from, number, answer) else { return Step::Continue };
+        let Some(key) = self.handover.answered(cx, reply, answer) else { return Step::Continue };
         self.erase(cx, replica, maintenance, key);
         self.finish_page(cx, maintenance)
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_core::{NodeId, Time};
 
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::message::{Answer, Ask, Body};
+use crate::leaderless::message::Reply;
 use crate::leaderless::record::{Record, put_proposal};
+use crate::{Answer, Ask, Body, Key};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PushQueue {
@@ -89,8 +89,8 @@ impl PushQueue {
     }
 
     /// Returns the key if the acceptor has promised a higher ballot. Only a new ballot can update it then.
-    pub(crate) fn answered(&mut self, cx: &mut Ctx, number: u64, answer: &Answer) -> Option<Key> {
-        let key = self.proposals.remove(&number)?;
+    pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Key> {
+        let key = self.proposals.remove(&reply.call.operation)?;
         matches!(answer, Answer::Outbid(ballot) if cx.ordinals.observe(*ballot)).then_some(key)
     }
 }

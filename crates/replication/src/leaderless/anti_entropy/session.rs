@@ -7,12 +7,9 @@ use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
 use super::{AntiEntropy, CHANGES_PER_TURN};
-use crate::io::Urgency;
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::Event;
-use crate::leaderless::message::{Body, Message, Say};
 use crate::reconcile::{Found, Initiator, ReconcileError, Responder, Step, Steps, Summary, Symbol};
+use crate::{Body, Event, Key, Message, Say, Urgency};
 
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
@@ -196,11 +193,8 @@ impl AntiEntropy {
     fn answer_peer(&mut self, cx: &mut Ctx, peer: NodeId) {
         let Some(incoming) = self.incoming.get_mut(&peer) else { return };
         let Some(summary) = self.summaries.get(&incoming.set) else { return };
-        let session = incoming.session;
-        let reply = || incoming.responder.reply(summary, &mut self.work.steps);
-        let replies: Vec<Vec<u8>> = std::iter::from_fn(reply).collect();
-        for bytes in replies {
-            send(cx, peer, session, Vec::new(), Say::Answer, bytes);
+        while let Some(bytes) = incoming.responder.reply(summary, &mut self.work.steps) {
+            send(cx, peer, incoming.session, Vec::new(), Say::Answer, bytes);
         }
     }
 
@@ -209,21 +203,18 @@ impl AntiEntropy {
         cx: &mut Ctx,
         work: impl FnOnce(&mut Initiator, &Summary<Key>, &mut Steps) -> Result<Step, ReconcileError>,
     ) {
-        let until = cx.now + patience(cx);
         let Some(outgoing) = &mut self.outgoing else { return };
         let Some(summary) = self.summaries.get(&outgoing.set) else { return };
-        outgoing.until = until;
+        outgoing.until = cx.now + patience(cx);
         match work(&mut outgoing.initiator, summary, &mut self.work.steps) {
             Ok(Step::Wait) => {}
             Ok(Step::Send(bytes)) => {
-                let (peer, session, set) = (outgoing.peer, outgoing.session, outgoing.set.clone());
-                send(cx, peer, session, set, Say::Question, bytes);
+                send(cx, outgoing.peer, outgoing.session, outgoing.set.clone(), Say::Question, bytes);
             }
             Ok(Step::Found(found)) => self.compared(cx, found),
             Err(_) => {
-                let peer = outgoing.peer;
+                cx.refuse(outgoing.peer, "invalid anti-entropy reply");
                 self.outgoing = None;
-                cx.refuse(peer, "invalid anti-entropy reply");
             }
         }
     }
@@ -257,10 +248,8 @@ impl AntiEntropy {
             };
             let before = found.theirs.len();
             let Some(request) = found.next_request() else { return self.work.lacking = None };
-            let (peer, set, session) = (*peer, set.clone(), *session);
-            let asked = before - found.theirs.len();
-            self.work.steps.take(Steps::ITEM * asked);
-            send(cx, peer, session, set, Say::Request, request);
+            self.work.steps.take(Steps::ITEM * (before - found.theirs.len()));
+            send(cx, *peer, *session, set.clone(), Say::Request, request);
         }
     }
 

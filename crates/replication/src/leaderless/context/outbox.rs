@@ -4,12 +4,8 @@ use std::collections::VecDeque;
 
 use quorate_core::{BootId, NodeId};
 
-use crate::io::WriteId;
-use crate::key::Key;
-use crate::leaderless::io::{Output, ScanId};
-use crate::leaderless::message::{Answer, Body, CallId, Epoch, Message};
 use crate::storage::checksum::Location;
-use crate::storage::{StateName, Write};
+use crate::{Answer, Body, CallId, Epoch, Key, Message, Output, ScanId, StateName, Write, WriteId};
 
 /// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is durable.
 ///

@@ -6,12 +6,8 @@ use quorate_core::NodeId;
 
 use super::Coordinator;
 use super::pending::{Origin, Pending};
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Ask, CallId};
-use crate::leaderless::operation::{Action, Change};
-use crate::manner::Manner;
+use crate::{Action, Ask, CallId, Change, Key, Level, Manner};
 
 /// An operation that the node starts itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -11,22 +11,16 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_core::{NodeId, StoreId};
 
 use super::background::purge;
 use super::pending::{Origin, Pending, Phase, Proposed};
 use super::promises::Promised;
 use super::{Coordinator, First, MALFORMED, UNEXPECTED};
-use crate::error::Error;
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Answer, Ask, CallId, Epoch};
-use crate::leaderless::operation::{Action, Change, Done};
+use crate::leaderless::message::Reply;
 use crate::leaderless::record::{Acceptor, Proposal, Record, digest, put_proposal};
 use crate::leaderless::tally::Tally;
-use crate::leaderless::version::Ordinal;
-use crate::manner::Manner;
+use crate::{Action, Answer, Ask, Change, Done, Epoch, Error, Key, Level, Manner, Ordinal};
 
 /// This node's queue of changes to one key.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +99,7 @@ impl Coordinator {
         };
         let asks = pending.ask_all(cx, Ask::Prepare { ballot });
         pending.phase = Phase::Prepare { ballot, highest: Box::default() };
-        self.begin(cx, &mut pending, asks, Level::QUORUM, First::Everyone);
+        self.begin(cx, &mut pending, asks, First::Everyone);
         self.put(pending);
     }
 
@@ -114,23 +108,22 @@ impl Coordinator {
         self.promises.take(key);
     }
 
-    pub(super) fn prepare_answered(
+    pub(super) fn on_prepare(
         &mut self,
         cx: &mut Ctx,
         mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
+        reply: Reply,
         answer: Answer,
     ) {
         let accepted = match answer {
             Answer::Promised(None) => Proposal::default(),
             Answer::Promised(Some(bytes)) => match Record::decode(&bytes) {
                 Ok(Record::Consensus(acceptor)) => acceptor.accepted,
-                _ => return self.drop_reply(cx, pending, from, MALFORMED),
+                _ => return self.drop_reply(cx, pending, reply, MALFORMED),
             },
-            _ => return self.drop_reply(cx, pending, from, UNEXPECTED),
+            _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
         };
-        let is_met = pending.acknowledge(from, store);
+        let is_met = pending.acknowledge(reply);
         let Phase::Prepare { ballot, highest } = &mut pending.phase else {
             return self.put(pending);
         };
@@ -181,22 +174,21 @@ impl Coordinator {
             proposed.ballots.push(ballot);
         }
         pending.phase = Phase::Accept { proposal: Box::new(proposal), promise, applied };
-        self.begin(cx, &mut pending, asks, Level::QUORUM, First::Everyone);
+        self.begin(cx, &mut pending, asks, First::Everyone);
         self.put(pending);
     }
 
-    pub(super) fn accept_answered(
+    pub(super) fn on_accept(
         &mut self,
         cx: &mut Ctx,
         mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
+        reply: Reply,
         answer: Answer,
     ) {
         if answer != Answer::Done {
-            return self.drop_reply(cx, pending, from, UNEXPECTED);
+            return self.drop_reply(cx, pending, reply, UNEXPECTED);
         }
-        if !pending.acknowledge(from, store) {
+        if !pending.acknowledge(reply) {
             return self.put(pending);
         }
         self.keep_pace(cx, &pending);
@@ -247,7 +239,7 @@ impl Coordinator {
     }
 
     /// Counts a late acceptance of a deletion.
-    pub(super) fn accepted_late(&mut self, from: NodeId, store: StoreId, epoch: Epoch, call: CallId) {
+    pub(super) fn accepted_late(&mut self, Reply { from, store, epoch, call }: Reply) {
         if let Some(purge) = self.purges.get_mut(&call.operation) {
             purge.tally.acknowledge(from, store, epoch, call.attempt);
         }

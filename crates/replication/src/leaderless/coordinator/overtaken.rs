@@ -10,18 +10,18 @@ use super::pending::{Pending, Phase};
 use crate::leaderless::context::Ctx;
 use crate::leaderless::operation::{Context, Seen};
 
-/// Which owners have told that they had a later value.
+/// The replicas that answered a write with a later value.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overtaken {
-    /// When the write was sent first.
+    /// When the write was first sent.
     pub(super) sent: Option<Time>,
-    /// Those that had it before that.
+    /// Those whose value arrived before that.
     pub(super) owners: Vec<NodeId>,
     /// Those whose value has a timestamp of the same millisecond, and may have come before or after.
     pub(super) tied: Vec<NodeId>,
-    /// It has its second stamp. What is later than that has come since.
+    /// Whether the write has its second timestamp. Any later value has arrived since.
     is_final: bool,
-    /// The level is met, but the other owners' answers matter, too, if they come soon.
+    /// Whether the level is met, and the write waits briefly for the other replicas' answers.
     pub(super) is_awaited: bool,
 }
 
@@ -45,7 +45,7 @@ impl Coordinator {
         self.remove(&pending);
         pending.timer = None;
         pending.number = cx.outbox.next_number();
-        pending.stood_in.clear();
+        pending.fallbacks.clear();
         self.start_latest(cx, pending);
     }
 }

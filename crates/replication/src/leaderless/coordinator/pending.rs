@@ -3,22 +3,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, StoreId, Time};
+use quorate_core::{NodeId, Time};
 
 use super::Background;
 use super::overtaken::Overtaken;
 use super::round::{Entry, Round, State};
-use crate::error::{Error, Refusal};
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::level::{Level, Sloppy};
-use crate::leaderless::message::{Ask, Epoch};
-use crate::leaderless::operation::{Action, Context, OperationId, Seen};
+use crate::leaderless::message::Reply;
+use crate::leaderless::operation::Seen;
 use crate::leaderless::record::{Proposal, Record};
-use crate::leaderless::session::{Settled, Token};
-use crate::leaderless::version::Ordinal;
-use crate::leaderless::view::Owners;
-use crate::manner::Manner;
+use crate::leaderless::session::Settled;
+use crate::{
+    Action, Ask, Body, Context, Epoch, Error, Key, Level, Manner, OperationId, Ordinal, Owners, Refusal,
+    Sloppy, Token, Urgency,
+};
 
 /// An operation in flight.
 #[derive(Clone, Debug)]
@@ -33,7 +31,7 @@ pub(super) struct Pending {
     pub(super) level: Level,
     pub(super) sloppy: Option<Sloppy>,
     /// Fallback nodes that have stored a hint.
-    pub(super) stood_in: BTreeSet<NodeId>,
+    pub(super) fallbacks: BTreeSet<NodeId>,
     pub(super) owners: Owners,
     /// The epoch in which the round is counted.
     pub(super) epoch: Epoch,
@@ -80,7 +78,7 @@ pub(super) enum Phase {
     /// It has to wait its turn, or for a number.
     Waiting,
     /// It asks for records, and digests of them.
-    Read { replies: Vec<(NodeId, Reply)>, is_behind: bool },
+    Read { replies: Vec<(NodeId, ReadResult)>, is_behind: bool },
     /// It brings owners up to date before a read is answered.
     Repair { record: Box<Record>, digest: u128 },
     /// It waits for another read that does so, with the same record.
@@ -101,14 +99,14 @@ pub(super) enum Phase {
 
 /// What an owner has answered to a read.
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
+pub(super) struct ReadResult {
     /// Of its record; zero if it has none.
     pub(super) digest: u128,
     /// The record, and as it is stored. `None` if there is none, or if only the digest is known.
     pub(super) record: Option<Box<(Record, Bytes)>>,
 }
 
-impl Reply {
+impl ReadResult {
     /// Whether all is known that the owner has.
     pub(super) fn is_whole(&self) -> bool {
         self.digest == 0 || self.record.is_some()
@@ -139,7 +137,7 @@ impl Pending {
             Phase::Pause { until } => until.min(self.deadline),
             Phase::Waiting | Phase::Joined { .. } => self.deadline,
             _ => {
-                let hedge = self.round.hedge_at.unwrap_or(Time::MAX);
+                let hedge = self.round.hedge.map_or(Time::MAX, |(at, ..)| at);
                 self.deadline.min(self.round.resend_at).min(hedge)
             }
         }
@@ -170,9 +168,22 @@ impl Pending {
         self.by_preference(cx).into_iter().map(|node| (node, ask.clone())).collect()
     }
 
+    /// Sends the request of one entry, for the first time or again.
+    pub(super) fn ask(&mut self, cx: &mut Ctx, at: usize) {
+        let call = cx.call(self.number, self.attempt);
+        let Some(entry) = self.round.entries.get_mut(at) else { return };
+        if entry.state == State::Unsent {
+            entry.asked = cx.now;
+        }
+        entry.state = State::Sent;
+        let (node, ask) = (entry.node, entry.ask.clone());
+        let (key, manner) = (self.key.clone(), self.manner);
+        cx.send(node, Body::Request { call, key, manner, ask }, Urgency::Normal);
+    }
+
     /// Counts an acknowledgement of the current round. Returns whether the level is met.
-    pub(super) fn acknowledge(&mut self, from: NodeId, store: StoreId) -> bool {
-        self.round.tally.acknowledge(from, store, self.epoch, self.attempt);
+    pub(super) fn acknowledge(&mut self, reply: Reply) -> bool {
+        self.round.tally.acknowledge(reply.from, reply.store, self.epoch, self.attempt);
         self.round.tally.is_met()
     }
 

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::key::Key;
-use crate::leaderless::message::Epoch;
 use crate::leaderless::record::Proposal;
-use crate::leaderless::version::Ordinal;
+use crate::{Epoch, Key, Ordinal};
 
 /// A ballot that a quorum has promised when it accepted this value, and nothing since.
 #[derive(Clone, Debug)]

@@ -1,24 +1,19 @@
 //! The read path: records, digests and session checks.
 
 use bytes::Bytes;
-use quorate_core::{NodeId, StoreId};
+use quorate_core::NodeId;
 
-use super::pending::{Pending, Phase, Reply};
+use super::pending::{Pending, Phase, ReadResult};
 use super::round::State;
 use super::{Coordinator, First, MALFORMED, UNEXPECTED};
-use crate::error::Error;
-use crate::key::Key;
-use crate::leaderless::config::AskFirst;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::Event;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Answer, Ask, Epoch};
-use crate::leaderless::operation::{Action, Context, Done, Seen};
+use crate::leaderless::message::Reply;
+use crate::leaderless::operation::Seen;
 use crate::leaderless::record::{Record, Takeover, digest};
 use crate::leaderless::session::Settled;
 use crate::leaderless::tally::Tally;
-use crate::leaderless::view::Owners;
-use crate::manner::{Manner, merge_all};
+use crate::manner::merge_all;
+use crate::{Action, Answer, Ask, AskFirst, Context, Done, Epoch, Error, Event, Key, Level, Manner, Owners};
 
 /// The merged result of a read.
 pub(super) struct Found {
@@ -29,7 +24,7 @@ pub(super) struct Found {
 }
 
 impl Found {
-    fn of(replies: &[(NodeId, Reply)], manner: Manner) -> Self {
+    fn of(replies: &[(NodeId, ReadResult)], manner: Manner) -> Self {
         let mut records =
             replies.iter().filter_map(|(_, reply)| Some((reply.digest, reply.record.as_deref()?)));
         let Some((digest, (record, bytes))) = records.next() else {
@@ -37,7 +32,7 @@ impl Found {
         };
         let mut found = Self { record: record.clone(), bytes: bytes.clone(), digest };
         for (_, (record, _)) in records.filter(|(other, _)| *other != digest) {
-            // Siblings beyond all bounds: what there is so far is as true as any part.
+            // If there are too many siblings to merge, return those merged so far.
             let _ = found.record.merge(record, Takeover::Whole);
             found.digest = 0;
         }
@@ -48,7 +43,7 @@ impl Found {
         found
     }
 
-    /// Whether a sibling follows a version of its own key that is not here: one that was beyond the horizon when it was written.
+    /// Whether a sibling depends on a missing version of its own key, which was past the grace period at the write.
     fn lacks_cause(&self, key: &Key) -> bool {
         let Record::Causal(set) = &self.record else { return false };
         set.values().filter_map(|sibling| sibling.dependencies.seen(key)).any(|seen| !self.record.has(&seen))
@@ -60,49 +55,37 @@ impl Coordinator {
     /// promises differ.
     pub(super) fn start_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let rest = if pending.manner == Manner::Consensus { Ask::Read } else { Ask::Digest };
-        let owners = pending.by_preference(cx);
-        let asks = owners
-            .into_iter()
-            .enumerate()
-            .map(|(at, node)| (node, if at == 0 { Ask::Read } else { rest.clone() }));
-        let asks = asks.collect();
+        let mut asks = pending.ask_all(cx, rest);
+        asks.iter_mut().take(1).for_each(|(_, ask)| *ask = Ask::Read);
         let first = if cx.config.ask == AskFirst::Everyone { First::Everyone } else { First::Enough };
         pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
-        let level = pending.level;
-        self.begin(cx, &mut pending, asks, level, first);
+        self.begin(cx, &mut pending, asks, first);
         self.put(pending);
     }
 
-    pub(super) fn read_answered(
-        &mut self,
-        cx: &mut Ctx,
-        mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
-        answer: Answer,
-    ) {
-        let reply = match answer {
-            Answer::Record(None) => Reply { digest: 0, record: None },
+    pub(super) fn on_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
+        let result = match answer {
+            Answer::Record(None) => ReadResult { digest: 0, record: None },
             Answer::Record(Some(bytes)) => match Record::decode(&bytes) {
                 Ok(record) if record.manner() == pending.manner => {
                     if let Record::LastWriter(latest) = &record {
-                        // Whoever has read it may write next, and its write comes after.
+                        // The reader's next write must get a later timestamp.
                         let _ = cx.clock.observe(cx.now, latest.stamp.hybrid);
                     }
-                    Reply { digest: digest(Some(&bytes)), record: Some(Box::new((record, bytes))) }
+                    ReadResult { digest: digest(Some(&bytes)), record: Some(Box::new((record, bytes))) }
                 }
-                _ => return self.drop_reply(cx, pending, from, MALFORMED),
+                _ => return self.drop_reply(cx, pending, reply, MALFORMED),
             },
-            Answer::Digest(digest) => Reply { digest, record: None },
-            _ => return self.drop_reply(cx, pending, from, UNEXPECTED),
+            Answer::Digest(digest) => ReadResult { digest, record: None },
+            _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
         };
-        let is_met = pending.acknowledge(from, store);
+        let is_met = pending.acknowledge(reply);
         if let Phase::Read { replies, .. } = &mut pending.phase {
-            match replies.iter_mut().find(|(node, _)| *node == from) {
-                // A record says more than the digest of it did.
-                Some((_, known)) if known.record.is_some() && !reply.is_whole() => {}
-                Some((_, known)) => *known = reply,
-                None => replies.push((from, reply)),
+            match replies.iter_mut().find(|(node, _)| *node == reply.from) {
+                // Keep a record in preference to a digest.
+                Some((_, known)) if known.record.is_some() && !result.is_whole() => {}
+                Some((_, known)) => *known = result,
+                None => replies.push((reply.from, result)),
             }
         }
         if is_met { self.read_met(cx, pending) } else { self.put(pending) }
@@ -114,18 +97,17 @@ impl Coordinator {
         if pending.manner == Manner::Consensus {
             return self.acceptors_read(cx, pending);
         }
-        let is_known = |reply: &Reply| {
-            let same = |(_, other): &(NodeId, Reply)| other.record.is_some() && other.digest == reply.digest;
+        let is_known = |reply: &ReadResult| {
+            let same =
+                |(_, other): &(NodeId, ReadResult)| other.record.is_some() && other.digest == reply.digest;
             reply.is_whole() || replies.iter().any(same)
         };
         let missing: Vec<NodeId> =
             replies.iter().filter(|(_, reply)| !is_known(reply)).map(|(node, _)| *node).collect();
-        if !missing.is_empty() {
-            // One that has something else may never send it: the others may be enough.
-            let has_told = |node: NodeId| pending.round.tally.has(node) && !missing.contains(&node);
-            if pending.round.tally.short(has_told).is_some() {
-                return self.fetch(cx, pending, &missing);
-            }
+        // A replica with another record may fail to send it, so the others are used if they suffice.
+        let counts = |node: NodeId| pending.round.tally.has(node) && !missing.contains(&node);
+        if !missing.is_empty() && pending.round.tally.short(counts).is_some() {
+            return self.fetch(cx, pending, &missing);
         }
         if let Some(node) = broken_clock(cx, replies) {
             if let Phase::Read { replies, .. } = &mut pending.phase {
@@ -182,17 +164,13 @@ impl Coordinator {
 
     /// Fetches the records of which only a digest is known.
     fn fetch(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, missing: &[NodeId]) {
-        let mut asked = false;
         for at in 0..pending.round.entries.len() {
             let entry = &mut pending.round.entries[at];
             if missing.contains(&entry.node) && entry.ask != Ask::Read {
                 entry.ask = Ask::Read;
-                self.ask(cx, &mut pending, at);
-                asked = true;
+                pending.ask(cx, at);
+                pending.round.resend_at = cx.now + cx.config.resend_after;
             }
-        }
-        if asked {
-            pending.round.resend_at = cx.now + cx.config.resend_after;
         }
         self.put(pending);
     }
@@ -205,7 +183,7 @@ impl Coordinator {
         for at in 0..pending.round.entries.len() {
             pending.round.entries[at].ask = Ask::Read;
             match pending.round.entries[at].state {
-                State::Unsent => self.ask(cx, &mut pending, at),
+                State::Unsent => pending.ask(cx, at),
                 // It is asked again when the time for that comes.
                 State::Answered => pending.round.entries[at].state = State::Sent,
                 State::Sent | State::Refused(_) => {}
@@ -222,8 +200,7 @@ impl Coordinator {
         settled: Settled,
     ) {
         if pending.manner == Manner::Register {
-            let value = merged.values().pop();
-            return self.finish(cx, pending, Ok(Done::Value(value)));
+            return self.finish(cx, pending, Ok(Done::Value(merged.values().pop())));
         }
         if let Some(token) = &mut pending.session {
             let mut causes = merged.dependencies();
@@ -250,8 +227,8 @@ impl Coordinator {
 }
 
 /// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later writes.
-fn broken_clock(cx: &Ctx, replies: &[(NodeId, Reply)]) -> Option<NodeId> {
-    let is_broken = |reply: &Reply| {
+fn broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
+    let is_broken = |reply: &ReadResult| {
         matches!(
             reply.record.as_deref(),
             Some((Record::LastWriter(latest), _)) if cx.is_implausible(latest.stamp.hybrid.time())
@@ -263,10 +240,7 @@ fn broken_clock(cx: &Ctx, replies: &[(NodeId, Reply)]) -> Option<NodeId> {
 
 /// How widely a version is replicated, if the nodes for which `has` is true hold it.
 pub(super) fn durability(cx: &Ctx, owners: &Owners, has: impl Fn(NodeId) -> bool) -> Settled {
-    let meets = |level| {
-        let tally = Tally::new(owners, level, cx.zone(), cx.epoch, 0);
-        tally.short(&has).is_none()
-    };
+    let meets = |level| Tally::new(owners, level, cx.zone(), cx.epoch, 0).short(&has).is_none();
     if meets(Level::ALL) {
         Settled::Everywhere
     } else if meets(Level::QUORUM) {

@@ -7,14 +7,9 @@ use super::background::purge_if_confirmed;
 use super::pending::{Origin, Pending, Phase};
 use super::read::{Found, durability};
 use super::{Background, Coordinator, Effect, First};
-use crate::io::Urgency;
-use crate::leaderless::config::Repair;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::Event;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Ask, Body};
 use crate::leaderless::session::Settled;
-use crate::manner::Manner;
+use crate::{Ask, Body, Event, Level, Manner, Repair, Urgency};
 
 /// A blocking read repair.
 #[derive(Clone, Debug)]
@@ -79,8 +74,8 @@ impl Coordinator {
         let current: Vec<NodeId> =
             replies.iter().map(|(node, _)| *node).filter(|node| has_it(*node)).collect();
         pending.phase = Phase::Repair { record: Box::new(merged), digest: newest };
-        let level = if pending.manner == Manner::Register { Level::QUORUM } else { pending.level };
-        self.begin(cx, &mut pending, asks, level, First::Everyone);
+
+        self.begin(cx, &mut pending, asks, First::Everyone);
         for node in current {
             pending.round.tally.carry(node, &earlier);
         }
@@ -126,13 +121,9 @@ impl Coordinator {
     fn repair_behind(&mut self, cx: &mut Ctx, pending: &Pending, behind: &[NodeId], record: &Bytes) {
         let repairs = &mut self.repairs;
         if repairs.len() >= REPAIRS_MAX {
-            let now = cx.now;
-            repairs.retain(|_, until| *until > now);
-            if repairs.len() >= REPAIRS_MAX {
-                return;
-            }
+            repairs.retain(|_, until| *until > cx.now);
         }
-        if repairs.get(&pending.key).is_some_and(|until| *until > cx.now) {
+        if repairs.len() >= REPAIRS_MAX || repairs.get(&pending.key).is_some_and(|until| *until > cx.now) {
             return;
         }
         repairs.insert(pending.key.clone(), cx.now + cx.config.resend_after);

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use quorate_core::{Fingerprint, NodeId, Time};
 
-use crate::error::Refusal;
-use crate::leaderless::config::{Hedge, reply_timeout};
-use crate::leaderless::message::Ask;
+use crate::leaderless::config::reply_timeout;
 use crate::leaderless::tally::Tally;
+use crate::{Ask, Hedge, Refusal};
 
-/// Requests to owners that belong together, and how many have answered.
+/// The requests of one round, and the count of their acknowledgements.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
     pub(super) tally: Tally,
@@ -21,9 +20,8 @@ pub(super) struct Round {
     resends: u32,
     /// Whether anything was sent again.
     pub(super) has_resent: bool,
-    /// When an answer is late, if one more is to be asked then.
-    pub(super) hedge: Option<(Hedge, Duration)>,
-    pub(super) hedge_at: Option<Time>,
+    /// When to ask one more replica, under which policy, and the wait until the next hedge.
+    pub(super) hedge: Option<(Time, Hedge, Duration)>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,15 +45,7 @@ impl Round {
     pub(super) fn new(tally: Tally, asks: Vec<(NodeId, Ask)>) -> Self {
         let entry = |(node, ask)| Entry { node, ask, state: State::Unsent, asked: Time::ZERO };
         let entries = asks.into_iter().map(entry).collect();
-        Self {
-            tally,
-            entries,
-            resend_at: Time::MAX,
-            resends: 0,
-            has_resent: false,
-            hedge: None,
-            hedge_at: None,
-        }
+        Self { tally, entries, resend_at: Time::MAX, resends: 0, has_resent: false, hedge: None }
     }
 
     /// The wait before the next resend: longer for large values, and doubled from the second resend on.
@@ -78,13 +68,13 @@ impl Round {
         self.resends = if is_silent { self.resends.saturating_add(1) } else { 0 };
     }
 
-    /// One more to ask.
+    /// Adds a request, and returns its index.
     pub(super) fn add(&mut self, node: NodeId, ask: Ask) -> usize {
         self.entries.push(Entry { node, ask, state: State::Unsent, asked: Time::ZERO });
         self.entries.len() - 1
     }
 
-    /// How many of the entries, from the first on, meet the level if they all answer.
+    /// How many entries, from the first, would meet the level.
     pub(super) fn enough(&self, is_suspected: impl Fn(NodeId) -> bool) -> usize {
         let nodes: Vec<NodeId> = self.entries.iter().map(|entry| entry.node).collect();
         let meets = |count: usize| {
@@ -96,17 +86,12 @@ impl Round {
 
     /// Whether a node has answered, or still may.
     pub(super) fn is_usable(&self, node: NodeId) -> bool {
-        self.tally.has(node)
-            || self.entries.iter().any(|entry| {
-                entry.node == node
-                    && match entry.state {
-                        State::Refused(refusal) => !refusal.is_final(),
-                        _ => true,
-                    }
-            })
+        let has_given_up =
+            |entry: &Entry| matches!(entry.state, State::Refused(refusal) if refusal.is_final());
+        self.tally.has(node) || self.entries.iter().any(|entry| entry.node == node && !has_given_up(entry))
     }
 
-    /// Why nothing was done, if every node that was asked has refused.
+    /// The first refusal, if all nodes that were asked have refused.
     pub(super) fn refusal(&self) -> Option<Refusal> {
         let mut refusals = self.entries.iter().filter_map(|entry| match entry.state {
             State::Unsent => None,

@@ -8,15 +8,14 @@ use quorate_core::NodeId;
 use super::Coordinator;
 use super::pending::{Pending, Phase};
 use super::read::durability;
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::message::{Answer, CallId, Epoch};
+use crate::leaderless::message::Reply;
 use crate::leaderless::operation::Seen;
 use crate::leaderless::record::digest;
-use crate::leaderless::session::{Token, hash};
-use crate::leaderless::view::Owners;
+use crate::leaderless::session::hash;
+use crate::{Answer, Epoch, Key, Owners, Token};
 
-/// By the number of the operation.
+/// Versions that not all replicas are known to hold, by operation number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Spread {
     versions: BTreeMap<u64, Version>,
@@ -49,29 +48,26 @@ impl Spread {
         }
     }
 
-    /// An owner answers an operation that is done.
-    pub(super) fn answered(
-        &mut self,
-        from: NodeId,
-        epoch: Epoch,
-        CallId { operation: number, attempt, .. }: CallId,
-        answer: &Answer,
-    ) {
-        let Some(version) = self.versions.get_mut(&number) else { return };
+    /// Handles a reply to a finished operation.
+    pub(super) fn answered(&mut self, Reply { from, epoch, call, .. }: Reply, answer: &Answer) {
+        let Some(version) = self.versions.get_mut(&call.operation) else { return };
         let has_it = match (answer, version.digest) {
             (Answer::Done, None) => true,
             (Answer::Digest(found), Some(wanted)) => *found == wanted,
             (Answer::Record(found), Some(wanted)) => digest(found.as_ref()) == wanted,
             _ => false,
         };
-        if has_it && (epoch, attempt) == (version.epoch, version.attempt) && !version.has_it.contains(&from) {
+        if has_it
+            && (epoch, call.attempt) == (version.epoch, version.attempt)
+            && !version.has_it.contains(&from)
+        {
             version.has_it.push(from);
         }
     }
 }
 
 impl Coordinator {
-    /// A session has read or written a version that not all owners are known to have. `digest` is of the record that was read.
+    /// Tracks a version that a session has read or written. `digest` is that of the record read.
     pub(super) fn follow_spread(&mut self, pending: &Pending, seen: &Seen, digest: Option<u128>) {
         let has_it = match (&pending.phase, digest) {
             (Phase::Read { replies, .. }, Some(digest)) => {
@@ -94,7 +90,7 @@ impl Coordinator {
         self.spread.insert(pending.number, version);
     }
 
-    /// A session comes back: what it has seen may have reached more owners.
+    /// Updates a token with the acknowledgements that arrived since its last operation.
     pub(super) fn settle_session(&self, cx: &Ctx, token: &mut Token) {
         let spread = &self.spread;
         for key in token.dependencies.keys() {
@@ -110,5 +106,5 @@ impl Coordinator {
     }
 }
 
-/// How many are followed. An older one stays in the tokens that name it.
+/// An older version stays in the tokens that name it.
 const VERSIONS_MAX: usize = 4096;

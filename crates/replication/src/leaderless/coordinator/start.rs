@@ -9,19 +9,14 @@ use super::Coordinator;
 use super::overtaken::Overtaken;
 use super::pending::{Origin, Pending, Phase};
 use super::round::Round;
-use crate::error::Error;
-use crate::key::Key;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::Output;
-use crate::leaderless::level::{Level, Sloppy};
-use crate::leaderless::message::Epoch;
-use crate::leaderless::operation::{Action, Change, Operation, OperationId};
 use crate::leaderless::peers::Peers;
-use crate::leaderless::session::{Dependencies, Floor, Token};
+use crate::leaderless::session::Floor;
 use crate::leaderless::tally::{Short, Tally};
-use crate::leaderless::version::Ordinal;
-use crate::leaderless::view::{Member, Owners};
-use crate::manner::Manner;
+use crate::{
+    Action, Change, Dependencies, Epoch, Error, Key, Level, Manner, Member, Operation, OperationId, Ordinal,
+    Output, Owners, Sloppy, Token,
+};
 
 impl Coordinator {
     pub(crate) fn operate(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, operation: Operation) {
@@ -132,14 +127,11 @@ impl Coordinator {
     pub(super) fn restart(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         self.leave_repair(cx, &pending, None);
         match std::mem::replace(&mut pending.phase, Phase::Waiting) {
-            phase @ (Phase::Waiting | Phase::Pause { .. }) => {
+            phase @ (Phase::Waiting | Phase::Pause { .. } | Phase::Mint) => {
                 pending.phase = phase;
                 self.put(pending);
             }
-            Phase::Mint => {
-                pending.phase = Phase::Mint;
-                self.put(pending);
-            }
+
             Phase::Read { .. } | Phase::Repair { .. } | Phase::Joined { .. } => self.start_read(cx, pending),
             Phase::Tag => self.start_tag(cx, pending),
             Phase::Write { record, context } => {
@@ -181,7 +173,7 @@ impl Pending {
             session,
             level,
             sloppy: None,
-            stood_in: BTreeSet::new(),
+            fallbacks: BTreeSet::new(),
             owners,
             epoch: Epoch::default(),
             attempt: 0,

@@ -13,16 +13,13 @@ use super::read::durability;
 use super::round::State;
 use super::{Coordinator, Effect, First, MALFORMED, UNEXPECTED};
 use crate::clock::NoStamp;
-use crate::error::{Error, Refusal};
-use crate::leaderless::config::HandOff;
 use crate::leaderless::context::Ctx;
 use crate::leaderless::hinted_handoff::PartialWrite;
-use crate::leaderless::level::Level;
-use crate::leaderless::message::{Answer, Ask, Epoch};
-use crate::leaderless::operation::{Action, Context, Done, Seen};
+use crate::leaderless::message::Reply;
+use crate::leaderless::operation::Seen;
 use crate::leaderless::record::{Latest, Record, Sibling, Tagged, find, write_id, writes};
-use crate::leaderless::session::{Dependencies, Settled};
-use crate::leaderless::version::Stamp;
+use crate::leaderless::session::Settled;
+use crate::{Action, Answer, Ask, Context, Dependencies, Done, Error, HandOff, Refusal, Stamp};
 
 impl Coordinator {
     /// Timestamps a last-writer-wins value, later than all that the writer and its session have seen.
@@ -42,8 +39,7 @@ impl Coordinator {
             Ok(hybrid) => hybrid,
             Err(NoStamp::Unreserved) => return self.await_reservation(pending),
             Err(NoStamp::Ahead(pause)) => {
-                let until = cx.now + pause.max(Duration::from_millis(1));
-                pending.phase = Phase::Pause { until };
+                pending.phase = Phase::Pause { until: cx.now + pause.max(Duration::from_millis(1)) };
                 return self.put(pending);
             }
             Err(NoStamp::Untold) => {
@@ -78,8 +74,7 @@ impl Coordinator {
         let ask = Ask::Mint { context, writes, value: value.clone(), dependencies, is_doubled: false };
         let asks = pending.ask_all(cx, ask);
         pending.phase = Phase::Mint;
-        let level = pending.level;
-        self.begin(cx, &mut pending, asks, level, First::One);
+        self.begin(cx, &mut pending, asks, First::One);
         self.put(pending);
     }
 
@@ -88,7 +83,7 @@ impl Coordinator {
     pub(super) fn ask_for_dot_again(&mut self, cx: &mut Ctx, pending: &mut Pending) {
         let entries = &pending.round.entries;
         let sent: Vec<usize> = (0..entries.len()).filter(|at| entries[*at].state == State::Sent).collect();
-        // If it is this node's own storage that is slow, nobody else is asked: its writes have no name.
+        // This node's own requests have no write ID, so no second replica is asked while one is pending.
         let is_own = sent.iter().any(|at| entries[*at].node == cx.config.node);
         let next = entries.iter().position(|entry| entry.state == State::Unsent);
         let next = next.filter(|_| !is_own && pending.round.has_resent);
@@ -99,7 +94,7 @@ impl Coordinator {
         for at in sent.into_iter().filter(|_| !is_own) {
             // It may have stored the write and been restarted: a refusal of this request says nothing of the first.
             pending.maybe_written = true;
-            self.ask(cx, pending, at);
+            pending.ask(cx, at);
         }
     }
 
@@ -111,7 +106,7 @@ impl Coordinator {
                 }
             }
         }
-        self.ask(cx, pending, at);
+        pending.ask(cx, at);
     }
 
     /// Asks the next replica for a dot after a refusal.
@@ -124,49 +119,39 @@ impl Coordinator {
                 self.ask_another_for_dot(cx, &mut pending, next);
                 self.put(pending);
             }
-            // Another one was asked, too, and may have made it.
+            // Another replica was asked too, and may have assigned it.
             _ if is_awaited => self.put(pending),
             None if !refusal.is_final() => {
                 if refusal == Refusal::Behind {
                     let error = if pending.maybe_written { pending.failure() } else { Error::Behind };
                     return self.finish(cx, pending, Err(error));
                 }
-                // All have refused for a reason that may pass: from the start, after a while.
-                let until = cx.now + cx.config.resend_after;
-                pending.phase = Phase::Pause { until };
+                // All refusals are temporary, so start again after a pause.
+                pending.phase = Phase::Pause { until: cx.now + cx.config.resend_after };
                 self.put(pending);
             }
             _ => self.give_up(cx, pending),
         }
     }
 
-    pub(super) fn minted(
-        &mut self,
-        cx: &mut Ctx,
-        mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
-        epoch: Epoch,
-        answer: Answer,
-    ) {
+    pub(super) fn on_mint(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
         let Answer::Record(Some(bytes)) = answer else {
-            return self.drop_reply(cx, pending, from, UNEXPECTED);
+            return self.drop_reply(cx, pending, reply, UNEXPECTED);
         };
         let Ok(Record::Causal(mut set)) = Record::decode(&bytes) else {
-            return self.drop_reply(cx, pending, from, MALFORMED);
+            return self.drop_reply(cx, pending, reply, MALFORMED);
         };
         let (Action::Put { context, .. } | Action::PutSloppy { context, .. }) = &pending.action else {
             return self.put(pending);
         };
-        let call = cx.call(pending.number, pending.attempt);
-        let has_it = Some((from, store, epoch));
+        let (Reply { from, call, .. }, has_it) = (reply, Some(reply));
         pending.maybe_written = true;
         if from == cx.config.node {
             let own = Some((cx.actor, set.context().get(cx.actor)));
             let context = after_write(&set, context, own);
             return self.write(cx, pending, bytes, context, has_it);
         }
-        // Who is asked still may make a dot, too. That is to be known wherever the write is.
+        // A replica that has not answered may assign a dot too. All copies of the write must say so.
         let is_doubled =
             pending.round.entries.iter().any(|entry| entry.node != from && entry.state == State::Sent);
         let found = find(&mut set, write_id(call, is_doubled));
@@ -184,100 +169,40 @@ impl Coordinator {
         mut pending: Box<Pending>,
         record: Bytes,
         context: Context,
-        has_it: Option<(NodeId, StoreId, Epoch)>,
+        has_it: Option<Reply>,
     ) {
         let owners = pending.by_preference(cx);
         let lack = owners
             .into_iter()
-            .filter(|node| has_it.is_none_or(|(by, _, epoch)| by != *node || epoch != cx.epoch));
+            .filter(|node| has_it.is_none_or(|by| by.from != *node || by.epoch != cx.epoch));
         let asks: Vec<_> = lack.map(|node| (node, Ask::Write { record: record.clone() })).collect();
         pending.phase = Phase::Write { record, context };
         pending.overtaken.owners.clear();
         pending.overtaken.tied.clear();
         pending.overtaken.is_awaited = false;
-        let level = pending.level;
-        self.begin(cx, &mut pending, asks, level, First::Everyone);
-        self.stand_in_for_suspects(cx, &mut pending);
-        if let Some((owner, store, epoch)) = has_it {
-            let attempt = pending.attempt;
-            pending.round.tally.acknowledge(owner, store, epoch, attempt);
+        self.begin(cx, &mut pending, asks, First::Everyone);
+        ask_fallbacks(cx, &mut pending, |cx, _, owner| cx.is_suspected(owner));
+        if let Some(by) = has_it {
+            pending.round.tally.acknowledge(by.from, by.store, by.epoch, pending.attempt);
         }
         self.write_met(cx, pending);
     }
 
-    pub(super) fn write_answered(
-        &mut self,
-        cx: &mut Ctx,
-        mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
-        answer: Answer,
-    ) {
+    pub(super) fn on_write(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
         match answer {
             Answer::Done => {}
-            Answer::Later { stamp, held } => note_overtaken(cx, &mut pending, from, stamp, held),
-            _ => return self.drop_reply(cx, pending, from, UNEXPECTED),
+            Answer::Later { stamp, held } => note_overtaken(cx, &mut pending, reply.from, stamp, held),
+            _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
         }
-        if pending.owners.has(from) {
-            pending.round.tally.acknowledge(from, store, pending.epoch, pending.attempt);
+        if pending.owners.has(reply.from) {
+            pending.round.tally.acknowledge(reply.from, reply.store, pending.epoch, pending.attempt);
         } else {
-            pending.stood_in.insert(from);
+            pending.fallbacks.insert(reply.from);
         }
         if let Phase::Repair { .. } = pending.phase {
             self.repair_met(cx, pending)
         } else {
             self.write_met(cx, pending)
-        }
-    }
-
-    /// For a sloppy write, asks fallback nodes to store hints for the suspected replicas.
-    fn stand_in_for_suspects(&mut self, cx: &mut Ctx, pending: &mut Pending) {
-        let suspects = pending.owners.all().into_iter().map(|member| member.node);
-        let suspects: Vec<NodeId> = suspects.filter(|node| cx.is_suspected(*node)).collect();
-        self.find_stand_ins(cx, pending, &suspects);
-    }
-
-    /// For a sloppy write, asks fallback nodes to store hints for the silent replicas.
-    pub(super) fn stand_in(&mut self, cx: &mut Ctx, pending: &mut Pending) {
-        if cx.now < pending.round.resend_at {
-            return;
-        }
-        let owners = pending.owners.all().into_iter().map(|member| member.node);
-        let silent: Vec<NodeId> = owners.filter(|node| !pending.round.tally.has(*node)).collect();
-        self.find_stand_ins(cx, pending, &silent);
-    }
-
-    fn find_stand_ins(&mut self, cx: &mut Ctx, pending: &mut Pending, owners: &[NodeId]) {
-        let Phase::Write { record, .. } = &pending.phase else { return };
-        if pending.sloppy.is_none() {
-            return;
-        }
-        let record = record.clone();
-        let asked =
-            |pending: &Pending, node: NodeId| pending.round.entries.iter().any(|entry| entry.node == node);
-        // A fallback node that has refused, or was silent until this resend, is replaced.
-        let now = cx.now;
-        let stood_in_for = |pending: &Pending, owner: NodeId| {
-            let is_for = |ask: &Ask| matches!(ask, Ask::Hint { owner: other, .. } if *other == owner);
-            pending
-                .round
-                .entries
-                .iter()
-                .any(|entry| is_for(&entry.ask) && (entry.state == State::Answered || entry.asked == now))
-        };
-        let mut nodes = cx.view.nodes();
-        nodes.sort_by_key(|node| *node != cx.config.node);
-        for owner in owners {
-            if stood_in_for(pending, *owner) {
-                continue;
-            }
-            let free = |node: &&NodeId| {
-                !pending.owners.has(**node) && !cx.is_suspected(**node) && !asked(pending, **node)
-            };
-            let Some(node) = nodes.iter().find(free).copied() else { return };
-            let ask = Ask::Hint { owner: *owner, record: record.clone() };
-            let at = pending.round.add(node, ask);
-            self.ask(cx, pending, at);
         }
     }
 
@@ -321,7 +246,7 @@ impl Coordinator {
         }
         let done = match (&pending.action, pending.sloppy) {
             (Action::WriteRegister { .. }, _) => Done::Set,
-            (_, Some(_)) => Done::WrittenSloppy { owners: acked, hinted: pending.stood_in.len(), context },
+            (_, Some(_)) => Done::WrittenSloppy { owners: acked, hinted: pending.fallbacks.len(), context },
             (_, None) => Done::Written { acked, context },
         };
         self.finish(cx, pending, Ok(done));
@@ -331,25 +256,18 @@ impl Coordinator {
     pub(super) fn start_tag(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let asks = pending.ask_all(cx, Ask::Tag);
         pending.phase = Phase::Tag;
-        self.begin(cx, &mut pending, asks, Level::QUORUM, First::Everyone);
+        self.begin(cx, &mut pending, asks, First::Everyone);
         self.put(pending);
     }
 
-    pub(super) fn tag_answered(
-        &mut self,
-        cx: &mut Ctx,
-        mut pending: Box<Pending>,
-        from: NodeId,
-        store: StoreId,
-        answer: Answer,
-    ) {
+    pub(super) fn on_tag(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, reply: Reply, answer: Answer) {
         let Answer::Tag(tag) = answer else {
-            return self.drop_reply(cx, pending, from, UNEXPECTED);
+            return self.drop_reply(cx, pending, reply, UNEXPECTED);
         };
         if !cx.ordinals.observe(tag) {
-            return self.drop_reply(cx, pending, from, "register tag out of range");
+            return self.drop_reply(cx, pending, reply, "register tag out of range");
         }
-        if !pending.acknowledge(from, store) {
+        if !pending.acknowledge(reply) {
             return self.put(pending);
         }
         let Action::WriteRegister { value } = &pending.action else { return self.put(pending) };
@@ -365,23 +283,44 @@ impl Coordinator {
     }
 }
 
-/// Whether the level is met. For a sloppy write, fallback nodes count too.
-fn is_written(cx: &Ctx, pending: &Pending) -> bool {
-    match pending.sloppy {
-        None => pending.round.tally.is_met(),
-        Some(sloppy) => {
-            let owners = pending.owners.all();
-            let own =
-                owners.iter().filter(|member| pending.round.tally.has(member.node)).map(|member| member.host);
-            let others =
-                pending.stood_in.iter().filter_map(|node| cx.view.member(*node)).map(|member| member.host);
-            own.chain(others).collect::<BTreeSet<_>>().len() >= usize::from(sloppy.nodes.max(1))
+/// For a sloppy write, asks one fallback node to store a hint for each replica that `is_down`.
+pub(super) fn ask_fallbacks(
+    cx: &mut Ctx,
+    pending: &mut Pending,
+    is_down: fn(&Ctx, &Pending, NodeId) -> bool,
+) {
+    let (Phase::Write { record, .. }, Some(_)) = (&pending.phase, pending.sloppy) else { return };
+    let (record, mut nodes) = (record.clone(), cx.view.nodes());
+    nodes.sort_by_key(|node| *node != cx.config.node);
+    for owner in pending.owners.all().into_iter().map(|member| member.node) {
+        // A fallback node that has refused, or was silent until this resend, is replaced.
+        let entries = &pending.round.entries;
+        let mut active =
+            entries.iter().filter(|entry| entry.state == State::Answered || entry.asked == cx.now);
+        let is_covered =
+            active.any(|entry| matches!(entry.ask, Ask::Hint { owner: other, .. } if other == owner));
+        if is_covered || !is_down(cx, pending, owner) {
+            continue;
         }
+        let is_asked = |node| entries.iter().any(|entry| entry.node == node);
+        let is_free = |&node: &NodeId| !pending.owners.has(node) && !cx.is_suspected(node) && !is_asked(node);
+        let Some(node) = nodes.iter().copied().find(is_free) else { return };
+        let at = pending.round.add(node, Ask::Hint { owner, record: record.clone() });
+        pending.ask(cx, at);
     }
 }
 
-/// What a writer has seen after its write: what it had seen before, and the write, `own`. If others stand beside it of the
-/// same owner, a context can't name the one without the other: then it is only what was seen before.
+/// Whether the level is met. For a sloppy write, fallback nodes count too.
+fn is_written(cx: &Ctx, pending: &Pending) -> bool {
+    let Some(sloppy) = pending.sloppy else { return pending.round.tally.is_met() };
+    let owners = pending.owners.all();
+    let own = owners.iter().filter(|member| pending.round.tally.has(member.node)).map(|member| member.host);
+    let others = pending.fallbacks.iter().filter_map(|node| cx.view.member(*node)).map(|member| member.host);
+    own.chain(others).collect::<BTreeSet<_>>().len() >= usize::from(sloppy.nodes.max(1))
+}
+
+/// The writer's context after its write: the earlier context and its own dot. If the same actor has other siblings, a
+/// version vector cannot cover that dot alone, so it is left out.
 fn after_write(set: &DottedSet<Sibling>, before: &Context, own: Option<(StoreId, u64)>) -> Context {
     let all = || set.context().clone();
     let mut seen = match &before.seen {
@@ -391,7 +330,7 @@ fn after_write(set: &DottedSet<Sibling>, before: &Context, own: Option<(StoreId,
     };
     let is_alone = |actor: StoreId| set.iter().filter(|(dot, _)| dot.actor() == actor).count() <= 1;
     if let Some(own) = own.filter(|(actor, _)| is_alone(*actor)) {
-        // With one actor more than there may be, the writer has to read.
+        // If that exceeds the actor limit, the writer has to read first.
         let _ = VersionVector::from_counts([own]).and_then(|own| seen.merge(&own));
     }
     let known: Vec<&Sibling> =

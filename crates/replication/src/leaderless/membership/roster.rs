@@ -4,9 +4,7 @@ use quorate_core::{NodeId, StoreId};
 
 use crate::leaderless::context::Ctx;
 use crate::leaderless::context::metadata::{Leftovers, Standing};
-use crate::leaderless::io::Event;
-use crate::leaderless::message::{Body, Message, Roster};
-use crate::leaderless::view::View;
+use crate::{Body, Event, Message, Roster, View};
 
 /// Whether a message is from its sender's registered store. A new store must register first, so that its
 /// acknowledgements are not counted together with the old one's.

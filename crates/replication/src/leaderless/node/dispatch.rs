@@ -1,22 +1,18 @@
 //! Routes messages, storage results and deferred actions to the components.
 
 use bytes::Bytes;
-use quorate_core::{NodeId, StoreId};
+use quorate_core::NodeId;
 
 use super::Node;
-use crate::error::Refusal;
-use crate::io::Urgency;
-use crate::key::Key;
 use crate::leaderless::context::{Ctx, Deferred};
 use crate::leaderless::coordinator::{Background, Coordinator, Effect};
-use crate::leaderless::io::ScanId;
 use crate::leaderless::membership::{check_view, roster};
-use crate::leaderless::message::{Answer, Ask, Body, CallId, Epoch, Message, Request};
+use crate::leaderless::message::{Reply, Request};
 use crate::leaderless::peers::message::Extension;
 use crate::leaderless::record::{Record, Traits};
 use crate::leaderless::replica::{Job, Observer, Replica};
 use crate::leaderless::storage_scan::{Maintenance, StorageScan};
-use crate::storage::Scanned;
+use crate::{Answer, Ask, Body, Key, Message, Refusal, ScanId, Scanned, Urgency};
 
 /// The components that follow what happens to the replica's records.
 pub(super) struct Observers<'a> {
@@ -159,7 +155,7 @@ impl Node {
                 let (replica, cx, mut observers) = self.split_replica();
                 replica.requested(cx, &mut observers, Request { from, epoch, call, key, manner }, ask);
             }
-            Body::Reply { call, answer } => self.answered(from, store, epoch, call, answer),
+            Body::Reply { call, answer } => self.answered(Reply { from, store, epoch, call }, answer),
             Body::View(view) => {
                 if check_view(cx, from, &view) {
                     self.follow(view, from);
@@ -182,28 +178,28 @@ impl Node {
         }
     }
 
-    fn answered(&mut self, from: NodeId, store: StoreId, epoch: Epoch, call: CallId, answer: Answer) {
-        if call.boot != self.cx.boot {
+    fn answered(&mut self, reply: Reply, answer: Answer) {
+        if reply.call.boot != self.cx.boot {
             return;
         }
-        if answer == Answer::Refused(Refusal::Drift) && from != self.cx.config.node {
+        if answer == Answer::Refused(Refusal::Drift) && reply.from != self.cx.config.node {
             self.cx.clock.doubt();
             self.correct_clock();
         }
-        let Some(answer) = self.coordinator.answered(&mut self.cx, from, store, epoch, call, answer) else {
+        let Some(answer) = self.coordinator.answered(&mut self.cx, reply, answer) else {
             return;
         };
         // No operation waits for it. Request numbers are unique, so at most one of these components does.
         let Self { cx, replica, maintenance, .. } = self;
-        let number = call.operation;
-        if let Some(took) = self.handoff.answered(cx, from, number, &answer) {
+
+        if let Some(took) = self.handoff.answered(cx, reply, &answer) {
             self.coordinator.record_write_time(took);
         }
-        if let Some(key) = maintenance.anti_entropy.push.answered(cx, number, &answer) {
+        if let Some(key) = maintenance.anti_entropy.push.answered(cx, reply, &answer) {
             self.coordinator.run_background(cx, key, Background::Settle);
         }
-        self.transfer_source.answered(cx, &mut self.peers, from, call, &answer);
-        let step = self.storage_scan.answered(cx, replica, maintenance, from, number, &answer);
+        self.transfer_source.answered(cx, &mut self.peers, reply, &answer);
+        let step = self.storage_scan.answered(cx, replica, maintenance, reply, &answer);
         self.after_scan(step);
     }
 

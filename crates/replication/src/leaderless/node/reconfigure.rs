@@ -4,13 +4,11 @@ use quorate_core::{NodeId, StoreId};
 
 use super::Node;
 use crate::leaderless::context::metadata::Leftovers;
-use crate::leaderless::io::Event;
 use crate::leaderless::membership::{Follow, roster};
-use crate::leaderless::message::Roster;
 use crate::leaderless::peers::message::Hello;
 use crate::leaderless::state_transfer::Mode;
 use crate::leaderless::storage_scan::Step;
-use crate::leaderless::view::View;
+use crate::{Event, Roster, View};
 
 /// Whether a view was read from this node's storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

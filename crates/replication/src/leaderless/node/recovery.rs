@@ -11,28 +11,23 @@ use quorate_core::{BootId, Rng, StoreId, Time};
 use super::Node;
 use super::reconfigure::Origin;
 use crate::clock::StampClock;
-use crate::error::ConfigError;
-use crate::io::Recovered;
-use crate::key::KeyspaceId;
-use crate::leaderless::config::{Config, Start};
 use crate::leaderless::context::metadata::{Leftovers, Standing, Views};
 use crate::leaderless::context::{Ctx, Outbox};
 use crate::leaderless::io::{
     STATE_CLOCK, STATE_DOTS, STATE_FILLING, STATE_FLOOR, STATE_MARKS, STATE_ORDINALS, STATE_ROSTER,
     STATE_STANDING, STATE_VIEW,
 };
-use crate::leaderless::message::{Epoch, Roster};
 use crate::leaderless::peers::{Marks, Peers};
 use crate::leaderless::replica::{Counters, Replica};
 use crate::leaderless::state_transfer::{Checkpoint, StateTransfer};
 use crate::leaderless::storage_scan::Maintenance;
 use crate::leaderless::version::Ordinals;
-use crate::leaderless::view::View;
 use crate::leaderless::wire::read_roster;
 use crate::storage::checksum::Location;
 use crate::storage::owner::WRONG_NODE;
-use crate::storage::{StateName, restored};
+use crate::storage::restored;
 use crate::wire::{Reader, WireError};
+use crate::{Config, ConfigError, Epoch, KeyspaceId, Recovered, Roster, Start, StateName, View};
 
 impl Node {
     /// Creates a node from its recovered state.

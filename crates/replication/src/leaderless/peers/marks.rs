@@ -11,12 +11,11 @@ use quorate_core::{BootId, NodeId, StoreId, Time};
 
 use super::message::{Extension, Hello, Ping};
 use super::{Peers, State, Transfer};
-use crate::io::Urgency;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::{Event, STATE_MARKS};
-use crate::leaderless::view::View;
+use crate::leaderless::io::STATE_MARKS;
 use crate::leaderless::wire::put_list;
 use crate::wire::{Reader, WireError};
+use crate::{Event, Urgency, View};
 
 /// A durable point in the history of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

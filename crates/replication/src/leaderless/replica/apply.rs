@@ -6,18 +6,15 @@ use quorate_core::StoreId;
 
 use super::held::{Change, Held};
 use super::{Job, Observer, Replica};
-use crate::error::Refusal;
-use crate::key::Key;
 use crate::leaderless::config::unions;
 use crate::leaderless::context::Ctx;
-use crate::leaderless::io::Event;
-use crate::leaderless::message::{Answer, Ask, CallId};
 use crate::leaderless::record::{
-    Acceptor, Proposal, Record, Sibling, Takeover, digest, living, read_proposal, write_id, writes,
+    Acceptor, Latest, Proposal, Record, Sibling, Tagged, Takeover, digest, living, read_proposal, write_id,
+    writes,
 };
-use crate::leaderless::version::Ordinal;
-use crate::manner::{Manner, merge_all};
+use crate::manner::merge_all;
 use crate::wire::Reader;
+use crate::{Answer, Ask, CallId, Event, Key, Manner, Ordinal, Refusal};
 
 /// Where a record comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,9 +67,7 @@ impl Replica {
         let (from, call, ask) = match job {
             Job::Request { from, call, ask } => (*from, *call, ask),
             Job::Transferred { record: pulled, .. } => {
-                let takeover =
-                    if cx.standing.is_full && cx.owns(key).1 { Takeover::Late } else { Takeover::Whole };
-                return self.merge(cx, key, record, pulled, takeover, Source::Replica);
+                return self.merge(cx, key, record, pulled, Source::Replica);
             }
             Job::Rebuild { .. } | Job::Remove | Job::Push { .. } => return Ok((Answer::Done, None)),
         };
@@ -89,9 +84,7 @@ impl Replica {
             },
             // Acceptor state changes only through Paxos.
             Ask::Write { .. } if manner == Manner::Consensus => Err(Refusal::Manner(manner)),
-            Ask::Write { record: written } => {
-                self.merge(cx, key, record, written, Takeover::Late, Source::Coordinator)
-            }
+            Ask::Write { record: written } => self.merge(cx, key, record, written, Source::Coordinator),
             Ask::Mint { context, writes, value, dependencies, is_doubled } => {
                 // This node's own requests go to no second replica, so they need no ID.
                 let write = if from == cx.config.node { 0 } else { write_id(call, *is_doubled) };
@@ -100,43 +93,16 @@ impl Replica {
                 let new = Sibling { value, dependencies, write, replaced: writes.clone(), deleted };
                 self.mint(cx, key, record, context, new)
             }
-            Ask::Prepare { ballot } => self.prepare(cx, record, bytes, *ballot),
-            Ask::Accept { proposal, promise } => self.accept(cx, record, proposal, *promise),
+            Ask::Prepare { ballot } => prepare(cx, self.acceptor(record)?, bytes, *ballot),
+            Ask::Accept { proposal, promise } => accept(cx, self.acceptor(record)?, proposal, *promise),
             Ask::Hint { .. } => Err(Refusal::NotOwner),
-            Ask::Purge { digest } => self.remove_tombstone(cx, record, bytes.as_ref(), *digest),
-        }
-    }
-
-    /// Purges a tombstone that all replicas hold, and keeps its counters from being reused.
-    fn remove_tombstone(
-        &mut self,
-        cx: &mut Ctx,
-        record: Option<&Record>,
-        bytes: Option<&Bytes>,
-        wanted: u128,
-    ) -> Applied {
-        let record = record.filter(|record| record.tombstone().is_some()).ok_or(Refusal::Changed)?;
-        if digest(bytes) != wanted {
-            return Err(Refusal::Changed);
-        }
-        let floor = match record {
-            Record::Consensus(acceptor) => acceptor.promised.counter,
-            Record::Register(tagged) => tagged.tag.counter,
-            Record::Causal(set) => {
-                let dots = set.context().get(cx.actor);
-                if dots > self.counters.purged_dots {
-                    self.counters.purged_dots = dots;
-                    self.counters.write_dots(cx);
-                }
-                0
+            Ask::Purge { digest: wanted } => {
+                let is_unchanged =
+                    |record: &&Record| record.tombstone().is_some() && digest(bytes.as_ref()) == *wanted;
+                self.counters.purged(cx, record.filter(is_unchanged).ok_or(Refusal::Changed)?);
+                Ok((Answer::Done, Some(Change::removed())))
             }
-            Record::LastWriter(_) => 0,
-        };
-        if floor > self.counters.floor {
-            self.counters.floor = floor;
-            self.counters.write_floor(cx);
         }
-        Ok((Answer::Done, Some(Change::removed())))
     }
 
     /// Replaces a damaged record with that of the other replicas.
@@ -170,12 +136,11 @@ impl Replica {
 
     /// Merges a record from a coordinator or another replica.
     fn merge(
-        &mut self,
+        &self,
         cx: &mut Ctx,
         key: &Key,
         record: Option<&Record>,
         other: &Bytes,
-        takeover: Takeover,
         source: Source,
     ) -> Applied {
         let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
@@ -198,12 +163,8 @@ impl Replica {
                     observed.map_err(|_| Refusal::Drift)?;
                 }
             }
-            Record::Register(tagged) => {
-                if !cx.ordinals.observe(tagged.tag) {
-                    return Err(Refusal::Malformed);
-                }
-            }
-            Record::Causal(_) | Record::Consensus(_) => {}
+            Record::Register(tagged) if !cx.ordinals.observe(tagged.tag) => return Err(Refusal::Malformed),
+            _ => {}
         }
         if let Manner::LastWriter | Manner::Register = manner {
             let empty = Record::empty(manner);
@@ -219,13 +180,18 @@ impl Replica {
                 }
                 return Ok((Answer::Done, None));
             }
-            if source == Source::Coordinator {
-                self.check_size(cx, &other)?;
+            if let Record::LastWriter(Latest { value: Some(value), .. })
+            | Record::Register(Tagged { value: Some(value), .. }) = &other
+            {
+                if source == Source::Coordinator && value.len() > cx.config.value_bytes_max {
+                    return Err(Refusal::TooLarge);
+                }
             }
             return Ok((Answer::Done, Some(Change::encoded(other, bytes))));
         }
         let mut merged = record.cloned().unwrap_or_else(|| Record::empty(manner));
-        if !merged.merge(&other, takeover)? {
+        let is_late = source == Source::Coordinator || (cx.standing.is_full && cx.owns(key).1);
+        if !merged.merge(&other, if is_late { Takeover::Late } else { Takeover::Whole })? {
             return Ok((Answer::Done, None));
         }
         let change = if merged == other { Change::encoded(other, bytes) } else { Change::to(merged) };
@@ -257,13 +223,10 @@ impl Replica {
                 return Err(Refusal::Behind);
             }
         }
-        let actor = cx.actor;
-        if set.context().get(actor) < self.counters.purged_dots
-            && set.iter().all(|(dot, _)| dot.actor() != actor)
-        {
+        let (actor, purged) = (cx.actor, self.counters.purged_dots);
+        if set.context().get(actor) < purged && set.iter().all(|(dot, _)| dot.actor() != actor) {
             // The key may have had a purged record. Continue after its dots.
-            let removed = VersionVector::from_counts([(actor, self.counters.purged_dots)])
-                .map_err(|_| Refusal::TooLarge)?;
+            let removed = VersionVector::from_counts([(actor, purged)]).map_err(|_| Refusal::TooLarge)?;
             set.remove(&removed).map_err(|_| Refusal::TooLarge)?;
         }
         let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
@@ -302,79 +265,51 @@ impl Replica {
         }
         Ok((Answer::Record(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
     }
+}
 
-    /// Promises a ballot, unless a higher one was promised.
-    fn prepare(
-        &mut self,
-        cx: &mut Ctx,
-        record: Option<&Record>,
-        bytes: Option<Bytes>,
-        ballot: Ordinal,
-    ) -> Applied {
-        let mut acceptor = self.acceptor(record)?;
-        if !cx.ordinals.observe(ballot) {
-            return Err(Refusal::Malformed);
-        }
-        if ballot < acceptor.promised {
-            return Ok((Answer::Outbid(acceptor.promised), None));
-        }
-        if ballot == acceptor.promised {
-            // The request comes again: its answer was lost.
-            return Ok((Answer::Promised(bytes), None));
-        }
-        acceptor.promised = ballot;
-        let record = Record::Consensus(acceptor);
-        let bytes = record.encode();
-        Ok((Answer::Promised(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
+/// Promises a ballot, unless a higher one was promised.
+fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<Bytes>, ballot: Ordinal) -> Applied {
+    if !cx.ordinals.observe(ballot) {
+        return Err(Refusal::Malformed);
     }
-
-    /// Accepts a value, unless a higher ballot was promised than its own.
-    fn accept(
-        &mut self,
-        cx: &mut Ctx,
-        record: Option<&Record>,
-        proposal: &Bytes,
-        promise: Option<Ordinal>,
-    ) -> Applied {
-        let mut acceptor = self.acceptor(record)?;
-        if proposal.len() > cx.config.record_bytes_max {
-            return Err(Refusal::TooLarge);
-        }
-        let mut reader = Reader::new(proposal.clone());
-        let proposal = read_proposal(&mut reader).map_err(|_| Refusal::Malformed)?;
-        let is_sound = cx.ordinals.observe(proposal.ballot)
-            && promise.is_none_or(|promise| promise > proposal.ballot && cx.ordinals.observe(promise));
-        if !is_sound {
-            return Err(Refusal::Malformed);
-        }
-        if proposal.ballot == acceptor.accepted.ballot && !acceptor.is_copy {
-            // It comes again, or was brought by another owner before. That one knew nothing of the promise, on which the
-            // proposer relies.
-            let Some(promise) = promise.filter(|promise| *promise > acceptor.promised) else {
-                return Ok((Answer::Done, None));
-            };
-            acceptor.promised = promise;
-            return Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))));
-        }
-        if proposal.ballot < acceptor.promised {
-            return Ok((Answer::Outbid(acceptor.promised), None));
-        }
-        acceptor.promised = promise.unwrap_or(proposal.ballot).max(proposal.ballot);
-        acceptor.accepted = proposal;
-        acceptor.is_copy = false;
-        Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))))
+    if ballot < acceptor.promised {
+        return Ok((Answer::Outbid(acceptor.promised), None));
     }
+    if ballot == acceptor.promised {
+        // The request comes again: its answer was lost.
+        return Ok((Answer::Promised(bytes), None));
+    }
+    acceptor.promised = ballot;
+    let record = Record::Consensus(acceptor);
+    let bytes = record.encode();
+    Ok((Answer::Promised(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
+}
 
-    fn check_size(&self, cx: &Ctx, record: &Record) -> Result<(), Refusal> {
-        let is_too_large = match record {
-            Record::LastWriter(latest) => {
-                latest.value.as_ref().is_some_and(|value| value.len() > cx.config.value_bytes_max)
-            }
-            Record::Register(tagged) => {
-                tagged.value.as_ref().is_some_and(|value| value.len() > cx.config.value_bytes_max)
-            }
-            Record::Causal(_) | Record::Consensus(_) => false,
+/// Accepts a value, unless a higher ballot was promised than its own.
+fn accept(cx: &mut Ctx, mut acceptor: Acceptor, proposal: &Bytes, promise: Option<Ordinal>) -> Applied {
+    if proposal.len() > cx.config.record_bytes_max {
+        return Err(Refusal::TooLarge);
+    }
+    let mut reader = Reader::new(proposal.clone());
+    let proposal = read_proposal(&mut reader).map_err(|_| Refusal::Malformed)?;
+    let is_sound = cx.ordinals.observe(proposal.ballot)
+        && promise.is_none_or(|promise| promise > proposal.ballot && cx.ordinals.observe(promise));
+    if !is_sound {
+        return Err(Refusal::Malformed);
+    }
+    if proposal.ballot == acceptor.accepted.ballot && !acceptor.is_copy {
+        // A repeat, or anti-entropy delivered it first, without the promise that the proposer relies on.
+        let Some(promise) = promise.filter(|promise| *promise > acceptor.promised) else {
+            return Ok((Answer::Done, None));
         };
-        if is_too_large { Err(Refusal::TooLarge) } else { Ok(()) }
+        acceptor.promised = promise;
+        return Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))));
     }
+    if proposal.ballot < acceptor.promised {
+        return Ok((Answer::Outbid(acceptor.promised), None));
+    }
+    acceptor.promised = promise.unwrap_or(proposal.ballot).max(proposal.ballot);
+    acceptor.accepted = proposal;
+    acceptor.is_copy = false;
+    Ok((Answer::Done, Some(Change::to(Record::Consensus(acceptor)))))
 }

@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::leaderless::context::{Ctx, Deferred};
 use crate::leaderless::io::{STATE_DOTS, STATE_FLOOR};
+use crate::leaderless::record::Record;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Counters {
@@ -44,6 +45,24 @@ impl Counters {
         self.write_dots(cx);
     }
 
+    /// Keeps the counters of a purged tombstone from being reused.
+    pub(super) fn purged(&mut self, cx: &mut Ctx, record: &Record) {
+        let (floor, dots) = match record {
+            Record::Consensus(acceptor) => (acceptor.promised.counter, 0),
+            Record::Register(tagged) => (tagged.tag.counter, 0),
+            Record::Causal(set) => (0, set.context().get(cx.actor)),
+            Record::LastWriter(_) => (0, 0),
+        };
+        if dots > self.purged_dots {
+            self.purged_dots = dots;
+            self.write_dots(cx);
+        }
+        if floor > self.floor {
+            self.floor = floor;
+            self.write_floor(cx);
+        }
+    }
+
     /// Counts the open batch, once.
     pub(super) fn count_batch(&mut self, cx: &mut Ctx, sequence: u64) {
         if std::mem::replace(&mut self.counted, sequence) != sequence {
@@ -62,7 +81,7 @@ impl Counters {
         cx.outbox.write_state(STATE_FLOOR, &self.floor.to_le_bytes());
     }
 
-    pub(super) fn write_dots(&self, cx: &mut Ctx) -> u64 {
+    fn write_dots(&self, cx: &mut Ctx) -> u64 {
         let mut value = [0; 20];
         let mut out = &mut value[..];
         out.put_u32_le(self.incarnation);

@@ -11,10 +11,11 @@ use quorate_core::NodeId;
 
 use crate::key::after;
 use crate::leaderless::context::Ctx;
+use crate::leaderless::message::Reply;
 use crate::leaderless::peers::Peers;
 use crate::leaderless::record::{Record, Stored};
 use crate::leaderless::record_repair::RecordRepair;
-use crate::{Answer, Ask, Body, CallId, Epoch, Key, KeyspaceId, Message, Refusal, ScanId, Scanned, Urgency};
+use crate::{Answer, Ask, Body, Epoch, Key, KeyspaceId, Message, Refusal, ScanId, Scanned, Urgency};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TransferSource {
@@ -110,14 +111,8 @@ impl TransferSource {
     }
 
     /// Handles a reply to a keyspace check.
-    pub(crate) fn answered(
-        &mut self,
-        cx: &mut Ctx,
-        peers: &mut Peers,
-        peer: NodeId,
-        call: CallId,
-        answer: &Answer,
-    ) {
+    pub(crate) fn answered(&mut self, cx: &mut Ctx, peers: &mut Peers, reply: Reply, answer: &Answer) {
+        let Reply { from: peer, call, .. } = reply;
         let Some(check) = self.checks.get_mut(&peer).filter(|check| check.operation == call.operation) else {
             return;
         };

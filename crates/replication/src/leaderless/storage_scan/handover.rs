@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use crate::leaderless::context::Ctx;
+use crate::leaderless::message::Reply;
 use crate::leaderless::record::{Record, Stored};
 use crate::{Answer, Ask, Key, Manner};
 
@@ -61,13 +62,8 @@ impl Handover {
     }
 
     /// Returns the key once a majority of its replicas has the record.
-    pub(super) fn answered(
-        &mut self,
-        cx: &mut Ctx,
-        from: NodeId,
-        number: u64,
-        answer: &Answer,
-    ) -> Option<Key> {
+    pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Key> {
+        let (from, number) = (reply.from, reply.call.operation);
         let offer = self.records.get_mut(&number)?;
         if let Answer::Refused(refusal) = answer {
             cx.update_replica(from, *refusal);
