@@ -5,6 +5,23 @@ use quorate_replication::{Error, Key, StoreError};
 use super::*;
 
 #[tokio::test(start_paused = true)]
+async fn adding_a_node_reports_no_refusal_or_mismatch() {
+    for delay in [0, 1, 2000].map(Duration::from_millis) {
+        let (network, disks) = (Network::new(), [1, 2, 3, 4].map(disk));
+        let stores = network.bootstrap(&disks[..3], &view(3)).await;
+        write_keys(&stores[0], Level::ALL).await;
+        let joint = view(3).joint(members(1..=4));
+        let added = network.start(&disks[3], config(4, &joint)).await;
+        tokio::time::sleep(delay).await;
+        stores[0].change(joint.clone()).await.unwrap();
+        stores[0].change(joint.complete()).await.unwrap();
+        settle().await;
+        assert_eq!(added.view(), joint.complete());
+        assert_eq!(*network.refusals.lock().unwrap(), [""; 0], "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_change_waits_until_the_new_nodes_are_configured_like_the_old() {
     type Mistake = fn(&mut Config);
     let mistakes: [(&str, Mistake); 4] = [

@@ -4,7 +4,7 @@ use quorate_core::{NodeId, StoreId};
 
 use crate::leaderless::context::Ctx;
 use crate::leaderless::context::metadata::{Leftovers, Standing};
-use crate::{Body, Event, Message, Roster, View};
+use crate::{Body, Epoch, Event, Message, Roster, View};
 
 /// Whether a message is from its sender's registered store. A new store must register first, so that its
 /// acknowledgements are not counted together with the old one's.
@@ -27,8 +27,12 @@ pub(crate) fn recognise(cx: &mut Ctx, from: NodeId, Message { store, body, .. }:
     }
 }
 
-pub(crate) fn check_registration(cx: &mut Ctx, from: NodeId, generation: u32) -> bool {
+pub(crate) fn check_registration(cx: &mut Ctx, from: NodeId, epoch: Epoch, generation: u32) -> bool {
     let reason = if cx.view.member(from).is_none() {
+        if epoch.view > cx.view.epoch {
+            // A joining node is ahead of the members. Its handshake brings its view, and it registers again.
+            return false;
+        }
         "store registration from a non-member"
     } else if !cx.roster.may_know(from, generation) {
         "store generation out of range"

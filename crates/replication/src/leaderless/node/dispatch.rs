@@ -162,7 +162,7 @@ impl Node {
                 }
             }
             Body::Roster(roster) => self.roster_received(from, &roster),
-            Body::Register { generation } => self.registered(from, generation, store),
+            Body::Register { generation } => self.registered(from, epoch, generation, store),
             Body::Standing { filled, asks } => {
                 if self.membership.standing_received(cx, from, epoch, filled, asks) {
                     self.complete_views();

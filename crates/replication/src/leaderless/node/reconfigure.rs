@@ -8,7 +8,7 @@ use crate::leaderless::membership::{Follow, roster};
 use crate::leaderless::peers::message::Hello;
 use crate::leaderless::state_transfer::Mode;
 use crate::leaderless::storage_scan::Step;
-use crate::{Event, Roster, View};
+use crate::{Epoch, Event, Roster, View};
 
 /// Whether a view was read from this node's storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,8 +58,8 @@ impl Node {
         self.flush();
     }
 
-    pub(super) fn registered(&mut self, from: NodeId, generation: u32, store: StoreId) {
-        if !roster::check_registration(&mut self.cx, from, generation) {
+    pub(super) fn registered(&mut self, from: NodeId, epoch: Epoch, generation: u32, store: StoreId) {
+        if !roster::check_registration(&mut self.cx, from, epoch, generation) {
             return;
         }
         if self.cx.roster.note(from, generation, store) {
