@@ -217,6 +217,7 @@ impl Cluster {
             let Some(output) = host.node.as_mut().and_then(Core::poll) else { return };
             match output {
                 Output::Send { to, message, .. } => {
+                    assert_ne!(to, id, "a node handles its own messages internally");
                     let bytes = wire::encode_whole(&message);
                     assert_eq!(
                         wire::decode(bytes.clone()).as_ref(),
