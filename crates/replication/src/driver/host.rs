@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_clocks::{TimeSource, WallSource};
-use quorate_core::{Core, NodeId, Time};
+use quorate_core::{BootId, Core, NodeId, Time};
 use quorate_driver::{Context, Driver, Error, Host};
 use quorate_transport::{ProtocolId, Transport};
 use tokio::sync::{oneshot, watch};
 
 use super::alarms::{Alarm, Events, Observer};
-use super::network::Network;
-use super::{Stop, StopReason};
+use super::network::{Network, fit};
+use super::{Stop, StopReason, recover};
 use crate::io::Urgency;
 use crate::storage::shared::{SharedStorage, WeakStorage};
 use crate::wire::WireError;
 use crate::work::{Finished, Work};
-use crate::{StartError, Storage, StorageError};
+use crate::{ConfigError, StartError, Storage, StorageError};
 
 /// Translates a state machine's inputs and outputs.
 pub(crate) trait Hosted: Core<Input: Send> + Send + 'static {
@@ -53,6 +53,27 @@ pub(crate) struct Running<C: Hosted> {
     driver: Driver<WorkHost<C>>,
     status: watch::Receiver<C::Status>,
     pub(crate) storage: WeakStorage,
+}
+
+/// Checks that a node fits its transport, then creates its core from the stored state.
+pub(crate) async fn open<R: Send + 'static, C>(
+    transport: &dyn Transport,
+    node: NodeId,
+    limits: &[(&'static str, usize)],
+    storage: impl Storage,
+    read: fn(&dyn Storage) -> Result<R, StorageError>,
+    new: impl FnOnce(R, BootId) -> Result<C, ConfigError>,
+) -> Result<(C, Box<dyn Storage>), StartError> {
+    if transport.local().node != node {
+        return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
+    }
+    fit(transport, limits)?;
+    let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
+    let opened = async {
+        let (recovered, storage) = recover(storage.blocks(), move || Ok((read(&storage)?, storage))).await?;
+        Ok((new(recovered, BootId::new(boot))?, Box::new(storage) as Box<dyn Storage>))
+    };
+    opened.await.inspect_err(|error| tracing::error!(%node, "node cannot start: {error}"))
 }
 
 impl<C: Hosted> Running<C> {

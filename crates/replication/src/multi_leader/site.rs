@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 use quorate_driver::Error as DriverError;
 use quorate_transport::{ProtocolId, Transport};
 
@@ -15,11 +15,10 @@ use super::config::Config;
 use super::error::Error;
 use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
 use super::node::{Node, Status};
-use crate::driver::host::Running;
-use crate::driver::network::fit;
-use crate::driver::{StopReason, recover};
+use crate::driver::StopReason;
+use crate::driver::host::{Running, open};
 use crate::leaderless::store::StartError;
-use crate::{BackupError, ConfigError, Storage, StorageError};
+use crate::{BackupError, Storage};
 
 /// The default transport protocol ID of a [`Site`].
 pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
@@ -78,36 +77,13 @@ impl Site {
         config: Config,
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
-        if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
-        }
+        let (node, requests_max) = (config.node, config.requests_max);
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        fit(transport.as_ref(), &limits)?;
-        let node = config.node;
-        let log = |error: &dyn fmt::Display| tracing::error!(%node, %error, "cannot start on this storage");
-        let blocks = storage.blocks();
-        let read = move || Recovered::read(&storage).map(|recovered| (Box::new(storage), recovered));
-        let (storage, recovered) = recover(blocks, read).await.inspect_err(|error| {
-            if matches!(error, StorageError::Damaged { .. }) {
-                log(error);
-            }
-        })?;
-        let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
-        let requests_max = config.requests_max;
-        let core = Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| {
-            if error.field == "recovered" {
-                log(error);
-            }
-        })?;
-        Ok(Self(Arc::new(Running::start(
-            core,
-            storage,
-            transport,
-            protocol,
-            Box::new(observer),
-            requests_max,
-        )?)))
+        let new = |recovered, boot| Node::new(config, &recovered, boot, Time::ZERO);
+        let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let running = Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?;
+        Ok(Self(Arc::new(running)))
     }
 
     /// Sets a key, replacing all its versions at this site. Returns when the write is durable here; replication is

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{BootId, Core, NodeId, Time};
+use quorate_core::{Core, NodeId, Time};
 use quorate_driver::Error as DriverError;
 use quorate_transport::{ProtocolId, Transport};
 
@@ -17,14 +17,13 @@ use super::io::{
 use super::node::Node;
 use super::status::Status;
 use super::wire;
+use crate::driver::StopReason;
 use crate::driver::alarms::Alarm;
-use crate::driver::host::{Effect, Hosted, Running};
-use crate::driver::network::fit;
-use crate::driver::{StopReason, recover};
+use crate::driver::host::{Effect, Hosted, Running, open};
 use crate::leaderless::store::StartError;
 use crate::wire::WireError;
 use crate::work::Finished;
-use crate::{BackupError, ConfigError, Storage};
+use crate::{BackupError, Storage};
 
 /// The default transport protocol ID of a [`Replica`].
 pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
@@ -90,21 +89,11 @@ impl Replica {
         config: Config,
         observer: impl FnMut(&Event) + Send + 'static,
     ) -> Result<Self, StartError> {
-        if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
-        }
+        let (node, requests_max) = (config.node, config.writes_max.saturating_add(config.reads_max));
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        fit(transport.as_ref(), &limits)?;
-        let node = config.node;
-        let log = |error: &dyn fmt::Display| tracing::error!(%node, "node cannot start: {error}");
-        let blocks = storage.blocks();
-        let read = move || Recovered::read(&storage).map(|recovered| (Box::new(storage), recovered));
-        let (storage, recovered) = recover(blocks, read).await.inspect_err(|error| log(error))?;
-        let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
-        let requests_max = config.writes_max.saturating_add(config.reads_max);
-        let core =
-            Node::new(config, &recovered, BootId::new(boot), Time::ZERO).inspect_err(|error| log(error))?;
+        let new = |recovered, boot| Node::new(config, &recovered, boot, Time::ZERO);
+        let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
         let host =
             Arc::new(Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?);
         Ok(Self { host, within: WITHIN, acknowledge: None, freshness: Freshness::ANY })
@@ -327,7 +316,8 @@ impl Hosted for Node {
                 Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
             }
             Event::Restored => Alarm::Warning(
-                "the storage is a backup or an older copy; this node counts again once it has caught up"
+                "the storage is a backup or an older copy; this node's acknowledgements count again once it has \
+                 caught up"
                     .to_owned(),
             ),
             Event::Damaged { index } => Alarm::Error(format!(

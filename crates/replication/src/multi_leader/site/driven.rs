@@ -62,7 +62,10 @@ impl Hosted for Node {
     fn alarm(event: &Event) -> Option<Alarm> {
         let text = match event {
             Event::Conflict { lost, .. } => {
-                format!("last-writer-wins discarded {} concurrent versions of a key", lost.len())
+                format!(
+                    "last-writer-wins discarded {} concurrent versions of a key; `Event::Conflict` has them",
+                    lost.len()
+                )
             }
             Event::Ahead { from, store, by } => {
                 format!(
