@@ -43,7 +43,7 @@ pub enum WireError {
     #[error("the message has trailing bytes")]
     Trailing,
     /// The format version is not supported.
-    #[error("the message has unsupported format version {0}")]
+    #[error("the message has unsupported format version {0}; upgrade this node")]
     Version(u8),
     /// The named field has an invalid value.
     #[error("the message has an invalid {0}")]
