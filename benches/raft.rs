@@ -3,31 +3,10 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use quorate_benches::{Micros, measure, medians, selected};
-use quorate_raft::{
-    BootId, Bytes, Config, Draws, Memory, MemoryHub, Node, RestoreError, RoleKind, StateMachine,
-};
+use quorate_benches::{Micros, Sink, measure, medians, selected};
+use quorate_raft::{BootId, Config, Draws, Memory, MemoryHub, Node, RoleKind};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
-
-struct Sink;
-
-impl StateMachine for Sink {
-    type Command = Bytes;
-    type Response = ();
-
-    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
-        vec![(); batch.len()]
-    }
-
-    fn snapshot(&self) -> Bytes {
-        Bytes::new()
-    }
-
-    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
-        Ok(())
-    }
-}
 
 /// Starts a group, and returns its nodes once one of them leads.
 async fn start() -> Result<Vec<Node<Sink>>, Box<dyn Error>> {

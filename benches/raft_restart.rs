@@ -5,31 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_benches::{measure, median};
+use quorate_benches::{Sink, measure, median};
 use quorate_net::Endpoint;
-use quorate_raft::{Bytes, Config, Log, Node, ProposeError, RestoreError, StateMachine};
+use quorate_raft::{Bytes, Config, Log, Node, ProposeError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-
-struct Sink;
-
-impl StateMachine for Sink {
-    type Command = Bytes;
-    type Response = ();
-
-    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
-        vec![(); batch.len()]
-    }
-
-    fn snapshot(&self) -> Bytes {
-        Bytes::new()
-    }
-
-    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
-        Ok(())
-    }
-}
 
 type Host = (Node<Sink>, Arc<Endpoint>);
 

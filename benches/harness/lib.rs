@@ -26,6 +26,7 @@ use std::sync::Barrier;
 use std::time::Instant;
 
 use cpu_time::{ProcessTime, ThreadTime};
+use quorate_raft::{Bytes, RestoreError, StateMachine};
 use tokio::runtime::{Builder, Runtime};
 
 /// Our figure and a peer's, measured in the same run.
@@ -178,6 +179,26 @@ pub fn measure_throughput(name: &str, turns: usize, operations: usize, mut work:
     let [times] = alternate(turns, [&mut || Micros::per_operation(operations, &mut work)]);
     measure(name, median(times.iter().map(|time| 1e6 / time.wall)), "ops/s");
     measure(&format!("{name}/cpu"), median(times.iter().map(|time| time.process)), "us_cpu/op");
+}
+
+/// A Raft state machine that discards its commands.
+pub struct Sink;
+
+impl StateMachine for Sink {
+    type Command = Bytes;
+    type Response = ();
+
+    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
+        vec![(); batch.len()]
+    }
+
+    fn snapshot(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
+        Ok(())
+    }
 }
 
 /// A Tokio runtime with two worker threads.
