@@ -107,7 +107,7 @@ pub fn value(text: &str, format: Format) -> Result<Value, ReadError> {
     let mut cursor = Cursor::new(text);
     let value = match format {
         _ if text == "nil" => return Ok(Value::Nil),
-        Format::JsonLines => json::value(&mut cursor, 1),
+        Format::JsonLines => json::value(&mut cursor),
         Format::Edn | Format::JepsenLog | Format::PorcupineKv => edn::value(&mut cursor, 1),
     };
     let is_whole = text[cursor.at..].trim().is_empty();

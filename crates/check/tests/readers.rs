@@ -314,3 +314,28 @@ proptest! {
         read_all(text.as_bytes());
     }
 }
+
+#[test]
+fn json_may_have_nonstandard_numbers_control_characters_and_repeated_keys() {
+    assert_eq!(quorate_check::read::value("truer", Format::JsonLines), Ok("truer".into()));
+    assert_eq!(read_of("007", "json"), Value::Int(7));
+    assert_eq!(read_of("-Infinity", "json"), Value::Number("-Infinity".into()));
+    assert_eq!(read_of("\"a\tb\nc\"", "json"), "a\tb\nc".into());
+    let entries = [("a".into(), 1.into()), ("a".into(), 2.into())];
+    assert_eq!(read_of(r#"{"a":2,"a":1}"#, "json"), Value::Map(entries.into()));
+}
+
+#[test]
+fn json_errors_name_the_line_and_the_column() {
+    let with = |bad: &str| error(&format!("{{\"process\":null}}\n{bad}"), ModelName::Register);
+    assert_eq!(with("{\"value\":1234567,\n \"f\" 1}"), (3, 6, ReadErrorKind::Expected("`:`")));
+    assert_eq!(with("{\"process\":0,\n\"type\": \"no\"\n}"), (3, 9, ReadErrorKind::UnknownType("no".into())));
+    assert_eq!(with("{\"value\":\n[1,\n2"), (3, 1, ReadErrorKind::Unfinished("array")));
+}
+
+#[test]
+fn an_unpaired_surrogate_is_an_error() {
+    for format in [Format::Edn, Format::JsonLines] {
+        assert!(quorate_check::read::value(r#""\ud800\udbff""#, format).is_err());
+    }
+}

@@ -259,12 +259,40 @@ fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
             Some('r') => built.push('\r'),
             Some('b') => built.push('\u{8}'),
             Some('f') => built.push('\u{c}'),
-            Some('u') => built.push(super::json::unicode(cursor)?),
+            Some('u') => built.push(unicode(cursor)?),
             Some(plain @ ('"' | '\\' | '/' | '\'')) => built.push(plain),
             Some(_) => return cursor.expected("a valid EDN escape"),
             None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("text"))),
         }
     }
+}
+
+/// The character of four hexadecimal digits, or of a pair of surrogates.
+fn unicode(cursor: &mut Cursor<'_>) -> Result<char, ReadError> {
+    let first = four_digits(cursor)?;
+    if !(0xd800..0xdc00).contains(&first) {
+        return char::from_u32(first).map_or_else(|| cursor.expected("a character"), Ok);
+    }
+    if !(cursor.pass(b'\\') && cursor.pass(b'u')) {
+        return cursor.expected("the second half of a surrogate pair");
+    }
+    let second = four_digits(cursor)?;
+    let joined = (first - 0xd800) << 10 | second.wrapping_sub(0xdc00);
+    match char::from_u32(joined.wrapping_add(0x1_0000)) {
+        Some(character) if (0xdc00..0xe000).contains(&second) => Ok(character),
+        _ => cursor.expected("the second half of a surrogate pair"),
+    }
+}
+
+fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, ReadError> {
+    let mut number = 0;
+    for _ in 0..4 {
+        let digit = cursor.peek().and_then(|byte| char::from(byte).to_digit(16));
+        let Some(digit) = digit else { return cursor.expected("four hexadecimal digits") };
+        number = number * 16 + digit;
+        cursor.skip(1);
+    }
+    Ok(number)
 }
 
 fn word<'a>(cursor: &mut Cursor<'a>) -> &'a str {

@@ -1,4 +1,9 @@
+//! JSON histories. serde_json parses each event, after [`Strict`] has rewritten what it would reject or round.
+
 use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::super::value::Value;
 use super::cursor::{Cursor, DEPTH_MAX};
@@ -49,193 +54,172 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, Read
 
 fn event<'a>(cursor: &mut Cursor<'a>) -> Result<Option<Event<'a>>, ReadError> {
     let (mut event, mut met) = (Event::blank(cursor.at), Met::default());
-    object(cursor, 1, |cursor, name| {
-        match &*name {
-            "process" => (event.process, met.process) = (value(cursor, 2)?, true),
+    let strict = Strict::scan(cursor);
+    let Value::Map(fields) = strict.parse(cursor, Keys::InFileOrder)? else {
+        return cursor.expected("an event in braces");
+    };
+    for ((name, value), at) in fields.iter().zip(strict.fields) {
+        let Value::Text(name) = name else { continue };
+        let label = || match value {
+            Value::Text(text) => Ok(text.strip_prefix(':').unwrap_or(text)),
+            _ => Err(cursor.error_at(at, ReadErrorKind::Expected("a string"))),
+        };
+        match &**name {
+            "process" => (event.process, met.process) = (value.clone(), true),
             "type" => {
-                let at = cursor.at;
-                let name = label(cursor)?;
-                let unknown = || cursor.error_at(at, ReadErrorKind::UnknownType(name.to_string()));
-                (event.kind, met.kind) = (EventKind::of(&name).ok_or_else(unknown)?, true);
+                let name = label()?;
+                let unknown = || cursor.error_at(at, ReadErrorKind::UnknownType(name.to_owned()));
+                (event.kind, met.kind) = (EventKind::of(name).ok_or_else(unknown)?, true);
             }
-            "f" => (event.function, met.function) = (label(cursor)?, true),
-            "key" => event.key = Some(value(cursor, 2)?),
-            "value" => event.value = value(cursor, 2)?,
-            "error" => event.error = value(cursor, 2)?,
-            _ => {
-                value(cursor, 2)?;
-            }
+            "f" => (event.function, met.function) = (Cow::Owned(label()?.to_owned()), true),
+            "key" => event.key = Some(value.clone()),
+            "value" => event.value = value.clone(),
+            "error" => event.error = value.clone(),
+            _ => {}
         }
-        Ok(())
-    })?;
+    }
     Ok(event.counts(&met, cursor)?.then_some(event))
 }
 
-/// A string, with or without the colon of a keyword.
-fn label<'a>(cursor: &mut Cursor<'a>) -> Result<Cow<'a, str>, ReadError> {
-    if cursor.peek() != Some(b'"') {
-        return cursor.expected("a string");
-    }
-    Ok(match string(cursor)? {
-        Cow::Borrowed(text) => Cow::Borrowed(text.strip_prefix(':').unwrap_or(text)),
-        Cow::Owned(text) => Cow::Owned(text.strip_prefix(':').map_or_else(|| text.clone(), str::to_owned)),
-    })
+pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
+    skip_blank(cursor);
+    Strict::scan(cursor).parse(cursor, Keys::Sorted)
 }
 
-fn object<'a>(
-    cursor: &mut Cursor<'a>,
-    depth: u32,
-    mut field: impl FnMut(&mut Cursor<'a>, Cow<'a, str>) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
-    let offset = cursor.at;
-    if depth > DEPTH_MAX {
-        return Err(cursor.error(ReadErrorKind::TooDeep));
-    }
-    cursor.skip(1);
-    skip_blank(cursor);
-    if cursor.pass(b'}') {
-        return Ok(());
-    }
-    loop {
-        skip_blank(cursor);
-        match cursor.peek() {
-            Some(b'"') => {}
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("object"))),
-            Some(_) => return cursor.expected("the name of a field"),
-        }
-        let name = string(cursor)?;
-        skip_blank(cursor);
-        if !cursor.pass(b':') {
-            return cursor.expected("a colon");
-        }
-        skip_blank(cursor);
-        field(cursor, name)?;
-        skip_blank(cursor);
-        if cursor.pass(b'}') {
-            return Ok(());
-        }
-        if !cursor.pass(b',') {
-            return match cursor.peek() {
-                None => Err(cursor.error_at(offset, ReadErrorKind::Unfinished("object"))),
-                Some(_) => cursor.expected("a comma or a closing brace"),
-            };
-        }
-    }
+/// One value, rewritten as a line of standard JSON.
+///
+/// Histories may contain numbers of any size or spelling (`1e999`, `007`, `-Infinity`) and unescaped control
+/// characters in strings. The numbers are replaced by indices into `numbers`, and the characters are escaped.
+#[derive(Default)]
+struct Strict {
+    json: String,
+    numbers: Vec<Value>,
+    /// The file offset of each byte of `json`.
+    offsets: Vec<usize>,
+    /// The file offsets of the outermost object's values.
+    fields: Vec<usize>,
+    /// Where and why the scan stopped before the end of the value.
+    stop: Option<(usize, ReadErrorKind)>,
 }
 
-pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
-    skip_blank(cursor);
-    if depth > DEPTH_MAX {
-        return Err(cursor.error(ReadErrorKind::TooDeep));
-    }
-    match cursor.peek() {
-        Some(b'{') => {
-            let mut entries = Vec::new();
-            object(cursor, depth, |cursor, name| {
-                let item = value(cursor, depth + 1)?;
-                entries.push((Value::Text(name.into()), item));
-                Ok(())
-            })?;
-            entries.sort();
-            Ok(Value::Map(entries.into()))
-        }
-        Some(b'[') => array(cursor, depth),
-        Some(b'"') => string(cursor).map(|text| Value::Text(text.into())),
-        Some(b'-' | b'0'..=b'9') => Ok(number::json(
-            cursor.take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.')),
-        )),
-        Some(_) => {
+impl Strict {
+    fn scan(cursor: &mut Cursor<'_>) -> Self {
+        let (mut strict, mut open) = (Self::default(), Vec::new());
+        loop {
             let at = cursor.at;
-            match cursor.take_while(|byte| byte.is_ascii_alphabetic()) {
-                "null" => Ok(Value::Nil),
-                "true" => Ok(Value::Bool(true)),
-                "false" => Ok(Value::Bool(false)),
-                _ => Err(cursor.error_at(at, ReadErrorKind::Expected("a value"))),
+            let in_string = matches!(open.last(), Some((_, "string")));
+            let Some(next) = cursor.next_char() else {
+                strict.stop = open.pop().map(|(at, what)| (at, ReadErrorKind::Unfinished(what)));
+                return strict;
+            };
+            let mut rewritten = None;
+            match (next, in_string) {
+                ('"', true) | (']' | '}', false) => _ = open.pop(),
+                ('\\', true) => _ = cursor.next_char(),
+                (..' ', true) => rewritten = Some(format!("\\u{:04x}", u32::from(next))),
+                (_, true) => {}
+                ('"', _) => open.push((at, "string")),
+                ('[' | '{', _) if open.len() >= DEPTH_MAX as usize => {
+                    return Self { stop: Some((at, ReadErrorKind::TooDeep)), ..strict };
+                }
+                ('[', _) => open.push((at, "array")),
+                ('{', _) => open.push((at, "object")),
+                (':', _) if open.len() == 1 => {
+                    skip_blank(cursor);
+                    strict.fields.push(cursor.at);
+                }
+                ('-' | '0'..='9', _) => {
+                    cursor.take_while(|byte| byte.is_ascii_alphanumeric() || b"-+.".contains(&byte));
+                    rewritten = Some(strict.numbers.len().to_string());
+                    strict.numbers.push(number::json(cursor.slice(at)));
+                }
+                ('a'..='z', _) => _ = cursor.take_while(|byte| byte.is_ascii_alphabetic()),
+                _ => {}
+            }
+            let text = rewritten.as_deref().unwrap_or(cursor.slice(at));
+            strict.json.extend(text.chars().map(|c| if c == '\n' { ' ' } else { c }));
+            strict.offsets.resize(strict.json.len(), at);
+            if open.is_empty() {
+                return strict;
             }
         }
-        None => cursor.expected("a value"),
+    }
+
+    fn parse(&self, cursor: &Cursor<'_>, keys: Keys) -> Result<Value, ReadError> {
+        let seed = Seed { numbers: &self.numbers, keys };
+        let mut json = serde_json::Deserializer::from_str(&self.json);
+        seed.deserialize(&mut json).and_then(|value| json.end().map(|()| value)).map_err(|error| {
+            if let (true, Some((at, kind))) = (error.is_eof(), &self.stop) {
+                return cursor.error_at(*at, kind.clone());
+            }
+            let message = error.to_string();
+            let known = ["`:`", "`,` or `}`", "`,` or `]`"].into_iter().find(|what| message.contains(what));
+            let at = self.offsets.get(error.column().saturating_sub(1)).copied().unwrap_or(cursor.at);
+            cursor.error_at(at, ReadErrorKind::Expected(known.unwrap_or("valid JSON")))
+        })
     }
 }
 
-fn array(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
-    let offset = cursor.at;
-    cursor.skip(1);
-    let mut items = Vec::new();
-    skip_blank(cursor);
-    if cursor.pass(b']') {
-        return Ok(Value::List(items.into()));
-    }
-    loop {
-        items.push(value(cursor, depth + 1)?);
-        skip_blank(cursor);
-        if cursor.pass(b']') {
-            return Ok(Value::List(items.into()));
-        }
-        if !cursor.pass(b',') {
-            return match cursor.peek() {
-                None => Err(cursor.error_at(offset, ReadErrorKind::Unfinished("array"))),
-                Some(_) => cursor.expected("a comma or a closing bracket"),
-            };
-        }
+/// Builds a [`Value`]. Unlike `serde_json::Value`, it keeps repeated keys.
+#[derive(Clone, Copy)]
+struct Seed<'a> {
+    numbers: &'a [Value],
+    keys: Keys,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Keys {
+    Sorted,
+    InFileOrder,
+}
+
+impl<'de> DeserializeSeed<'de> for Seed<'_> {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Value, D::Error> {
+        json.deserialize_any(self)
     }
 }
 
-fn string<'a>(cursor: &mut Cursor<'a>) -> Result<Cow<'a, str>, ReadError> {
-    let offset = cursor.at;
-    cursor.skip(1);
-    let plain = cursor.take_while(|byte| byte != b'"' && byte != b'\\');
-    if cursor.pass(b'"') {
-        return Ok(Cow::Borrowed(plain));
-    }
-    let mut built = plain.to_owned();
-    loop {
-        built.push_str(cursor.take_while(|byte| byte != b'"' && byte != b'\\'));
-        if cursor.pass(b'"') {
-            return Ok(Cow::Owned(built));
-        }
-        if !cursor.pass(b'\\') {
-            return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("string")));
-        }
-        match cursor.next_char() {
-            Some('n') => built.push('\n'),
-            Some('t') => built.push('\t'),
-            Some('r') => built.push('\r'),
-            Some('b') => built.push('\u{8}'),
-            Some('f') => built.push('\u{c}'),
-            Some('u') => built.push(unicode(cursor)?),
-            Some(plain @ ('"' | '\\' | '/')) => built.push(plain),
-            Some(_) => return cursor.expected("a valid JSON escape"),
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("string"))),
-        }
-    }
-}
+impl<'de> Visitor<'de> for Seed<'_> {
+    type Value = Value;
 
-/// The character of four hexadecimal digits, or of a pair of surrogates.
-pub(super) fn unicode(cursor: &mut Cursor<'_>) -> Result<char, ReadError> {
-    let first = four_digits(cursor)?;
-    if !(0xd800..0xdc00).contains(&first) {
-        return char::from_u32(first).map_or_else(|| cursor.expected("a character"), Ok);
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
     }
-    if !(cursor.pass(b'\\') && cursor.pass(b'u')) {
-        return cursor.expected("the second half of a surrogate pair");
-    }
-    let second = four_digits(cursor)?;
-    let joined = (first - 0xd800) << 10 | second.wrapping_sub(0xdc00);
-    match char::from_u32(joined + 0x1_0000) {
-        Some(character) if (0xdc00..0xe000).contains(&second) => Ok(character),
-        _ => cursor.expected("the second half of a surrogate pair"),
-    }
-}
 
-fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, ReadError> {
-    let mut number = 0;
-    for _ in 0..4 {
-        let digit = cursor.peek().and_then(|byte| char::from(byte).to_digit(16));
-        let Some(digit) = digit else { return cursor.expected("four hexadecimal digits") };
-        number = number * 16 + digit;
-        cursor.skip(1);
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Nil)
     }
-    Ok(number)
+
+    fn visit_bool<E>(self, truth: bool) -> Result<Value, E> {
+        Ok(truth.into())
+    }
+
+    fn visit_u64<E>(self, index: u64) -> Result<Value, E> {
+        Ok(self.numbers[index as usize].clone())
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        std::iter::from_fn(|| items.next_element_seed(self).transpose())
+            .collect::<Result<_, _>>()
+            .map(Value::List)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let (inner, mut entries) = (Self { keys: Keys::Sorted, ..self }, Vec::new());
+        while let Some(entry) = map.next_entry_seed(inner, inner)? {
+            entries.push(entry);
+        }
+        if self.keys == Keys::Sorted {
+            entries.sort();
+        }
+        Ok(Value::Map(entries.into()))
+    }
 }
 
 fn skip_blank(cursor: &mut Cursor<'_>) {
