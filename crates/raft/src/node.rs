@@ -394,10 +394,11 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
     Ok(())
 }
 
-/// Recovers the storage on the blocking pool.
+/// Recovers the storage, on the blocking pool if it blocks. A thread would keep a simulation from replaying.
 async fn recover(mut storage: Box<dyn Storage>) -> Result<(Box<dyn Storage>, Recovered), StartError> {
-    let work = move || storage.recover().map(|recovered| (storage, recovered));
-    let found = spawn_blocking(move || catch_unwind(AssertUnwindSafe(work))).await;
+    let blocks = storage.blocks();
+    let work = move || catch_unwind(AssertUnwindSafe(|| storage.recover().map(|found| (storage, found))));
+    let found = if blocks { spawn_blocking(work).await } else { Ok(work()) };
     match found {
         Ok(Ok(found)) => Ok(found?),
         Ok(Err(_)) => Err(StorageError::Failed("Storage::recover panicked".to_owned()).into()),
