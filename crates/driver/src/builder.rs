@@ -10,7 +10,7 @@ use crate::{Driver, Host, Inbox, Storage};
 /// Configures and starts a [`Driver`].
 ///
 /// Its [`inbox`](Self::inbox) exists before the start, so that a host can own a network registration that delivers to
-/// it. Dropping the builder closes the inbox.
+/// it. Dropping the builder closes the inbox. A queue limit of zero is raised to one.
 #[must_use]
 pub struct Builder<H: Host> {
     settings: Settings,
@@ -38,13 +38,13 @@ impl<H: Host> Builder<H> {
     ///
     /// A higher limit absorbs larger bursts and allows longer turns. Requests that the host has taken do not count.
     pub fn requests_max(self, requests: usize) -> Self {
-        self.inbox().configure(|limits| limits.requests = requests);
+        self.inbox().configure(|limits| limits.requests = requests.max(1));
         self
     }
 
     /// Sets how many peer messages may wait for the next turn. More are dropped. Default: 4,096.
     pub fn messages_max(self, messages: usize) -> Self {
-        self.inbox().configure(|limits| limits.messages = messages);
+        self.inbox().configure(|limits| limits.messages = messages.max(1));
         self
     }
 
@@ -52,7 +52,7 @@ impl<H: Host> Builder<H> {
     ///
     /// The last message accepted may exceed the limit, so that a large one can be delivered.
     pub fn message_bytes_max(self, bytes: usize) -> Self {
-        self.inbox().configure(|limits| limits.message_bytes = bytes);
+        self.inbox().configure(|limits| limits.message_bytes = bytes.max(1));
         self
     }
 
@@ -65,6 +65,9 @@ impl<H: Host> Builder<H> {
 
     /// Sets how long a stopped driver waits for its storage and for [`Host::close`]. It then logs an error and
     /// reports the stop, although the storage may still be open. Default: 10 s.
+    ///
+    /// A storage call that never returns also blocks the drop of the runtime; use `Runtime::shutdown_timeout`. Tokio's
+    /// paused clock does not advance by itself during a storage call.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.settings.stop_timeout = timeout;
         self
@@ -79,10 +82,11 @@ impl<H: Host> Builder<H> {
     ///
     /// # Panics
     ///
-    /// Panics outside a Tokio runtime. The runtime needs its timer enabled.
+    /// Panics outside a Tokio runtime, or if the runtime's timer is not enabled.
     pub fn start(self, core: H::Core, host: H, storage: impl Storage<H>) -> Driver<H> {
         let driver = Driver { inbox: self.inbox().clone(), stopped: self.exit.stopped.subscribe() };
-        tokio::spawn(EventLoop::new(core, host, storage, self.settings, self.exit).run());
+        let timer = tokio::time::sleep(Duration::ZERO);
+        tokio::spawn(EventLoop::new(core, host, storage, self.settings, self.exit).run(timer));
         driver
     }
 }

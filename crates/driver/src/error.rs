@@ -7,7 +7,9 @@ use quorate_core::Outcome;
 #[non_exhaustive]
 pub enum Error {
     /// The queue is at its limit. Retrying is safe.
-    #[error("not queued: the queue is at its limit of {limit}; retry later")]
+    #[error(
+        "not queued: the inbox is at its limit of {limit} requests, messages or message bytes; retry later"
+    )]
     #[non_exhaustive]
     Full {
         /// The limit that was reached: a count, or bytes for

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{Core, Time};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{Instant, Sleep, timeout};
 
 use crate::error::catch_panic;
 use crate::host::Input;
@@ -57,28 +57,35 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
         }
     }
 
-    pub(crate) async fn run(mut self) {
-        let reason = self.turns().await;
+    pub(crate) async fn run(mut self, timer: Sleep) {
+        let mut reason = self.turns(pin!(timer)).await;
         self.exit.inbox.close();
         let host_closed = self.host.close(&reason);
         let storage_closed = self.worker.close();
         let closed = async {
             host_closed.await;
-            let _ = storage_closed.await;
+            storage_closed.await.ok()
         };
         let Settings { name, stop_timeout, .. } = self.settings;
-        if timeout(stop_timeout, closed).await.is_err() {
-            tracing::error!(
+        match timeout(stop_timeout, closed).await {
+            Ok(Some(failure)) if matches!(reason, StopReason::Shutdown) => {
+                tracing::error!(
+                    node = name,
+                    "the storage failed during the shutdown; its last writes may be lost"
+                );
+                reason = failure;
+            }
+            Ok(_) => {}
+            Err(_) => tracing::error!(
                 node = name, waited = ?stop_timeout,
                 "the storage or a background task is still busy after the stop; the storage may stay open"
-            );
+            ),
         }
         self.exit.stopped.send_replace(Some(reason));
     }
 
-    async fn turns(&mut self) -> StopReason<H::Error> {
+    async fn turns(&mut self, mut timer: Pin<&mut Sleep>) -> StopReason<H::Error> {
         let mut batch = Batch::new();
-        let mut timer = pin!(sleep(Duration::ZERO));
         loop {
             let deadline = match catch_panic(|| self.turn(&mut batch)) {
                 Ok(Ok(deadline)) => deadline,

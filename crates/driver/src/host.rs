@@ -31,7 +31,7 @@ pub trait Host: Send + Sized + 'static {
 
     /// Returns the input that tells the core that its [deadline](Core::deadline) has passed.
     ///
-    /// The core must then move or clear its deadline, or the driver keeps delivering the timer.
+    /// The core must then move or clear its deadline, or the driver busy-loops, which also stops Tokio's paused clock.
     fn timer() -> <Self::Core as Core>::Input;
 
     /// Starts a request, usually by keeping its reply channel and calling [`Context::handle`].

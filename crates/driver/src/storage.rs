@@ -83,17 +83,18 @@ pub(crate) enum Worker<H: Host, S> {
 }
 
 pub(crate) struct Pool<H: Host, S> {
-    queue: Mutex<Queue<H::Job, S>>,
+    queue: Mutex<Queue<H, S>>,
     inbox: Inbox<H>,
 }
 
-struct Queue<J, S> {
-    jobs: Vec<J>,
+struct Queue<H: Host, S> {
+    jobs: Vec<H::Job>,
     /// `None` while a thread holds the storage, and after a failure.
     storage: Option<S>,
     /// Set when the driver stops, and dropped after the storage.
-    closing: Option<oneshot::Sender<()>>,
-    failed: bool,
+    closing: Option<oneshot::Sender<StopReason<H::Error>>>,
+    /// A failure that came before `closing`.
+    failure: Option<StopReason<H::Error>>,
 }
 
 impl<H: Host, S: Storage<H>> Worker<H, S> {
@@ -101,7 +102,7 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
         if !storage.blocks() {
             return Self::Inline(storage);
         }
-        let queue = Queue { jobs: Vec::new(), storage: Some(storage), closing: None, failed: false };
+        let queue = Queue { jobs: Vec::new(), storage: Some(storage), closing: None, failure: None };
         Self::Pool(Arc::new(Pool { queue: Mutex::new(queue), inbox: inbox.clone() }))
     }
 
@@ -123,12 +124,14 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
         Ok(())
     }
 
-    /// Drops the storage after the submitted jobs. The channel closes when that is done.
-    pub(crate) fn close(self) -> oneshot::Receiver<()> {
+    /// Drops the storage after the submitted jobs. The channel then closes, or yields the storage's failure.
+    pub(crate) fn close(self) -> oneshot::Receiver<StopReason<H::Error>> {
         let (closing, closed) = oneshot::channel();
         if let Self::Pool(pool) = self {
             let mut queue = pool.lock();
-            if !queue.failed {
+            if let Some(failure) = queue.failure.take() {
+                let _ = closing.send(failure);
+            } else {
                 queue.closing = Some(closing);
                 // Closing files may block too.
                 pool.resume(queue);
@@ -140,7 +143,7 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
 
 impl<H: Host, S: Storage<H>> Pool<H, S> {
     /// Starts a thread if the storage is idle.
-    fn resume(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue<H::Job, S>>) {
+    fn resume(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue<H, S>>) {
         let storage = queue.storage.take();
         drop(queue);
         if let Some(storage) = storage {
@@ -165,16 +168,19 @@ impl<H: Host, S: Storage<H>> Pool<H, S> {
             if let Err(reason) = run(&mut storage, &mut jobs, |input| self.inbox.complete(input)) {
                 // Drop first: a caller that sees the stop may reopen the storage.
                 let _ = catch_panic(|| drop(storage));
-                self.inbox.stop(reason);
+                self.inbox.stop(reason.clone());
                 let mut queue = self.lock();
-                queue.failed = true;
-                let abandoned = (std::mem::take(&mut queue.jobs), queue.closing.take());
+                match queue.closing.take() {
+                    Some(closing) => drop(closing.send(reason)),
+                    None => queue.failure = Some(reason),
+                }
+                let abandoned = std::mem::take(&mut queue.jobs);
                 return drop((queue, abandoned));
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue<H::Job, S>> {
+    fn lock(&self) -> MutexGuard<'_, Queue<H, S>> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

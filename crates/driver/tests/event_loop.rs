@@ -186,3 +186,19 @@ async fn a_builders_inbox_works_before_the_start_and_closes_without_one() {
     turn(&driver).await;
     assert_eq!(log.take(), ["early"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn limits_of_zero_admit_one_input() {
+    let (driver, core) = start(Builder::new().requests_max(0).messages_max(0).message_bytes_max(0));
+    assert_eq!(driver.inbox().deliver(Input::Note("message"), 100), Ok(()));
+    send(&driver, Input::Note("request"));
+    driver.shutdown().await;
+    assert_eq!(core.take(), ["message", "request", "shutdown"]);
+}
+
+#[test]
+#[should_panic = "timers are disabled"]
+fn starting_without_a_timer_panics_in_the_caller() {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(async { drop(start(Builder::new())) });
+}

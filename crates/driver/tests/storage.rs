@@ -16,6 +16,12 @@ async fn busy() -> (Driver<ProbeHost>, Log, mpsc::Sender<()>) {
     (driver, log, resume)
 }
 
+async fn inbox_closed(driver: &Driver<ProbeHost>) {
+    while driver.inbox().deliver(Input::Note("ping"), 1).is_ok() {
+        tokio::task::yield_now().await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn jobs_for_a_busy_storage_form_one_batch_that_a_shutdown_waits_for() {
     let (driver, disk, resume) = busy().await;
@@ -24,9 +30,7 @@ async fn jobs_for_a_busy_storage_form_one_batch_that_a_shutdown_waits_for() {
         turn(&driver).await;
     }
     let release = async {
-        while driver.inbox().deliver(Input::Note("ping"), 1).is_ok() {
-            tokio::task::yield_now().await;
-        }
+        inbox_closed(&driver).await;
         drop(resume);
     };
     assert_eq!(tokio::join!(driver.shutdown(), release).0, StopReason::Shutdown);
@@ -37,9 +41,7 @@ async fn jobs_for_a_busy_storage_form_one_batch_that_a_shutdown_waits_for() {
 async fn a_stuck_storage_delays_the_stop_by_the_timeout() {
     let (driver, disk, _resume) = busy().await;
     let clock = async {
-        while driver.inbox().deliver(Input::Note("ping"), 1).is_ok() {
-            tokio::task::yield_now().await;
-        }
+        inbox_closed(&driver).await;
         tokio::time::advance(Duration::from_secs(10)).await;
     };
     assert_eq!(tokio::join!(driver.shutdown(), clock).0, StopReason::Shutdown);
@@ -76,4 +78,15 @@ async fn a_failed_storage_is_dropped_and_stops_the_driver() {
             assert!(core.take().is_empty());
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_storage_failure_during_a_shutdown_is_the_stop_reason() {
+    let (driver, _, resume) = busy().await;
+    send(&driver, Input::Store("fail"));
+    let release = async {
+        inbox_closed(&driver).await;
+        drop(resume);
+    };
+    assert_eq!(tokio::join!(driver.shutdown(), release).0, StopReason::Failed("disk full"));
 }
