@@ -311,7 +311,7 @@ impl Coordinator {
         }
     }
 
-    /// Fails an operation that has timed out, or that too many replicas refuse for good.
+    /// Fails an operation that has timed out, or that too many replicas have permanently rejected.
     fn give_up(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
         let error = pending.failure();
         self.finish(cx, pending, Err(error));
