@@ -18,7 +18,7 @@
 //! ```
 //!
 //! Each policy has a [module](#modules) that starts with an example; [`pipeline`] shows async retries with a circuit
-//! breaker. The items of the modules are also available at the crate root.
+//! breaker. The items of the modules, except `http_middleware`, are also available at the crate root.
 //!
 //! | To protect | Use |
 //! |---|---|
@@ -34,6 +34,7 @@
 //! |---|---|---|
 //! | `tokio` | no | `TokioClock`, the timer for async pipelines |
 //! | `tower` | no | `PipelineLayer`, tower middleware |
+//! | `http` | no | `http_middleware`, layers for axum, hyper and tonic; implies `tokio` and `tower` |
 //! | `metrics` | no | `MetricsObserver`, for the `metrics` facade |
 //! | `quanta` | no | `QuantaClock`, cheaper to read than the system clock |
 //! | `stream` | no | `Stream` for `Readiness` and `EndpointChanges` |
@@ -41,7 +42,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// No module is named `tower` or `metrics`: it would clash with that crate after `use quorate_resilience::*`.
+// No module is named `http`, `tower` or `metrics`: it would clash with that crate after `use quorate_resilience::*`.
 pub mod adaptive_concurrency;
 pub mod bulkhead;
 pub mod circuit_breaker;
@@ -51,6 +52,8 @@ pub mod events;
 pub mod fallback;
 pub mod health;
 pub mod hedge;
+#[cfg(feature = "http")]
+pub mod http_middleware;
 pub mod load_shed;
 #[cfg(feature = "tower")]
 pub mod middleware;

@@ -12,6 +12,8 @@ mod clocks;
 mod extremes;
 mod health;
 mod health_driver;
+#[cfg(feature = "http")]
+mod http_middleware;
 mod keeping_deadlines;
 mod known_faults;
 mod limit;

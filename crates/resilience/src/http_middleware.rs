@@ -1,0 +1,1 @@
+//! Middleware for axum, hyper and tonic (feature `http`).

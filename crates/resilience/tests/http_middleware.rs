@@ -1,0 +1,1 @@
+//! The `http` feature, used through axum and hyper.
