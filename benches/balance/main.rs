@@ -1,0 +1,3 @@
+//! The balance benchmark.
+
+fn main() {}

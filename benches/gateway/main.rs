@@ -1,0 +1,3 @@
+//! The gateway benchmark.
+
+fn main() {}

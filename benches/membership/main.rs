@@ -1,0 +1,3 @@
+//! The membership benchmark.
+
+fn main() {}
