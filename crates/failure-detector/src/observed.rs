@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
-    Registration, SendError, Status, Transport,
+    AddressError, Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvents, ProtocolId,
+    RegisterError, Registration, SendError, Status, Transport,
 };
 
 use crate::driver::Shared;
@@ -90,8 +90,20 @@ impl Transport for Observed {
         self.inner.events()
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        self.inner.set_peer_address(node, address);
+    fn advertised_address(&self) -> Option<String> {
+        self.inner.advertised_address()
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.inner.set_peer_address(peer, address)
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        self.inner.remove_peer_address(peer);
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.inner.dial(address).await
     }
 
     fn body_max(&self) -> usize {

@@ -198,8 +198,9 @@ impl Transport for Counting {
         self.0.register(id, handler)
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
+    fn set_peer_address(&self, node: NodeId, address: &str) -> Result<(), quorate_transport::AddressError> {
         self.2.lock().expect("nobody panicked").push((node, address.into()));
+        Ok(())
     }
 }
 
@@ -208,7 +209,7 @@ async fn an_observed_transport_forwards_peer_addresses() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let inner = Arc::new(Counting(Arc::new(network.join(ONE)), Arc::default(), Mutex::default()));
     let detector = FailureDetector::start(inner.clone(), config()).unwrap();
-    detector.observe(inner.clone()).set_peer_address(TWO, "two:7000");
+    detector.observe(inner.clone()).set_peer_address(TWO, "two:7000").unwrap();
     assert_eq!(*inner.2.lock().unwrap(), [(TWO, "two:7000".to_string())]);
 }
 

@@ -19,8 +19,8 @@ pub use self::faults::{Cut, FaultCounts, Faults, FaultyConfig, LinkQueue};
 use self::inbound::Inbound;
 use self::pump::Shared;
 use crate::{
-    CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError, Registration,
-    SendError, Transport,
+    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
+    Registration, SendError, Transport,
 };
 
 /// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and bandwidth
@@ -172,8 +172,25 @@ impl Transport for Faulty {
         self.shared.inner.body_max()
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        self.shared.inner.set_peer_address(node, address);
+    fn advertised_address(&self) -> Option<String> {
+        self.shared.inner.advertised_address()
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.shared.inner.set_peer_address(peer, address)
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        self.shared.inner.remove_peer_address(peer);
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        // The node at the address is known only afterwards, so a per-peer partition cannot stop the attempt itself.
+        let peer = self.shared.inner.dial(address).await?;
+        if self.faults(peer).cut != Cut::None {
+            return Err(AddressError::unreachable(address, "an injected partition is in effect"));
+        }
+        Ok(peer)
     }
 }
 

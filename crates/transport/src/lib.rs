@@ -33,6 +33,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod address;
 mod body;
 mod error;
 mod events;
@@ -41,6 +42,7 @@ mod message;
 mod registry;
 mod transport;
 
+pub use address::AddressError;
 pub use body::Body;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("authentication", "certificate error"))]

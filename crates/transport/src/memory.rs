@@ -12,8 +12,8 @@ use quorate_core::NodeId;
 use self::network::{Member, Shared};
 pub use self::network::{MemoryConfig, MemoryNetwork};
 use crate::{
-    CallError, Handler, Letter, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
-    Registration, SendError, Transport,
+    AddressError, CallError, Handler, Letter, Message, NodeIdentity, PeerEvents, ProtocolId, Reason,
+    RegisterError, Registration, SendError, Transport,
 };
 
 /// One node's [`Transport`] on a [`MemoryNetwork`]. Dropping it simulates a crash.
@@ -73,6 +73,27 @@ impl Transport for MemoryTransport {
     fn body_max(&self) -> usize {
         self.network.config.body_max
     }
+
+    fn advertised_address(&self) -> Option<String> {
+        Some(self.member.address.clone())
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        check_address(address)?;
+        self.network.set_address(&self.member, peer, Some(address))
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        // A crashed node has no addresses left to remove.
+        let _ = self.network.set_address(&self.member, peer, None);
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        check_address(address)?;
+        let peer = self.network.find(&self.member, address)?;
+        self.network.set_address(&self.member, peer, Some(address))?;
+        Ok(peer)
+    }
 }
 
 impl Drop for MemoryTransport {
@@ -80,3 +101,12 @@ impl Drop for MemoryTransport {
         self.network.leave(&self.member);
     }
 }
+
+fn check_address(address: &str) -> Result<(), AddressError> {
+    if address.starts_with(SCHEME) {
+        return Ok(());
+    }
+    Err(AddressError::invalid(address, format!("an in-memory address has the form {SCHEME}NAME")))
+}
+
+const SCHEME: &str = "memory:";

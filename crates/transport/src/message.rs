@@ -35,6 +35,16 @@ impl fmt::Display for NodeIdentity {
 ///
 /// `0x0001` to `0x00ff` are reserved for quorate, `0x8000` and above for applications, and the rest for other
 /// libraries. The number is sent on the wire, so keep it stable.
+///
+/// Each quorate crate defines the constants for its own protocols:
+///
+/// | IDs | Crate |
+/// |---|---|
+/// | `0x0001` | `quorate-raft` |
+/// | `0x0010` | `quorate-failure-detector` |
+/// | `0x0020` to `0x0022` | `quorate-replication` |
+/// | `0x0030` to `0x003f` | `quorate-membership` |
+/// | `0x0040` to `0x004f` | `quorate-discovery` |
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtocolId(u16);
 

@@ -10,8 +10,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::{
-    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Status, Transport,
+    AddressError, Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, PeerEvents,
+    ProtocolId, RegisterError, Registration, SendError, Status, Transport,
 };
 
 /// Records metrics for any [`Transport`] through the `metrics` crate.
@@ -113,8 +113,20 @@ impl Transport for Metered {
         self.inner.body_max()
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        self.inner.set_peer_address(node, address);
+    fn advertised_address(&self) -> Option<String> {
+        self.inner.advertised_address()
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.inner.set_peer_address(peer, address)
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        self.inner.remove_peer_address(peer);
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.inner.dial(address).await
     }
 }
 

@@ -7,8 +7,8 @@ use quorate_core::NodeId;
 use tracing::{Instrument, Span, debug, debug_span, field, trace};
 
 use crate::{
-    Body, CallError, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
-    Registration, SendError, Status, Transport,
+    AddressError, Body, CallError, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
+    RegisterError, Registration, SendError, Status, Transport,
 };
 
 /// Adds `tracing` spans and events to any [`Transport`].
@@ -99,8 +99,20 @@ impl Transport for Traced {
         self.inner.body_max()
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        self.inner.set_peer_address(node, address);
+    fn advertised_address(&self) -> Option<String> {
+        self.inner.advertised_address()
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.inner.set_peer_address(peer, address)
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        self.inner.remove_peer_address(peer);
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.inner.dial(address).await
     }
 }
 

@@ -5,14 +5,16 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use crate::{
-    CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError, Registration, SendError,
+    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
+    Registration, SendError,
 };
 
 /// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
 /// The quorate protocols take an `Arc<dyn Transport>`. Implement it to run them over an existing message system. For a
 /// new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net` instead. The `conformance` feature
-/// tests an implementation against the contract and reports violations by clause number.
+/// tests an implementation against the contract and reports violations by clause number. A wrapper
+/// must forward the provided methods as well as the required ones.
 ///
 /// ```
 /// # #[cfg(not(feature = "memory"))]
@@ -198,11 +200,50 @@ pub trait Transport: Send + Sync + 'static {
         BODY_MAX_LEAST
     }
 
-    /// Adds a peer or updates the address where it listens, without blocking. The local node is ignored.
+    /// Returns the address at which peers can reach this node. It is `None` by default, and for a node without a
+    /// listener.
+    fn advertised_address(&self) -> Option<String> {
+        None
+    }
+
+    /// Adds a peer or updates its address, without blocking. The local node is ignored.
     ///
-    /// The default does nothing, which suits transports without addresses. A wrapper must forward this method.
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        let _ = (node, address);
+    /// # Errors
+    ///
+    /// [`AddressError::Invalid`] if the address is malformed; the peer keeps its old one. The default returns
+    /// [`AddressError::Unsupported`].
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        let _ = (peer, address);
+        Err(AddressError::Unsupported)
+    }
+
+    /// Forgets a peer's address and stops connecting to it. The default does nothing.
+    fn remove_peer_address(&self, peer: NodeId) {
+        let _ = peer;
+    }
+
+    /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to contact a seed
+    /// whose ID is not known. It makes one attempt, which the transport bounds in time.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # use quorate_transport::{ClusterId, Message, NodeId, ProtocolId, Transport};
+    /// # let network = quorate_transport::MemoryNetwork::new(ClusterId::new(1));
+    /// # let (transport, seed) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
+    /// # let address = seed.advertised_address().ok_or("no address")?;
+    /// let seed = transport.dial(&address).await?;
+    /// transport.try_send(seed, Message::new(ProtocolId::USER, "hello"))?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// An [`AddressError`]. The default returns [`AddressError::Unsupported`].
+    #[doc(alias = "connect", alias = "seed")]
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        let _ = address;
+        Err(AddressError::Unsupported)
     }
 }
 

@@ -1,5 +1,7 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+#[cfg(feature = "memory")]
+mod addresses;
 #[cfg(feature = "conformance")]
 mod support;
 

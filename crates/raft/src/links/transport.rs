@@ -5,7 +5,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use quorate_core::NodeId;
 use quorate_transport::{
-    Body, Handler, Incoming, Lane, Message as Carried, NodeIdentity, ProtocolId, Registration, Transport,
+    AddressError, Body, Handler, Incoming, Lane, Message as Carried, NodeIdentity, ProtocolId, Registration,
+    Transport,
 };
 
 use super::{Inbox, Links};
@@ -140,7 +141,13 @@ impl Links for TransportLinks {
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
-        self.groups.0.transport.set_peer_address(node, address);
+        match self.groups.0.transport.set_peer_address(node, address) {
+            Ok(()) | Err(AddressError::Unsupported) => {}
+            Err(error) => tracing::warn!(
+                group = self.group, peer = %node, %error,
+                "the transport rejected a member's address and keeps the one it had"
+            ),
+        }
     }
 
     fn stop(&self) {

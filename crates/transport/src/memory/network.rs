@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::{BootId, ClusterId, NodeId};
 use tokio::runtime::Handle;
 
-use super::MemoryTransport;
 use super::link::Link;
-use crate::{NodeIdentity, PeerEvent, PeerEventSender, Reason, Registry};
+use super::{MemoryTransport, SCHEME};
+use crate::{AddressError, NodeIdentity, PeerEvent, PeerEventSender, Reason, Refusal, Registry};
 
 /// The limits of a [`MemoryNetwork`].
 #[derive(Clone, Copy, Debug)]
@@ -21,11 +21,20 @@ pub struct MemoryConfig {
     pub body_max: usize,
     /// Maximum concurrent incoming calls per node and protocol. Default: 1,024.
     pub calls_max: usize,
+    /// Whether a node can send only to peers that it has dialled or has an address for, as on a real network. Peer
+    /// events still cover all nodes. Default: `false`.
+    pub require_addresses: bool,
 }
 
 impl Default for MemoryConfig {
     fn default() -> Self {
-        Self { queue_messages: 4096, queue_bytes: 16 << 20, body_max: 4 << 20, calls_max: 1024 }
+        Self {
+            queue_messages: 4096,
+            queue_bytes: 16 << 20,
+            body_max: 4 << 20,
+            calls_max: 1024,
+            require_addresses: false,
+        }
     }
 }
 
@@ -74,14 +83,23 @@ impl MemoryNetwork {
     }
 
     /// Adds a node with a new boot ID. If the node is already present, its old transport is crashed first.
+    ///
+    /// The address of node 7 is `memory:7`.
     #[doc(alias = "restart")]
     pub fn join(&self, node: NodeId) -> MemoryTransport {
+        self.join_at(node, &node.to_string())
+    }
+
+    /// Like [`join`](Self::join), at the address `memory:{name}`. Peers that hold another address for the node cannot
+    /// reach it until they update that address.
+    pub fn join_at(&self, node: NodeId, name: &str) -> MemoryTransport {
         self.crash(node);
         let mut net = self.0.lock();
         net.boots += 1;
         let identity = NodeIdentity::new(self.0.cluster, node, BootId::new(net.boots));
         let member = Arc::new(Member {
             identity,
+            address: format!("{SCHEME}{name}"),
             registry: Registry::new(self.0.config.calls_max),
             events: PeerEventSender::new(EVENTS_KEPT),
         });
@@ -160,6 +178,7 @@ impl MemoryNetwork {
 /// One incarnation of a node.
 pub(super) struct Member {
     pub(super) identity: NodeIdentity,
+    pub(super) address: String,
     pub(super) registry: Registry,
     pub(super) events: PeerEventSender,
 }
@@ -185,9 +204,15 @@ struct Net {
     members: BTreeMap<NodeId, Arc<Member>>,
     links: BTreeMap<(NodeId, NodeId), Arc<Link>>,
     cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The address that the first node holds for the second, or `None` if it has removed it.
+    addresses: BTreeMap<(NodeId, NodeId), Option<String>>,
 }
 
 impl Net {
+    fn is_running(&self, member: &Arc<Member>) -> bool {
+        self.members.get(&member.identity.node).is_some_and(|there| Arc::ptr_eq(there, member))
+    }
+
     fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.cuts.contains(&(from, to))
     }
@@ -210,11 +235,14 @@ impl Shared {
     pub(super) fn link(self: &Arc<Self>, from: &Arc<Member>, to: NodeId) -> Result<Arc<Link>, Reason> {
         let node = from.identity.node;
         let mut net = self.lock();
-        if !net.members.get(&node).is_some_and(|member| Arc::ptr_eq(member, from)) {
+        if !net.is_running(from) {
             return Err(Reason::Closed);
         }
-        if to == node || !net.known.contains(&to) {
-            return Err(Reason::UnknownPeer);
+        match net.addresses.get(&(node, to)) {
+            Some(Some(address)) if net.members.get(&to).is_some_and(|there| there.address == *address) => {}
+            Some(Some(_)) => return Err(Reason::Disconnected),
+            None if to != node && net.known.contains(&to) && !self.config.require_addresses => {}
+            _ => return Err(Reason::UnknownPeer),
         }
         if net.is_cut(node, to) {
             return Err(Reason::Disconnected);
@@ -228,6 +256,38 @@ impl Shared {
         Ok(link)
     }
 
+    pub(super) fn set_address(
+        &self,
+        at: &Arc<Member>,
+        peer: NodeId,
+        address: Option<&str>,
+    ) -> Result<(), AddressError> {
+        let mut net = self.lock();
+        if !net.is_running(at) {
+            return Err(AddressError::Closed);
+        }
+        if peer != at.identity.node {
+            net.addresses.insert((at.identity.node, peer), address.map(str::to_owned));
+        }
+        Ok(())
+    }
+
+    /// The node that `from` would meet at an address. A handshake needs both directions.
+    pub(super) fn find(&self, from: &Arc<Member>, address: &str) -> Result<NodeId, AddressError> {
+        let (net, node) = (self.lock(), from.identity.node);
+        if !net.is_running(from) {
+            return Err(AddressError::Closed);
+        }
+        match net.members.values().find(|there| there.address == address).map(|there| there.identity.node) {
+            None => Err(AddressError::unreachable(address, "no node is running there")),
+            Some(peer) if peer == node => Err(AddressError::refused(address, Refusal::Itself)),
+            Some(peer) if net.is_cut(node, peer) || net.is_cut(peer, node) => {
+                Err(AddressError::unreachable(address, "the network is partitioned"))
+            }
+            Some(peer) => Ok(peer),
+        }
+    }
+
     pub(super) fn is_open(&self, from: NodeId, to: NodeId) -> bool {
         !self.lock().is_cut(from, to)
     }
@@ -237,7 +297,7 @@ impl Shared {
         let node = member.identity.node;
         let links: Vec<Arc<Link>> = {
             let mut net = self.lock();
-            if !net.members.get(&node).is_some_and(|there| Arc::ptr_eq(there, member)) {
+            if !net.is_running(member) {
                 return;
             }
             let others: Vec<NodeId> = net.members.keys().copied().filter(|other| *other != node).collect();
@@ -247,6 +307,7 @@ impl Shared {
                 }
             }
             net.members.remove(&node);
+            net.addresses.retain(|(at, _), _| *at != node);
             let touched = net.links.keys().copied().filter(|(from, to)| *from == node || *to == node);
             touched.collect::<Vec<_>>().into_iter().filter_map(|ends| net.links.remove(&ends)).collect()
         };
