@@ -47,6 +47,7 @@ impl Caller {
 /// Propagate it downstream, so that all calls made for one request have the same priority.
 #[doc(alias("criticality"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 pub enum Priority {
     /// Batch work that can be retried later. It is shed first.
     Sheddable,

@@ -123,11 +123,11 @@ impl AdmissionConfig {
         };
         let spans = Duration::from_secs(1)..=Duration::from_secs(3600);
         ConfigError::first([
-            ("percent", "100 to 10,000", (100..=10_000).contains(&percent)),
-            ("threshold", "above zero", threshold > Rate::ZERO),
-            ("aggression", "1 to 8", (1..=8).contains(&aggression)),
-            ("most", "below 100 %", most < Rate::ALL),
-            ("span", "1 s to an hour", spans.contains(&self.span)),
+            ("percent", percent.into(), "100 to 10,000", (100..=10_000).contains(&percent)),
+            ("threshold", threshold.into(), "above zero", threshold > Rate::ZERO),
+            ("aggression", aggression.into(), "1 to 8", (1..=8).contains(&aggression)),
+            ("most", most.into(), "below 100 %", most < Rate::ALL),
+            ("span", self.span.into(), "1 s to an hour", spans.contains(&self.span)),
         ])
     }
 }

@@ -1,25 +1,82 @@
+use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Outcome;
 use thiserror::Error;
 
+use crate::{Rate, Window};
+
 /// A configuration value is out of range. Nothing was created or changed.
+///
+/// ```
+/// let error = quorate_resilience::Quota::per_second(0, 10).unwrap_err();
+/// assert_eq!(error.to_string(), "invalid configuration, not applied: `permits` must be at least 1, but is 0");
+/// ```
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("invalid configuration, not applied: `{field}` must be {range}")]
+#[error("invalid configuration, not applied: `{field}` must be {range}, but is {value}")]
 #[non_exhaustive]
 pub struct ConfigError {
     /// The name of the field or argument.
     pub field: &'static str,
     /// A human-readable description of the allowed values.
     pub range: &'static str,
+    value: Value,
 }
 
+/// A field's name, its value, the allowed values, and whether the value is among them.
+type Rule = (&'static str, Value, &'static str, bool);
+
 impl ConfigError {
-    /// The first rule that doesn't hold: field, range, whether it holds.
-    pub(crate) fn first<const N: usize>(rules: [(&'static str, &'static str, bool); N]) -> Result<(), Self> {
-        match rules.into_iter().find(|(_, _, holds)| !holds) {
+    /// Returns the rejected value, for display.
+    pub fn value(&self) -> impl fmt::Display + use<> {
+        self.value
+    }
+
+    /// Reports the first rule that does not hold.
+    pub(crate) fn first<const N: usize>(rules: [Rule; N]) -> Result<(), Self> {
+        match rules.into_iter().find(|(.., holds)| !holds) {
             None => Ok(()),
-            Some((field, range, _)) => Err(Self { field, range }),
+            Some((field, value, range, _)) => Err(Self { field, range, value }),
+        }
+    }
+}
+
+/// A rejected value. It is not a `String`, because `ConfigError` is `Copy`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Value {
+    Number(u64),
+    Duration(Duration),
+    Rate(Rate),
+    Window(Window),
+}
+
+macro_rules! values {
+    ($($from:ty => $make:expr,)*) => {$(
+        impl From<$from> for Value {
+            fn from(value: $from) -> Self {
+                $make(value)
+            }
+        }
+    )*};
+}
+
+values! {
+    u8 => |number| Self::Number(u64::from(number)),
+    u32 => |number| Self::Number(u64::from(number)),
+    usize => |number| Self::Number(number as u64),
+    u64 => Self::Number,
+    Duration => Self::Duration,
+    Rate => Self::Rate,
+    Window => Self::Window,
+}
+
+impl fmt::Display for Value {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Number(number) => write!(f, "{number}"),
+            Self::Duration(duration) => write!(f, "{duration:?}"),
+            Self::Rate(rate) => write!(f, "{rate}"),
+            Self::Window(window) => write!(f, "{window:?}"),
         }
     }
 }

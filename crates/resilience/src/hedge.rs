@@ -63,8 +63,13 @@ impl HedgeConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         Quantile::check_span(self.span)?;
         ConfigError::first([
-            ("most", "at least `least`, and above zero", self.most >= self.least && !self.most.is_zero()),
-            ("hedges", "1 to 8", (1..=8).contains(&self.hedges)),
+            (
+                "most",
+                self.most.into(),
+                "at least `least`, and above zero",
+                self.most >= self.least && !self.most.is_zero(),
+            ),
+            ("hedges", self.hedges.into(), "1 to 8", (1..=8).contains(&self.hedges)),
         ])
     }
 }

@@ -35,6 +35,7 @@
 //! | `tokio` | no | `TokioClock`, the timer for async pipelines |
 //! | `tower` | no | `PipelineLayer`, tower middleware |
 //! | `http` | no | `http_middleware`, layers for axum, hyper and tonic; implies `tokio` and `tower` |
+//! | `serde` | no | `Deserialize` for the configs, with durations such as `"250ms"` and rates such as `"50%"` |
 //! | `metrics` | no | `MetricsObserver`, for the `metrics` facade |
 //! | `quanta` | no | `QuantaClock`, cheaper to read than the system clock |
 //! | `stream` | no | `Stream` for `Readiness` and `EndpointChanges` |
@@ -63,6 +64,8 @@ pub mod retry;
 pub mod timeout;
 
 mod caller;
+#[cfg(feature = "serde")]
+mod deserialize;
 mod error;
 mod heap;
 mod lists;
@@ -104,3 +107,7 @@ struct Readme;
 #[cfg(doctest)]
 #[doc = include_str!("../docs/testing.md")]
 struct Testing;
+
+#[cfg(all(doctest, feature = "serde"))]
+#[doc = include_str!("../docs/configuration.md")]
+struct Configuration;

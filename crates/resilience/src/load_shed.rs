@@ -98,8 +98,8 @@ impl ShedQueueConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         self.codel.check()?;
         ConfigError::first([
-            ("capacity", "1 to 10,000,000", (1..=10_000_000).contains(&self.capacity)),
-            ("sojourn_max", "above zero", !self.sojourn_max.is_zero()),
+            ("capacity", self.capacity.into(), "1 to 10,000,000", (1..=10_000_000).contains(&self.capacity)),
+            ("sojourn_max", self.sojourn_max.into(), "above zero", !self.sojourn_max.is_zero()),
         ])
     }
 }

@@ -84,7 +84,7 @@ impl Quantile {
 
     pub(crate) fn check_span(span: Duration) -> Result<(), ConfigError> {
         let spans = Duration::from_millis(1)..=LONGEST;
-        ConfigError::first([("span", "1 ms to an hour", spans.contains(&span))])
+        ConfigError::first([("span", span.into(), "1 ms to an hour", spans.contains(&span))])
     }
 
     /// Records a latency. Omit cancelled calls, whose duration reflects only the caller's timeout.

@@ -83,9 +83,14 @@ impl RetryConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("attempts", "at least 1", self.attempts > 0),
-            ("longest_pause", "at least first_pause", self.longest_pause >= self.first_pause),
-            ("total", "above zero", !self.total.is_zero()),
+            ("attempts", self.attempts.into(), "at least 1", self.attempts > 0),
+            (
+                "longest_pause",
+                self.longest_pause.into(),
+                "at least first_pause",
+                self.longest_pause >= self.first_pause,
+            ),
+            ("total", self.total.into(), "above zero", !self.total.is_zero()),
         ])
     }
 }

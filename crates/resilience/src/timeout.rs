@@ -64,9 +64,9 @@ impl TimeoutConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         Quantile::check_span(self.span)?;
         ConfigError::first([
-            ("percent", "100 to 10,000", (100..=10_000).contains(&self.percent)),
-            ("least", "above zero", !self.least.is_zero()),
-            ("most", "at least `least`", self.most >= self.least),
+            ("percent", self.percent.into(), "100 to 10,000", (100..=10_000).contains(&self.percent)),
+            ("least", self.least.into(), "above zero", !self.least.is_zero()),
+            ("most", self.most.into(), "at least `least`", self.most >= self.least),
         ])
     }
 }

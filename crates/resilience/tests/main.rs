@@ -9,6 +9,8 @@ mod budget;
 mod budgets_in_use;
 mod bulkhead;
 mod clocks;
+#[cfg(feature = "serde")]
+mod config_files;
 mod extremes;
 mod health;
 mod health_driver;

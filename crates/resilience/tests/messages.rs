@@ -1,9 +1,11 @@
 //! Error messages say whether a call took effect and why it was not retried.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_resilience::{
-    BudgetConfig, ManualClock, Pipeline, Quota, RateLimiter, RetryBudget, RetryConfig, RetryPolicy, Stages,
+    BreakerConfig, BudgetConfig, BulkheadConfig, ManualClock, Pipeline, Quota, Rate, RateLimiter,
+    RetryBudget, RetryConfig, RetryPolicy, Stages, Window,
 };
 
 fn retrying() -> Stages {
@@ -33,5 +35,23 @@ fn only_a_rejected_retry_says_that_the_call_may_have_taken_effect() {
         let message = failure_message(retrying().idempotent().limiter(limiter.clone()));
         assert!(message.contains("rate limit exceeded; retry after"), "{message}");
         assert_eq!(message.contains("may have taken effect"), attempted, "{message}");
+    }
+}
+
+#[test]
+fn a_config_error_gives_the_field_the_range_and_the_value() {
+    let breaker = BreakerConfig::default;
+    let window = |window| BreakerConfig { window, ..breaker() }.check();
+    for (result, message) in [
+        (BreakerConfig { probes: 300, ..breaker() }.check(), "`probes` must be 1 to 255, but is 300"),
+        (BreakerConfig { open_max: Duration::from_millis(250), ..breaker() }.check(), "a day, but is 250ms"),
+        (BreakerConfig { slow_rate: Rate::ZERO, ..breaker() }.check(), "above zero, but is 0 %"),
+        (window(Window::Calls(40_000)), "1 to 32,767 calls, but is 40000"),
+        (window(Window::Time { span: Duration::from_millis(1), slices: 20 }), "100 us, but is 50µs"),
+        (BulkheadConfig { weights: vec![3, 0], ..BulkheadConfig::default() }.check(), "each, but is 0"),
+    ] {
+        let error = result.unwrap_err();
+        assert!(error.to_string().ends_with(message), "{error}");
+        assert!(message.ends_with(&format!(" {}", error.value())));
     }
 }

@@ -55,10 +55,15 @@ impl AimdConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("least", "at least 1", self.least >= 1),
-            ("most", "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
-            ("initial", "between `least` and `most`", (self.least..=self.most).contains(&self.initial)),
-            ("backoff", "below 100 %", self.backoff < Rate::ALL),
+            ("least", self.least.into(), "at least 1", self.least >= 1),
+            ("most", self.most.into(), "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+            (
+                "initial",
+                self.initial.into(),
+                "between `least` and `most`",
+                (self.least..=self.most).contains(&self.initial),
+            ),
+            ("backoff", self.backoff.into(), "below 100 %", self.backoff < Rate::ALL),
         ])
     }
 }

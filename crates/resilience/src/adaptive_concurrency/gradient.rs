@@ -80,14 +80,24 @@ impl GradientConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("least", "at least 1", self.least >= 1),
-            ("most", "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
-            ("initial", "between `least` and `most`", (self.least..=self.most).contains(&self.initial)),
-            ("queue", "at most 1,000", self.queue <= 1_000),
-            ("smoothing", "above zero", self.smoothing > Rate::ZERO),
-            ("tolerance_percent", "100 to 1,000", (100..=1_000).contains(&self.tolerance_percent)),
-            ("window", "1 to 1,000,000", (1..=1_000_000).contains(&self.window)),
-            ("warm_up", "1 to `window`", (1..=self.window).contains(&self.warm_up)),
+            ("least", self.least.into(), "at least 1", self.least >= 1),
+            ("most", self.most.into(), "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+            (
+                "initial",
+                self.initial.into(),
+                "between `least` and `most`",
+                (self.least..=self.most).contains(&self.initial),
+            ),
+            ("queue", self.queue.into(), "at most 1,000", self.queue <= 1_000),
+            ("smoothing", self.smoothing.into(), "above zero", self.smoothing > Rate::ZERO),
+            (
+                "tolerance_percent",
+                self.tolerance_percent.into(),
+                "100 to 1,000",
+                (100..=1_000).contains(&self.tolerance_percent),
+            ),
+            ("window", self.window.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.window)),
+            ("warm_up", self.warm_up.into(), "1 to `window`", (1..=self.window).contains(&self.warm_up)),
         ])
     }
 }

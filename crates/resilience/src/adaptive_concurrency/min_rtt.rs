@@ -93,11 +93,26 @@ impl MinRttConfig {
         let (second, day) = (Duration::from_secs(1), Duration::from_secs(24 * 3600));
         let windows = Duration::from_millis(1)..=Duration::from_secs(60);
         ConfigError::first([
-            ("most", "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            ("probe_limit", "1 to `most`", (1..=self.most).contains(&self.probe_limit)),
-            ("probe_calls", "1 to 512", (1..=RTTS_MAX as u32).contains(&self.probe_calls)),
-            ("probe_every", "1 s to a day", (second..=day).contains(&self.probe_every)),
-            ("window", "1 ms to a minute", windows.contains(&self.window)),
+            ("most", self.most.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
+            (
+                "probe_limit",
+                self.probe_limit.into(),
+                "1 to `most`",
+                (1..=self.most).contains(&self.probe_limit),
+            ),
+            (
+                "probe_calls",
+                self.probe_calls.into(),
+                "1 to 512",
+                (1..=RTTS_MAX as u32).contains(&self.probe_calls),
+            ),
+            (
+                "probe_every",
+                self.probe_every.into(),
+                "1 s to a day",
+                (second..=day).contains(&self.probe_every),
+            ),
+            ("window", self.window.into(), "1 ms to a minute", windows.contains(&self.window)),
         ])
     }
 }

@@ -67,9 +67,9 @@ impl VegasConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("most", "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            ("initial", "1 to `most`", (1..=self.most).contains(&self.initial)),
-            ("probe", "at most 1,000,000", self.probe <= 1_000_000),
+            ("most", self.most.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
+            ("initial", self.initial.into(), "1 to `most`", (1..=self.most).contains(&self.initial)),
+            ("probe", self.probe.into(), "at most 1,000,000", self.probe <= 1_000_000),
         ])
     }
 }

@@ -35,12 +35,13 @@ impl BulkheadConfig {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let weights = self.weights.len() <= 1_024 && self.weights.iter().all(|w| (1..=1_000_000).contains(w));
+        let bad_weight = self.weights.iter().copied().find(|weight| !(1..=1_000_000).contains(weight));
         ConfigError::first([
-            ("limit", "1 to 2^31 - 1", (1..=LIMIT_MAX).contains(&self.limit)),
-            ("queue", "at most 1,000,000", self.queue <= 1_000_000),
-            ("weights", "at most 1,024 values, each 1 to 1,000,000", weights),
-            ("reclaim", "at most an hour", self.reclaim <= Duration::from_secs(3600)),
+            ("limit", self.limit.into(), "1 to 2^31 - 1", (1..=LIMIT_MAX).contains(&self.limit)),
+            ("queue", self.queue.into(), "at most 1,000,000", self.queue <= 1_000_000),
+            ("weights", self.weights.len().into(), "at most 1,024 values", self.weights.len() <= 1_024),
+            ("weights", bad_weight.unwrap_or(1).into(), "1 to 1,000,000 each", bad_weight.is_none()),
+            ("reclaim", self.reclaim.into(), "at most an hour", self.reclaim <= Duration::from_secs(3600)),
         ])
     }
 }

@@ -77,17 +77,20 @@ impl BreakerConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let lasts = |duration: Duration| (Duration::from_millis(1)..=DAY).contains(&duration);
-        if let Some((field, range)) = self.window.fault() {
-            return Err(ConfigError { field, range });
-        }
+        self.window.check()?;
         ConfigError::first([
-            ("failure_rate", "above zero", self.failure_rate > Rate::ZERO),
-            ("slow_rate", "above zero", self.slow_rate > Rate::ZERO),
-            ("minimum_calls", "at least 1", self.minimum_calls > 0),
-            ("probes", "1 to 255", (1..=PROBES_MAX).contains(&self.probes)),
-            ("open_for", "1 ms to a day", lasts(self.open_for)),
-            ("open_max", "open_for to a day", (self.open_for..=DAY).contains(&self.open_max)),
-            ("half_open_max", "1 ms to a day", lasts(self.half_open_max)),
+            ("failure_rate", self.failure_rate.into(), "above zero", self.failure_rate > Rate::ZERO),
+            ("slow_rate", self.slow_rate.into(), "above zero", self.slow_rate > Rate::ZERO),
+            ("minimum_calls", self.minimum_calls.into(), "at least 1", self.minimum_calls > 0),
+            ("probes", self.probes.into(), "1 to 255", (1..=PROBES_MAX).contains(&self.probes)),
+            ("open_for", self.open_for.into(), "1 ms to a day", lasts(self.open_for)),
+            (
+                "open_max",
+                self.open_max.into(),
+                "open_for to a day",
+                (self.open_for..=DAY).contains(&self.open_max),
+            ),
+            ("half_open_max", self.half_open_max.into(), "1 ms to a day", lasts(self.half_open_max)),
         ])
     }
 

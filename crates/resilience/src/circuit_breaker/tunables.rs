@@ -49,8 +49,18 @@ impl Tunables {
     pub(super) fn change(&self, config: &BreakerConfig) -> Result<(), ConfigError> {
         config.check()?;
         ConfigError::first([
-            ("window", "unchanged (create a new breaker to change it)", config.window == self.window),
-            ("seed", "unchanged (create a new breaker to change it)", config.seed == self.seed),
+            (
+                "window",
+                config.window.into(),
+                "unchanged (create a new breaker to change it)",
+                config.window == self.window,
+            ),
+            (
+                "seed",
+                config.seed.into(),
+                "unchanged (create a new breaker to change it)",
+                config.seed == self.seed,
+            ),
         ])?;
         let set = |field: &AtomicU32, value| field.store(value, Ordering::Relaxed);
         let set_time = |field: &AtomicU64, value| field.store(nanos(value), Ordering::Relaxed);

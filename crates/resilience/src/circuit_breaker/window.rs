@@ -5,6 +5,7 @@ use quorate_core::Time;
 use super::count_window::{CALLS_MAX, CountWindow};
 use super::state::Ending;
 use super::time_window::TimeWindow;
+use crate::ConfigError;
 
 /// The sliding window of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -23,25 +24,25 @@ pub enum Window {
 }
 
 impl Window {
-    /// The invalid field and its allowed range, if any.
-    pub(crate) fn fault(self) -> Option<(&'static str, &'static str)> {
+    pub(crate) fn check(self) -> Result<(), ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         // With shorter slices, slice numbers would wrap within days and revive stale counts.
         const SLICE_MIN: Duration = Duration::from_micros(100);
+        let spans = Duration::from_millis(1)..=DAY;
         match self {
-            Self::Calls(calls) => {
-                (calls == 0 || calls > CALLS_MAX).then_some(("window", "1 to 32,767 calls"))
-            }
+            Self::Calls(calls) => ConfigError::first([(
+                "window",
+                calls.into(),
+                "1 to 32,767 calls",
+                (1..=CALLS_MAX).contains(&calls),
+            )]),
             Self::Time { span, slices } => {
-                if span < Duration::from_millis(1) || span > DAY {
-                    Some(("window", "a span of 1 ms to a day"))
-                } else if slices == 0 || slices > 1_024 {
-                    Some(("window", "1 to 1,024 slices"))
-                } else if span < SLICE_MIN * slices {
-                    Some(("window", "slices of at least 100 us"))
-                } else {
-                    None
-                }
+                let slice = span / slices.max(1);
+                ConfigError::first([
+                    ("window", span.into(), "a span of 1 ms to a day", spans.contains(&span)),
+                    ("window", slices.into(), "1 to 1,024 slices", (1..=1_024).contains(&slices)),
+                    ("window", slice.into(), "slices of at least 100 us", slice >= SLICE_MIN),
+                ])
             }
         }
     }

@@ -111,22 +111,53 @@ impl HealthConfig {
         let checks = self.checks.unwrap_or_default();
         let outliers = &self.outliers;
         ConfigError::first([
-            ("checks.every", "1 ms to an hour", (least..=hour).contains(&checks.every)),
-            ("checks.timeout", "1 ms to an hour", (least..=hour).contains(&checks.timeout)),
-            ("checks.rise", "1 to 1,000", (1..=1_000).contains(&checks.rise)),
-            ("checks.fall", "1 to 1,000", (1..=1_000).contains(&checks.fall)),
-            ("outliers.consecutive", "at most 1,000,000", outliers.consecutive <= 1_000_000),
-            ("outliers.every", "1 ms to an hour", (least..=hour).contains(&outliers.every)),
-            ("outliers.deviations", "at most 10,000", outliers.deviations <= 10_000),
-            ("outliers.minimum_calls", "at least 1", outliers.minimum_calls > 0),
-            ("outliers.eject_max", "at most a day", outliers.eject_max <= day),
+            ("checks.every", checks.every.into(), "1 ms to an hour", (least..=hour).contains(&checks.every)),
+            (
+                "checks.timeout",
+                checks.timeout.into(),
+                "1 ms to an hour",
+                (least..=hour).contains(&checks.timeout),
+            ),
+            ("checks.rise", checks.rise.into(), "1 to 1,000", (1..=1_000).contains(&checks.rise)),
+            ("checks.fall", checks.fall.into(), "1 to 1,000", (1..=1_000).contains(&checks.fall)),
+            (
+                "outliers.consecutive",
+                outliers.consecutive.into(),
+                "at most 1,000,000",
+                outliers.consecutive <= 1_000_000,
+            ),
+            (
+                "outliers.every",
+                outliers.every.into(),
+                "1 ms to an hour",
+                (least..=hour).contains(&outliers.every),
+            ),
+            (
+                "outliers.deviations",
+                outliers.deviations.into(),
+                "at most 10,000",
+                outliers.deviations <= 10_000,
+            ),
+            (
+                "outliers.minimum_calls",
+                outliers.minimum_calls.into(),
+                "at least 1",
+                outliers.minimum_calls > 0,
+            ),
+            ("outliers.eject_max", outliers.eject_max.into(), "at most a day", outliers.eject_max <= day),
             (
                 "outliers.eject_for",
+                outliers.eject_for.into(),
                 "1 ms to `outliers.eject_max`",
                 (least..=outliers.eject_max).contains(&outliers.eject_for),
             ),
-            ("slow_start", "at most an hour", self.slow_start <= hour),
-            ("endpoints_max", "1 to 100,000", (1..=100_000).contains(&self.endpoints_max)),
+            ("slow_start", self.slow_start.into(), "at most an hour", self.slow_start <= hour),
+            (
+                "endpoints_max",
+                self.endpoints_max.into(),
+                "1 to 100,000",
+                (1..=100_000).contains(&self.endpoints_max),
+            ),
         ])
     }
 }

@@ -59,8 +59,8 @@ impl CodelConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         let targets = Duration::from_micros(1)..=self.interval;
         ConfigError::first([
-            ("interval", "at most an hour", self.interval <= Duration::from_secs(3600)),
-            ("target", "1 us to `interval`", targets.contains(&self.target)),
+            ("interval", self.interval.into(), "at most an hour", self.interval <= Duration::from_secs(3600)),
+            ("target", self.target.into(), "1 us to `interval`", targets.contains(&self.target)),
         ])
     }
 }

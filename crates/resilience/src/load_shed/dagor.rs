@@ -86,11 +86,21 @@ impl DagorConfig {
         let hour = Duration::from_secs(3600);
         let queue_times = Duration::from_micros(1)..=hour;
         ConfigError::first([
-            ("queue_time", "1 us to an hour", queue_times.contains(&self.queue_time)),
-            ("window", "1 ms to an hour", (Duration::from_millis(1)..=hour).contains(&self.window)),
-            ("window_calls", "1 to 1,000,000,000", (1..=1_000_000_000).contains(&self.window_calls)),
-            ("less_percent", "1 to 100", (1..=100).contains(&self.less_percent)),
-            ("more_percent", "1 to 100", (1..=100).contains(&self.more_percent)),
+            ("queue_time", self.queue_time.into(), "1 us to an hour", queue_times.contains(&self.queue_time)),
+            (
+                "window",
+                self.window.into(),
+                "1 ms to an hour",
+                (Duration::from_millis(1)..=hour).contains(&self.window),
+            ),
+            (
+                "window_calls",
+                self.window_calls.into(),
+                "1 to 1,000,000,000",
+                (1..=1_000_000_000).contains(&self.window_calls),
+            ),
+            ("less_percent", self.less_percent.into(), "1 to 100", (1..=100).contains(&self.less_percent)),
+            ("more_percent", self.more_percent.into(), "1 to 100", (1..=100).contains(&self.more_percent)),
         ])
     }
 }

@@ -60,7 +60,7 @@ impl ShedLine {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, ConfigError> {
-        ConfigError::first([("at_once", "at least 1", at_once > 0)])?;
+        ConfigError::first([("at_once", at_once.into(), "at least 1", at_once > 0)])?;
         let (queue, turns) = (ShedQueue::new(config)?, Turns::default());
         let service_time = Quantile::new(Rate::percent(50), Duration::from_secs(30))?;
         let (none, ended) = (Duration::ZERO, Time::ZERO);

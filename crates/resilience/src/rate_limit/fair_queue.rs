@@ -95,9 +95,14 @@ impl FairQueueConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("tenants", "1 to 1,000,000", (1..=1_000_000).contains(&self.tenants)),
-            ("entries_per_tenant", "1 to 1,000,000", (1..=1_000_000).contains(&self.entries_per_tenant)),
-            ("entries", "1 to 10,000,000", (1..=10_000_000).contains(&self.entries)),
+            ("tenants", self.tenants.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.tenants)),
+            (
+                "entries_per_tenant",
+                self.entries_per_tenant.into(),
+                "1 to 1,000,000",
+                (1..=1_000_000).contains(&self.entries_per_tenant),
+            ),
+            ("entries", self.entries.into(), "1 to 10,000,000", (1..=10_000_000).contains(&self.entries)),
         ])
     }
 }

@@ -48,6 +48,7 @@ pub struct KeyedLimiter {
 
 /// How a [`KeyedLimiter`] handles a new key that finds no free slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum KeysFull {
     /// Rejects it with [`RejectedBy::TooManyKeys`] (fail closed). This is the default.
@@ -102,7 +103,7 @@ impl KeyedLimiter {
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(quota: Quota, keys: usize, seed: u64) -> Result<Self, ConfigError> {
-        ConfigError::first([("keys", "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
+        ConfigError::first([("keys", keys.into(), "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
         let sets = keys.div_ceil(KEYS_A_SET).max(2);
         Ok(Self {
             terms: Terms::new(quota, Fresh::StaysFresh),

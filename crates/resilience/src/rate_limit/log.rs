@@ -52,8 +52,8 @@ impl SlidingLog {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(limit: u32, window: Duration) -> Result<Self, ConfigError> {
         ConfigError::first([
-            ("limit", "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
-            ("window", "1 ms to a day", in_range(window)),
+            ("limit", limit.into(), "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
+            ("window", window.into(), "1 ms to a day", in_range(window)),
         ])?;
         let slots = (0..limit).map(|_| AtomicU64::new(0)).collect();
         Ok(Self { window: nanos(window), gone_back: GoneBack::default(), head: AtomicU64::new(0), slots })

@@ -40,16 +40,26 @@ impl Quota {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let whole = per.as_nanos() * u128::from(burst) / u128::from(permits.max(1));
         ConfigError::first([
-            ("permits", "at least 1", permits > 0),
-            ("per", "1 ns to a day", !per.is_zero() && per <= DAY),
-            ("burst", "at least 1 and able to refill within a day", burst > 0 && whole <= DAY.as_nanos()),
+            ("permits", permits.into(), "at least 1", permits > 0),
+            ("per", per.into(), "1 ns to a day", !per.is_zero() && per <= DAY),
+            (
+                "burst",
+                burst.into(),
+                "at least 1 and able to refill within a day",
+                burst > 0 && whole <= DAY.as_nanos(),
+            ),
         ])?;
         let nanos = clock::nanos(per);
         let (interval, ticks) = fraction(nanos, u64::from(permits));
         let (exact, kept) =
             (u128::from(nanos) * u128::from(ticks), u128::from(interval) * u128::from(permits));
         let near = exact.abs_diff(kept) * FAR_OFF <= exact;
-        ConfigError::first([("permits", "low enough to represent the rate within 0.1 %", near)])?;
+        ConfigError::first([(
+            "permits",
+            permits.into(),
+            "low enough to represent the rate within 0.1 %",
+            near,
+        )])?;
         Ok(Self { permits, per, burst, ticks, interval })
     }
 

@@ -96,9 +96,14 @@ impl BudgetConfig {
     pub fn check(&self) -> Result<(), ConfigError> {
         let spans = Duration::from_secs(1)..=Duration::from_secs(60);
         ConfigError::first([
-            ("percent", "at most 100,000", self.percent <= 100_000),
-            ("span", "1 s to 60 s", spans.contains(&self.span)),
-            ("reserve_per_second", "at most 10,000", self.reserve_per_second <= 10_000),
+            ("percent", self.percent.into(), "at most 100,000", self.percent <= 100_000),
+            ("span", self.span.into(), "1 s to 60 s", spans.contains(&self.span)),
+            (
+                "reserve_per_second",
+                self.reserve_per_second.into(),
+                "at most 10,000",
+                self.reserve_per_second <= 10_000,
+            ),
         ])
     }
 }

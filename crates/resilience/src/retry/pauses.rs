@@ -8,6 +8,7 @@ use crate::Rate;
 /// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap, [`RetryConfig::longest_pause`].
 #[doc(alias("backoff strategy"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum Pauses {
     /// Exponential backoff with factor 2 and [`RetryConfig::jitter`].

@@ -42,8 +42,13 @@ impl ThrottleBudget {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn new(max_tokens: u32, token_ratio: u32) -> Result<Self, ConfigError> {
         ConfigError::first([
-            ("max_tokens", "1 to 1,000", (1..=1_000).contains(&max_tokens)),
-            ("token_ratio", "1 to 1,000,000 thousandths", (1..=1_000_000).contains(&token_ratio)),
+            ("max_tokens", max_tokens.into(), "1 to 1,000", (1..=1_000).contains(&max_tokens)),
+            (
+                "token_ratio",
+                token_ratio.into(),
+                "1 to 1,000,000 thousandths",
+                (1..=1_000_000).contains(&token_ratio),
+            ),
         ])?;
         let most = max_tokens * 1_000;
         Ok(Self { most, ratio: token_ratio, tokens: AtomicU32::new(most) })
@@ -133,10 +138,10 @@ impl TokenConfig {
     /// Returns [`ConfigError`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), ConfigError> {
         ConfigError::first([
-            ("capacity", "1 to 2^31", (1..=1 << 31).contains(&self.capacity)),
-            ("retry_cost", "at least 1", self.retry_cost > 0),
-            ("load_cost", "at least 1", self.load_cost > 0),
-            ("timeout_cost", "at least 1", self.timeout_cost > 0),
+            ("capacity", self.capacity.into(), "1 to 2^31", (1..=1 << 31).contains(&self.capacity)),
+            ("retry_cost", self.retry_cost.into(), "at least 1", self.retry_cost > 0),
+            ("load_cost", self.load_cost.into(), "at least 1", self.load_cost > 0),
+            ("timeout_cost", self.timeout_cost.into(), "at least 1", self.timeout_cost > 0),
         ])
     }
 }

@@ -1,0 +1,142 @@
+//! Field names and values, with errors that name the field.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use quorate_core::Jitter;
+use serde::Deserialize;
+use serde::de::{DeserializeSeed, Deserializer, Error, Unexpected, Visitor};
+
+use crate::Rate;
+
+/// Reads a key, and rejects unknown and repeated ones.
+pub(super) struct FieldName<'a> {
+    pub(super) known: &'static [&'static str],
+    pub(super) seen: &'a mut Vec<&'static str>,
+}
+
+impl<'de> DeserializeSeed<'de> for FieldName<'_> {
+    type Value = &'static str;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        let key = String::deserialize(deserializer)?;
+        let Some(&name) = self.known.iter().find(|name| **name == key) else {
+            return Err(Error::unknown_field(&key, self.known));
+        };
+        if self.seen.contains(&name) {
+            return Err(Error::duplicate_field(name));
+        }
+        self.seen.push(name);
+        Ok(name)
+    }
+}
+
+/// Reads the value of a field.
+pub(super) struct Field<T>(&'static str, PhantomData<T>);
+
+impl<T> Field<T> {
+    pub(super) fn named(name: &'static str) -> Self {
+        Self(name, PhantomData)
+    }
+}
+
+impl<'de, T: FieldValue> DeserializeSeed<'de> for Field<T> {
+    type Value = T;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<T, D::Error> {
+        T::read(self.0, deserializer)
+    }
+}
+
+/// The type of a field.
+pub(super) trait FieldValue: Sized {
+    fn read<'de, D: Deserializer<'de>>(name: &str, deserializer: D) -> Result<Self, D::Error>;
+}
+
+macro_rules! field_values {
+    ($($value:ty),* => $read:expr) => {$(
+        impl FieldValue for $value {
+            fn read<'de, D: Deserializer<'de>>(name: &str, deserializer: D) -> Result<Self, D::Error> {
+                $read(deserializer)
+                    .map_err(|error: D::Error| Error::custom(format_args!("`{name}`: {}", error.to_string().trim_end())))
+            }
+        }
+    )*};
+}
+
+field_values!(u32, u64, usize, Rate, Vec<u32>, Option<u8>, Option<u32>, Option<u64>, Option<Rate> => Self::deserialize);
+field_values!(Duration => duration);
+field_values!(Option<Duration> => |deserializer| duration(deserializer).map(Some));
+field_values!(Jitter => JitterName::deserialize);
+
+#[derive(Deserialize)]
+#[serde(remote = "Jitter", rename_all = "snake_case")]
+enum JitterName {
+    None,
+    Full,
+    Equal,
+    Decorrelated,
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    struct WithUnit;
+
+    impl Visitor<'_> for WithUnit {
+        type Value = Duration;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str(r#"a duration with a unit, such as "250ms" or "1m 30s""#)
+        }
+
+        fn visit_str<E: Error>(self, text: &str) -> Result<Duration, E> {
+            humantime::parse_duration(text).map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+        }
+    }
+
+    deserializer.deserialize_str(WithUnit)
+}
+
+/// Reads a percentage such as `"12.5%"`, or a fraction such as `0.125`. The integer `1` is ambiguous and is rejected.
+impl<'de> Deserialize<'de> for Rate {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(RateVisitor)
+    }
+}
+
+struct RateVisitor;
+
+impl Visitor<'_> for RateVisitor {
+    type Value = Rate;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(r#"a percentage from "0%" to "100%", or a fraction from 0.0 to 1.0"#)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Rate, E> {
+        let percent = text.trim().strip_suffix('%').and_then(|number| number.trim_end().parse::<f64>().ok());
+        percent
+            .and_then(|percent| rate(percent / 100.0))
+            .ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
+    }
+
+    fn visit_f64<E: Error>(self, fraction: f64) -> Result<Rate, E> {
+        rate(fraction).ok_or_else(|| E::invalid_value(Unexpected::Float(fraction), &self))
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Rate, E> {
+        (number == 0)
+            .then_some(Rate::ZERO)
+            .ok_or_else(|| E::invalid_type(Unexpected::Unsigned(number), &self))
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<Rate, E> {
+        (number == 0).then_some(Rate::ZERO).ok_or_else(|| E::invalid_type(Unexpected::Signed(number), &self))
+    }
+}
+
+/// Rounds to millionths, but not down to zero, which would disable a rule.
+fn rate(fraction: f64) -> Option<Rate> {
+    let millionths = ((fraction * 1e6).round() as u32).max(u32::from(fraction > 0.0));
+    (0.0..=1.0).contains(&fraction).then_some(Rate::per_million(millionths))
+}
