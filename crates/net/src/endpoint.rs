@@ -1,32 +1,34 @@
 mod builder;
 mod bulk;
+mod peers;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{Backoff, ClusterId, Jitter, NodeId, Rng};
+use quorate_core::{ClusterId, NodeId, Rng};
 use quorate_transport::{
-    CallError, Handler, Message, NodeIdentity, PeerEventSender, PeerEvents, ProtocolId, Reason,
+    AddressError, CallError, Handler, Message, NodeIdentity, PeerEventSender, PeerEvents, ProtocolId, Reason,
     RegisterError, Registration, SendError, Transport,
 };
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 
 pub use self::builder::Builder;
 use crate::boots::Boots;
-use crate::handshake::{Class, Hello};
+use crate::guests::{Guests, Invitation};
+use crate::handshake::{Class, Hello, within};
 use crate::inbound::Services;
 use crate::link::Link;
-use crate::outbound::Route;
-use crate::reach::Reach;
-use crate::{Connector, EndpointConfig};
+use crate::peer::{Location, Peer};
+use crate::{Connector, EndpointConfig, Stream};
 
 /// A [`Transport`] over TCP, TLS, QUIC or any other byte stream.
 ///
@@ -48,8 +50,19 @@ use crate::{Connector, EndpointConfig};
 /// # Connections
 ///
 /// The endpoint dials one connection per peer for the control and normal lanes, and a second on demand for bulk.
-/// Messages and requests use only dialled connections, so a node needs the address of each peer that it sends to.
 /// Responses return on the request's connection. The peer list is not an allowlist for incoming connections.
+///
+/// Add a peer with [`set_peer`](Self::set_peer) or [`set_peer_address`](Transport::set_peer_address). If only its
+/// address is known, use [`dial`](Transport::dial).
+///
+/// # Reverse connections
+///
+/// A node that is connected to this one can be sent messages, calls and streams without an address: on the first send,
+/// it is asked to open another connection for them. This reaches clients without a listener and nodes behind NAT. Such
+/// a node is forgotten when it disconnects, so [`connections_max`](EndpointConfig::connections_max) bounds their number.
+///
+/// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move, unless the
+/// address came from `set_peer` or [`Builder::peer`]. Nodes of release 0.1.0 do not open reverse connections.
 ///
 /// # Unreachable peers
 ///
@@ -68,6 +81,7 @@ use crate::{Connector, EndpointConfig};
 pub struct Endpoint {
     shared: Arc<Shared>,
     address: String,
+    advertised: Option<String>,
     closing: watch::Sender<bool>,
     /// How many tasks are alive: the listener, and one for each link.
     alive: watch::Sender<usize>,
@@ -86,7 +100,9 @@ pub(crate) struct Shared {
     started: u64,
     /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
     peers: ArcSwap<Peers>,
-    changing: Mutex<()>,
+    changing: Mutex<Guests>,
+    /// Invitations from peers, for the listener.
+    pub(crate) invitations: mpsc::Sender<(NodeId, Invitation)>,
     rng: Mutex<Rng>,
 }
 
@@ -100,8 +116,17 @@ impl Shared {
         self.peers.load().get(&node).cloned()
     }
 
-    pub(crate) fn link(&self, node: NodeId, class: Class) -> Option<Arc<Link>> {
-        self.peers.load().get(&node).map(|peer| peer.link(class).clone())
+    pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
+        within(self.config.handshake_timeout, "connecting", self.connector.connect(node, address)).await
+    }
+
+    pub(crate) fn remove_peer(&self, locked: MutexGuard<'_, Guests>, node: NodeId, why: Reason) {
+        if let Some(peer) = self.change_peers(&locked, |peers| peers.remove(&node)) {
+            // Emitted under the lock: the same node may be set again at once, and be up.
+            peer.reach.remove(why);
+            drop(locked);
+            peer.links().for_each(|link| link.close());
+        }
     }
 
     /// A generator for the jitter of one task.
@@ -109,11 +134,11 @@ impl Shared {
         self.rng.lock().unwrap_or_else(PoisonError::into_inner).fork()
     }
 
-    fn lock_peers(&self) -> MutexGuard<'_, ()> {
+    pub(crate) fn lock_peers(&self) -> MutexGuard<'_, Guests> {
         self.changing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change_peers<T>(&self, _locked: &MutexGuard<'_, ()>, change: impl FnOnce(&mut Peers) -> T) -> T {
+    fn change_peers<T>(&self, _locked: &MutexGuard<'_, Guests>, change: impl FnOnce(&mut Peers) -> T) -> T {
         let mut peers = Peers::clone(&self.peers.load());
         let changed = change(&mut peers);
         self.peers.store(Arc::new(peers));
@@ -129,99 +154,16 @@ impl Shared {
 
 type Peers = BTreeMap<NodeId, Arc<Peer>>;
 
-pub(crate) struct Peer {
-    address: Mutex<String>,
-    pub(crate) reach: Reach,
-    main: Arc<Link>,
-    bulk: Arc<Link>,
-}
-
-impl Peer {
-    pub(crate) fn address(&self) -> String {
-        self.address.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Whether this changed anything.
-    fn readdress(&self, address: String) -> bool {
-        let mut known = self.address.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = *known != address;
-        *known = address;
-        changed
-    }
-
-    pub(crate) fn link(&self, class: Class) -> &Arc<Link> {
-        match class {
-            Class::Main => &self.main,
-            Class::Bulk => &self.bulk,
-        }
-    }
-
-    fn links(&self) -> impl Iterator<Item = &Arc<Link>> {
-        [&self.main, &self.bulk].into_iter()
-    }
-}
-
 impl Endpoint {
     /// Returns a builder for the endpoint of `node` in `cluster`.
     pub fn builder(cluster: ClusterId, node: NodeId) -> Builder {
         Builder::new(cluster, node)
     }
 
-    /// Returns the listening address, including the assigned port if port 0 was requested.
+    /// Returns the listening address, including the assigned port if port 0 was requested. It is empty for a
+    /// [client](Builder::start_client).
     pub fn local_addr(&self) -> &str {
         &self.address
-    }
-
-    /// Adds a peer or updates its address.
-    ///
-    /// A new peer is dialled immediately; adding it copies the peer table. A changed address ends any backoff and
-    /// applies to the next attempt, while established connections are kept. The address is not validated: a malformed
-    /// one behaves like an unreachable peer.
-    ///
-    /// Does nothing for an unchanged address, for the local node, or after shutdown.
-    #[doc(alias = "add_peer", alias = "connect")]
-    pub fn set_peer(&self, node: NodeId, address: impl Into<String>) {
-        let address = address.into();
-        let locked = self.shared.lock_peers();
-        // Asked under the lock: a shutdown that begins now will find the peer in the table.
-        if node == self.shared.local.node || *self.closing.borrow() {
-            return;
-        }
-        if let Some(peer) = self.shared.peer(node) {
-            if peer.readdress(address) {
-                peer.links().for_each(|link| link.readdressed());
-            }
-            return;
-        }
-        let link = || Arc::new(Link::new(&self.shared.config));
-        let reach = Reach::new(node, self.shared.events.clone());
-        let peer = Arc::new(Peer { address: Mutex::new(address), reach, main: link(), bulk: link() });
-        self.shared.change_peers(&locked, |peers| peers.insert(node, peer.clone()));
-        for class in [Class::Main, Class::Bulk] {
-            let route = Route { node, class, peer: peer.clone(), shared: self.shared.clone() };
-            let rng = self.shared.fork_rng();
-            let config = &self.shared.config;
-            let backoff = Backoff::new(config.backoff_min, config.backoff_max, Jitter::Equal, rng);
-            self.spawn(crate::waiter::working_for(route.class, route.serve(backoff)));
-        }
-    }
-
-    /// Removes a peer and gracefully closes the connections to it.
-    ///
-    /// New sends fail with `UnknownPeer`. If the peer is connected, [`Down`](quorate_transport::PeerEvent::Down) is
-    /// emitted immediately, queued messages are sent, and calls in flight may finish. The peer can still connect to
-    /// this node.
-    ///
-    /// To change an address, call only [`set_peer`](Self::set_peer). Removing and re-adding a peer replaces its
-    /// draining connections, which fails their calls with `Indeterminate` and may lose one-way messages.
-    pub fn remove_peer(&self, node: NodeId) {
-        let locked = self.shared.lock_peers();
-        if let Some(peer) = self.shared.change_peers(&locked, |peers| peers.remove(&node)) {
-            // Told under the lock: the same node may be set again at once, and be up.
-            peer.reach.remove();
-            drop(locked);
-            peer.links().for_each(|link| link.close());
-        }
     }
 
     /// Shuts down gracefully: [`drain`](Self::drain) with a limit of [`shutdown_max`](EndpointConfig::shutdown_max).
@@ -253,6 +195,13 @@ impl Endpoint {
         let ended = alive.wait_for(|alive| *alive == 0);
         let _ = tokio::time::timeout(by, ended).await;
         self.cut();
+        self.shared.connector.shutdown().await;
+    }
+
+    #[inline]
+    fn link(&self, node: NodeId, class: Class) -> Option<Arc<Link>> {
+        let known = self.shared.peers.load().get(&node).map(|peer| peer.link(class).clone());
+        known.or_else(|| Some(self.guest(node)?.link(class).clone()))
     }
 
     /// The error reason for a node that is not in the peer table.
@@ -307,15 +256,19 @@ impl Transport for Endpoint {
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        match self.shared.peers.load().get(&to) {
-            Some(peer) => peer.link(Class::of(message.lane)).send(message),
+        let class = Class::of(message.lane);
+        if let Some(peer) = self.shared.peers.load().get(&to) {
+            return peer.link(class).send(message);
+        }
+        match self.guest(to) {
+            Some(peer) => peer.link(class).send(message),
             None if *self.closing.borrow() => Err(SendError::Closed(message)),
             None => Err(SendError::UnknownPeer(message)),
         }
     }
 
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        let ticket = match self.shared.link(to, Class::of(message.lane)) {
+        let ticket = match self.link(to, Class::of(message.lane)) {
             Some(link) => Link::call(link, message)?,
             None => return Err(CallError::NotSent(self.why_unknown())),
         };
@@ -338,8 +291,28 @@ impl Transport for Endpoint {
         self.shared.config.body_max
     }
 
-    fn set_peer_address(&self, node: NodeId, address: &str) {
-        self.set_peer(node, address);
+    /// The address from [`Builder::advertise`], or else the listening address. `None` without a listener, and for a
+    /// wildcard such as `0.0.0.0`.
+    fn advertised_address(&self) -> Option<String> {
+        self.advertised.clone()
+    }
+
+    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
+        self.check_address(address)?;
+        self.locate(peer, Location { address: Some(address.to_owned()), ..Location::default() })
+    }
+
+    fn remove_peer_address(&self, peer: NodeId) {
+        self.remove_peer(peer);
+    }
+
+    /// Connects to any node of the cluster at `address`, and returns once it is up. Over TLS or QUIC, the node needs a
+    /// certificate for the ID that it claims.
+    ///
+    /// A known peer keeps its address, and a working connection to it is not disturbed. The call takes at most four
+    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout). If it is cancelled, the peer may have been added.
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.dial_seed(address).await
     }
 }
 

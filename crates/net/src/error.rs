@@ -32,6 +32,26 @@ pub enum StartError {
     /// There is no current Tokio runtime.
     #[error("no Tokio runtime is running; start the endpoint inside one")]
     NoRuntime,
+    /// The address of a peer is malformed.
+    #[error("invalid address {address:?} for peer {node}: {source}")]
+    #[non_exhaustive]
+    PeerAddress {
+        /// The peer.
+        node: NodeId,
+        /// The rejected address.
+        address: String,
+        /// What is wrong with it.
+        source: io::Error,
+    },
+    /// The advertised address is malformed or a wildcard.
+    #[error("invalid advertised address {address:?}: {source}")]
+    #[non_exhaustive]
+    AdvertisedAddress {
+        /// The rejected address.
+        address: String,
+        /// What is wrong with it.
+        source: io::Error,
+    },
 }
 
 impl StartError {

@@ -1,6 +1,7 @@
 //! The handshake: each side's first frame states its identity, expected peer and versions.
 
 use std::io;
+use std::time::Duration;
 
 use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_transport::{Body, Lane, Mistrust, NodeIdentity, Refusal};
@@ -10,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::Stream;
 use crate::boots::Met;
 use crate::frame::{FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Violation};
+use crate::trust::refusal_in;
 
 /// Which lanes a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -25,6 +27,14 @@ impl Class {
         match lane {
             Lane::Control | Lane::Normal => Self::Main,
             Lane::Bulk => Self::Bulk,
+        }
+    }
+
+    pub(crate) const fn from_wire(number: u32) -> Option<Self> {
+        match number {
+            0 => Some(Self::Main),
+            1 => Some(Self::Bulk),
+            _ => None,
         }
     }
 
@@ -115,6 +125,10 @@ pub(crate) struct Hello {
     pub(crate) continues: bool,
     pub(crate) integrity: Integrity,
     pub(crate) started: u64,
+    /// Whether the dialler opens reverse connections when invited on this one.
+    pub(crate) is_invitable: bool,
+    /// Whether the two sides swap roles after the handshake.
+    pub(crate) is_reverse: bool,
 }
 
 impl Hello {
@@ -134,6 +148,8 @@ impl Hello {
             continues: false,
             integrity,
             started: 0,
+            is_invitable: false,
+            is_reverse: false,
         }
     }
 
@@ -151,6 +167,7 @@ impl Hello {
         bytes[32..40].copy_from_slice(&self.identity.boot.get().to_le_bytes());
         bytes[40..48].copy_from_slice(&self.expected.get().to_le_bytes());
         bytes[48..52].copy_from_slice(&self.body_max.to_le_bytes());
+        bytes[52] = u8::from(self.is_invitable) | u8::from(self.is_reverse) << 1;
         bytes[56..64].copy_from_slice(&self.started.to_le_bytes());
         bytes
     }
@@ -161,11 +178,7 @@ impl Hello {
             return Err(Violation::Hello);
         }
         let versions = (u16_at(bytes, 8), u16_at(bytes, 10));
-        let class = match bytes[12] {
-            0 => Class::Main,
-            1 => Class::Bulk,
-            _ => return Err(Violation::Hello),
-        };
+        let class = Class::from_wire(bytes[12].into()).ok_or(Violation::Hello)?;
         let identity = NodeIdentity {
             cluster: ClusterId::new(u64_at(bytes, 16)),
             node: NodeId::new(u64_at(bytes, 24)),
@@ -176,13 +189,31 @@ impl Hello {
         let (objection, continues) = (Objection::from_wire(bytes[13]), bytes[14] == 1);
         let integrity = if bytes[15] == 1 { Integrity::Sealed } else { Integrity::Checksum };
         let started = u64_at(bytes, 56);
-        Ok(Self { versions, class, identity, expected, body_max, objection, continues, integrity, started })
+        let (is_invitable, is_reverse) = (bytes[52] & 1 != 0, bytes[52] & 2 != 0);
+        Ok(Self {
+            versions,
+            class,
+            identity,
+            expected,
+            body_max,
+            objection,
+            continues,
+            integrity,
+            started,
+            is_invitable,
+            is_reverse,
+        })
     }
 
     /// The incarnation that this hello announces on connection number `arrival`.
     pub(crate) const fn met(&self, arrival: u64) -> Met {
         let NodeIdentity { node, boot, .. } = self.identity;
         Met { node, boot, started: self.started, arrival }
+    }
+
+    /// Whether the dialler only asks which node it has reached. It then names itself as the expected node.
+    fn is_inquiry(&self) -> bool {
+        self.expected == self.identity.node
     }
 
     /// The checks that both sides run. `theirs` is the remote side's hello.
@@ -198,7 +229,7 @@ impl Hello {
         if dialler.identity.node == acceptor.identity.node {
             return Err(Refusal::Itself);
         }
-        if dialler.expected != acceptor.identity.node {
+        if dialler.expected != acceptor.identity.node && !dialler.is_inquiry() {
             return Err(Refusal::WrongNode { theirs: theirs.identity.node });
         }
         Ok(())
@@ -216,13 +247,36 @@ pub(crate) enum HandshakeError {
     Refused(#[from] Refusal),
 }
 
-/// Runs the dialling side of the handshake. `judge` runs after all other checks pass.
-pub(crate) async fn dial<T>(
+impl HandshakeError {
+    /// The reason, if retrying soon is pointless.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        match self {
+            Self::Refused(why) => Some(*why),
+            Self::Io(error) => refusal_in(error),
+            Self::Violation(_) => None,
+        }
+    }
+}
+
+/// Bounds one step of a connection attempt.
+pub(crate) async fn within<T, E: From<io::Error>>(
+    limit: Duration,
+    step: &str,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    tokio::time::timeout(limit, work).await.map_err(|_| {
+        let text =
+            format!("{step} timed out after {limit:?}; check the address or raise `handshake_timeout`");
+        io::Error::new(io::ErrorKind::TimedOut, text)
+    })?
+}
+
+/// Exchanges hellos as the dialler and returns the acceptor's. After an inquiry, [`dial`] can follow on the stream.
+pub(crate) async fn identify(
     stream: &mut Stream,
     reader: &mut FrameReader,
     ours: &Hello,
-    judge: impl FnOnce(&Hello) -> Result<T, Refusal>,
-) -> Result<(Hello, T), HandshakeError> {
+) -> Result<Hello, HandshakeError> {
     send(stream, ours).await?;
     // An invalid frame means another service, so fast retries are pointless.
     let theirs = receive(stream, reader).await.map_err(|error| match error {
@@ -234,32 +288,47 @@ pub(crate) async fn dial<T>(
     if !stream.vouches_for(&theirs.identity) {
         return Err(Refusal::Untrusted(Mistrust::WrongName).into());
     }
+    Ok(theirs)
+}
+
+/// Runs the dialling side of the handshake. `judge` runs after all other checks pass.
+pub(crate) async fn dial<T>(
+    stream: &mut Stream,
+    reader: &mut FrameReader,
+    ours: &Hello,
+    judge: impl FnOnce(&Hello) -> Result<T, Refusal>,
+) -> Result<(Hello, T), HandshakeError> {
+    let theirs = identify(stream, reader, ours).await?;
     let judged = judge(&theirs)?;
     establish(stream, reader, &theirs);
     Ok((theirs, judged))
 }
 
-/// Runs the accepting side of the handshake. `object` runs after all other checks pass.
+/// Runs the accepting side of the handshake, after any inquiry. `object` runs after all other checks pass.
 pub(crate) async fn accept(
     stream: &mut Stream,
     reader: &mut FrameReader,
-    answer: impl FnOnce(&Hello) -> Hello,
-    object: impl FnOnce(&Hello) -> Objection,
+    answer: impl Fn(&Hello) -> Hello,
+    mut object: impl FnMut(&Hello) -> Objection,
 ) -> Result<Hello, HandshakeError> {
-    let theirs = receive(stream, reader).await?;
-    let mut ours = answer(&theirs);
-    let verdict = Hello::verdict(&theirs, &ours, &theirs);
-    // Told to the other end, because it can't see for itself what is found wrong here.
-    if !stream.vouches_for(&theirs.identity) {
-        ours.objection = Objection::Distrust;
-    } else if verdict.is_ok() {
-        ours.objection = object(&theirs);
+    loop {
+        let theirs = receive(stream, reader).await?;
+        let mut ours = answer(&theirs);
+        let verdict = Hello::verdict(&theirs, &ours, &theirs);
+        // Sent to the dialler, which cannot detect these faults itself.
+        if !stream.vouches_for(&theirs.identity) {
+            ours.objection = Objection::Distrust;
+        } else if verdict.is_ok() && !theirs.is_inquiry() {
+            ours.objection = object(&theirs);
+        }
+        send(stream, &ours).await?;
+        verdict?;
+        ours.objection.verdict(Mistrust::WrongName)?;
+        if !theirs.is_inquiry() {
+            establish(stream, reader, &theirs);
+            return Ok(theirs);
+        }
     }
-    send(stream, &ours).await?;
-    verdict?;
-    ours.objection.verdict(Mistrust::WrongName)?;
-    establish(stream, reader, &theirs);
-    Ok(theirs)
 }
 
 /// Applies the negotiated settings.

@@ -23,6 +23,7 @@ use self::limits::Share;
 use crate::bulk::{BulkRegistry, Event, Receiving};
 use crate::deadlines::Deadlines;
 use crate::frame::{Assembler, FrameReader, Header, Kind, Line, Outbox, Violation};
+use crate::guests::Visit;
 use crate::handshake::{Class, Hello};
 use crate::seldom::Seldom;
 use crate::telemetry::{self, Direction, Traffic};
@@ -80,6 +81,7 @@ pub(crate) struct Inbound {
     /// Events taken out of it.
     drained: Vec<Event>,
     traffic: Traffic,
+    visit: Option<Visit>,
 }
 
 /// A request whose handler isn't at work yet.
@@ -157,12 +159,22 @@ impl Inbound {
             unsorted: Arc::default(),
             drained: Vec::new(),
             traffic: Traffic::new(Direction::In, theirs.class),
+            visit: None,
         }
+    }
+
+    /// Lets the endpoint invite the peer on this connection.
+    pub(crate) fn with_visit(mut self, visit: Option<Visit>) -> Self {
+        self.visit = visit;
+        self
     }
 
     /// Serves the connection until it ends. When `closing` turns true, the peer is told, no request is taken any
     /// more, and it ends once what is in progress has been answered.
     pub(crate) async fn run(mut self, mut closing: watch::Receiver<bool>) {
+        if let Some(visit) = &self.visit {
+            visit.serve(self.events.clone());
+        }
         let mut closed = pin!(async move {
             // An error says that the endpoint is gone altogether.
             let _ = closing.wait_for(|closing| *closing).await;
@@ -261,6 +273,7 @@ impl Inbound {
                         self.answer(request, call.lane, result);
                     }
                 }
+                Event::Invited(invitation) => self.outbox.push_urgent(invitation.to_header(), &Body::new()),
                 event => self.stream_event(event),
             }
         }

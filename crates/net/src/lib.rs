@@ -36,6 +36,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod address;
 mod boots;
 mod bulk;
 mod config;
@@ -45,12 +46,14 @@ mod dns;
 mod endpoint;
 mod error;
 mod frame;
+mod guests;
 mod handshake;
 mod inbound;
 mod link;
 mod listen;
 mod names;
 mod outbound;
+mod peer;
 #[cfg(feature = "quic")]
 mod quic;
 mod race;

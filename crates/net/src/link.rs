@@ -92,8 +92,6 @@ pub(crate) enum Reawakening {
     Address,
     /// There is something to send.
     Demand,
-    /// Nothing.
-    None,
 }
 
 impl Reawakening {
@@ -102,7 +100,6 @@ impl Reawakening {
             Self::Redial => state.met || state.readdressed,
             Self::Address => state.readdressed,
             Self::Demand => !state.queues.is_empty() || state.streams.has_work(),
-            Self::None => false,
         }
     }
 }
@@ -342,6 +339,14 @@ impl State {
         (left.queued, left.ended) = (self.queues.clear(), self.calls.end_all_unsent(why));
         self.streams.purge(why, &mut left);
         left
+    }
+
+    /// Queues messages for the attempt that is about to begin.
+    fn reopen(&mut self) {
+        if self.phase == Phase::Waiting {
+            self.phase = Phase::Open;
+        }
+        self.wake();
     }
 
     /// Notes whom to wake when something changes.

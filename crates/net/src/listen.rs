@@ -1,5 +1,6 @@
 //! The task that accepts connections and runs their handshakes.
 
+mod arrive;
 mod places;
 
 use std::collections::BTreeMap;
@@ -8,20 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Rng};
-use quorate_transport::Refusal;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
-use self::places::{Place, Places};
+use self::arrive::{Arrived, Arriving};
+use self::places::Places;
 use crate::endpoint::Shared;
-use crate::frame::FrameReader;
-use crate::handshake::{self, Class, HandshakeError, Hello, Objection};
+use crate::guests::Invitation;
+use crate::handshake::Class;
 use crate::inbound::Inbound;
 use crate::seldom::Seldom;
-use crate::telemetry;
-use crate::{Accepted, Acceptor, Stream};
+use crate::{Accepted, Acceptor};
 
 pub(crate) struct Listener {
     shared: Arc<Shared>,
@@ -34,16 +34,6 @@ pub(crate) struct Listener {
     newest: BTreeMap<(NodeId, Class), Served>,
     places: Arc<Places>,
     rng: Rng,
-}
-
-/// A connection whose handshake is done.
-struct Arrived {
-    stream: Stream,
-    reader: FrameReader,
-    theirs: Hello,
-    place: Place,
-    /// The number of the connection.
-    arrival: u64,
 }
 
 struct Served {
@@ -78,7 +68,11 @@ impl Listener {
     }
 
     /// Accepts until the endpoint is closing, then waits for what is in progress.
-    pub(crate) async fn run(mut self, acceptor: impl Acceptor) {
+    pub(crate) async fn run(
+        mut self,
+        acceptor: impl Acceptor,
+        mut invited: mpsc::Receiver<(NodeId, Invitation)>,
+    ) {
         let mut closing = self.closing.clone();
         let mut failing = Failing::default();
         loop {
@@ -94,10 +88,11 @@ impl Listener {
                 accepted = failing.accept(&acceptor) => match accepted {
                     Ok(accepted) => {
                         failing.resume = None;
-                        self.welcome(accepted);
+                        self.welcome(|arriving| arriving.accept(accepted));
                     }
                     Err(error) => failing.note(&error),
-                }
+                },
+                Some((node, invitation)) = invited.recv() => self.welcome(|arriving| arriving.reverse(node, invitation)),
             }
         }
         drop(acceptor);
@@ -107,65 +102,24 @@ impl Listener {
 
     /// Starts a handshake, evicting a random one at the limit. Evicting the oldest would let a connection flood starve
     /// all others.
-    fn welcome(&mut self, accepted: Accepted) {
+    fn welcome<F>(&mut self, handshake: impl FnOnce(Arriving) -> F)
+    where
+        F: Future<Output = Option<Arrived>> + Send + 'static,
+    {
         self.arrivals.retain(|arrival| !arrival.is_finished());
         if self.arrivals.len() >= self.shared.config.handshakes_max {
             let drawn = self.rng.index(self.arrivals.len());
             self.arrivals.swap_remove(drawn).abort();
         }
-        let (shared, places) = (self.shared.clone(), self.places.clone());
-        let arrival = shared.boots.arrival();
-        self.arrivals.push(self.handshakes.spawn(async move {
-            let Accepted { origin, open } = accepted;
-            let arriving = async {
-                let mut stream = open.await?;
-                let mut reader = FrameReader::new(0);
-                let mut place = None;
-                // Reserve the slot before replying, so that an accepted peer is not then disconnected.
-                let object = |theirs: &Hello| {
-                    if shared.boots.is_old(&theirs.met(arrival)) {
-                        return Objection::OldBoot;
-                    }
-                    place = places.take(theirs.identity.node, theirs.class);
-                    if place.is_some() { Objection::None } else { Objection::Full }
-                };
-                let answer = |theirs: &Hello| shared.hello(theirs.identity.node, theirs.class);
-                let shaken = handshake::accept(&mut stream, &mut reader, answer, object).await;
-                match shaken.map(|theirs| (theirs, place)) {
-                    Ok((theirs, Some(place))) => Ok(Arrived { stream, reader, theirs, place, arrival }),
-                    // Not reached: without a place there was an objection.
-                    Ok((_, None)) => Err(Refusal::Full.into()),
-                    Err(refused @ HandshakeError::Refused(_)) => {
-                        // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
-                        stream.finish(FAREWELL_MAX).await;
-                        Err(refused)
-                    }
-                    Err(error) => Err(error),
-                }
-            };
-            match timeout(shared.config.handshake_timeout, arriving).await {
-                Ok(Ok(arrived)) => Some(arrived),
-                Ok(Err(error)) => {
-                    tracing::debug!(%origin, %error, "incoming handshake failed");
-                    if let HandshakeError::Refused(why) = error {
-                        telemetry::handshake_failed(Some(why));
-                    }
-                    None
-                }
-                Err(_) => {
-                    let handshake_timeout = shared.config.handshake_timeout;
-tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handshake timed out");
-                    None
-                }
-            }
-        }));
+        let arriving = Arriving::new(self.shared.clone(), self.places.clone());
+        self.arrivals.push(self.handshakes.spawn(handshake(arriving)));
     }
 
     /// Serves a connection whose handshake is done. It replaces the one before, and those of earlier boots,
     /// and begins when they are over: an aborted task still runs to its next `.await`, and until then it may
-    /// be delivering. One that [continues](Hello::continues) another lets that one come to its own end.
+    /// be delivering. One that continues another lets that one come to its own end.
     fn admit(&mut self, arrived: Arrived) {
-        let Arrived { stream, reader, theirs, place, arrival } = arrived;
+        let Arrived { stream, reader, theirs, place, visit, arrival } = arrived;
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
         let Some(standing) = self.shared.boots.meet(&theirs.met(arrival)) else {
             // Its successor was met while it shook hands. It learns so at its next attempt.
@@ -198,7 +152,12 @@ tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handsh
             config.connection_age_max + 4 * config.connection_age_grace
         });
         let inbound =
-            Inbound::new(stream, reader, &theirs, self.shared.services.clone(), &self.shared.config);
+            Inbound::new(stream, reader, &theirs, self.shared.services.clone(), &self.shared.config)
+                .with_visit(visit);
+        // The peer is alive, so end any reconnect backoff, before a handler can answer it.
+        if let Some(peer) = self.shared.peer(node) {
+            peer.links().for_each(|link| link.heard(boot));
+        }
         let (alive, end) = watch::channel(());
         let mut ends = before.clone();
         ends.push(end);
@@ -224,11 +183,6 @@ tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handsh
         });
         tasks.push(task);
         self.newest.insert((node, theirs.class), Served { boot, tasks, ends });
-        // The peer is alive, so end any reconnect backoff.
-        if let Some(peer) = self.shared.peer(node) {
-            peer.link(Class::Main).heard(boot);
-            peer.link(Class::Bulk).heard(boot);
-        }
     }
 }
 
@@ -260,7 +214,5 @@ async fn closed(closing: &mut watch::Receiver<bool>) {
     let _ = closing.wait_for(|closing| *closing).await;
 }
 
-/// How long a peer that is refused may take to hang up.
-const FAREWELL_MAX: Duration = Duration::from_millis(500);
 /// How long to wait after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

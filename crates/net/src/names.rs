@@ -12,10 +12,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::{NodeId, Rng};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub(crate) use self::lookup::lookup;
 pub use self::resolve::{Answer, Resolve, SystemResolver, Target};
+use crate::address::{clean, numeric};
 use crate::handshake::Class;
 use crate::race::race;
 use crate::{Connector, Stream, waiter};
@@ -33,7 +36,8 @@ use crate::{Connector, Stream, waiter};
 /// # Resolution
 ///
 /// The name is resolved on each connection attempt. If the resolver fails or exceeds
-/// [`resolve_max`](Self::resolve_max), the last good answer is used regardless of age. Without one, the attempt fails.
+/// [`resolve_max`](Self::resolve_max), the last good answer is used regardless of age. A late answer serves the next
+/// attempt, so a slow resolver delays the first connection but does not prevent it.
 ///
 /// # Address order
 ///
@@ -50,13 +54,17 @@ use crate::{Connector, Stream, waiter};
 pub struct Names<C> {
     inner: Arc<C>,
     resolver: Arc<dyn Resolve>,
-    resolve_max: Duration,
+    resolve_max: Option<Duration>,
     state: Arc<Mutex<State>>,
+    queries: Mutex<JoinSet<()>>,
 }
+
+/// A node, or `None` for a seed, and its address.
+type Key = (Option<NodeId>, String);
 
 struct State {
     rng: Rng,
-    known: BTreeMap<(NodeId, String), Known>,
+    known: BTreeMap<Key, Known>,
     /// Counts attempts, so that the oldest can be told.
     attempts: u64,
 }
@@ -96,59 +104,92 @@ impl<C: Connector> Names<C> {
         Self {
             inner: Arc::new(inner),
             resolver: Arc::new(resolver),
-            resolve_max: RESOLVE_MAX,
+            resolve_max: None,
+            queries: Mutex::default(),
             state: Arc::new(Mutex::new(state)),
         }
     }
 
-    /// Sets the timeout of one resolution. Default: 1 s.
+    /// Sets how long a connection attempt waits for the resolver.
     ///
-    /// A resolver that always takes longer prevents connecting. Keep the limit well below
-    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), which covers the whole attempt. `DnsResolver`
-    /// needs up to 900 ms.
+    /// By default it waits 1 s if there is an earlier answer to fall back on, and otherwise until
+    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout) ends the attempt. In either case the query
+    /// continues for up to 30 s, and later attempts use its answer.
     #[must_use]
     pub fn resolve_max(mut self, limit: Duration) -> Self {
-        self.resolve_max = limit;
+        self.resolve_max = Some(limit);
         self
     }
 
-    /// Asks the resolver, within the limits of time and size.
-    async fn ask(&self, address: &str) -> io::Result<Answer> {
-        let asked = timeout(self.resolve_max, self.resolver.resolve(address)).await;
-        let mut answer = asked.map_err(|_| {
-            let text = format!(
-                "{address} was not resolved within {:?}; check the resolver or raise `resolve_max`",
-                self.resolve_max
-            );
-            io::Error::new(io::ErrorKind::TimedOut, text)
-        })??;
-        answer.bound();
-        if answer.addresses().is_empty() {
-            return Err(io::Error::new(
-                io::ErrorKind::NotFound,
-                format!("{address} resolved to no addresses; check its DNS records"),
-            ));
+    /// Connects to `node`, or to any node.
+    async fn open(&self, node: Option<NodeId>, address: &str) -> io::Result<Stream> {
+        let key = (node, clean(address).to_owned());
+        let candidates = self.candidates(&key).await?;
+        let (found, stream) = race(candidates, |candidate| {
+            let inner = self.inner.clone();
+            // Before anything can fail, or be given up for want of time.
+            self.lock().suspect(&key, candidate);
+            async move {
+                let address = candidate.to_string();
+                let connecting = match node {
+                    Some(node) => inner.connect(node, &address),
+                    None => inner.connect_seed(&address),
+                };
+                Ok((candidate, connecting.await?))
+            }
+        })
+        .await?;
+        let state = self.state.clone();
+        // A seed stays suspect, so that repeated dials visit all the nodes behind its name.
+        let established = move || node.into_iter().for_each(|_| lock(&state).clear(&key, found));
+        Ok(stream.resolved_to(Some(found)).when_established(established))
+    }
+
+    /// Starts a query that records its answer even if the caller stops waiting.
+    fn query(&self, key: &Key) -> oneshot::Receiver<io::Result<()>> {
+        let (resolver, state, key) = (self.resolver.clone(), self.state.clone(), key.clone());
+        let limit = QUERY_MAX.max(self.resolve_max.unwrap_or_default());
+        let (done, result) = oneshot::channel();
+        let mut queries = self.queries.lock().unwrap_or_else(PoisonError::into_inner);
+        while queries.try_join_next().is_some() {}
+        queries.spawn(async move {
+            let answered = ask(&*resolver, &key.1, limit).await;
+            let _ = done.send(answered.map(|answer| lock(&state).learn(key, answer)));
+        });
+        result
+    }
+
+    /// Resolves the name again, waiting as [`resolve_max`](Self::resolve_max) describes.
+    async fn refresh(&self, key: &Key) -> io::Result<()> {
+        let mut query = self.query(key);
+        let limit = self.resolve_max.unwrap_or(RESOLVE_MAX);
+        loop {
+            if let Ok(result) = timeout(limit, &mut query).await {
+                return result.map_err(io::Error::other)?;
+            }
+            if self.resolve_max.is_some() || self.lock().known.contains_key(key) {
+                return Err(timed_out(&key.1, limit));
+            }
         }
-        Ok(answer)
     }
 
     /// The addresses to try, in order.
-    async fn candidates(&self, node: NodeId, address: &str) -> io::Result<Vec<SocketAddr>> {
-        if let Ok(numeric) = address.parse() {
+    async fn candidates(&self, key: &Key) -> io::Result<Vec<SocketAddr>> {
+        let address = &key.1;
+        if let Some(numeric) = numeric(address) {
             return Ok(vec![numeric]);
         }
-        let asked = self.ask(address).await;
+        let refreshed = self.refresh(key).await;
         let mut state = self.lock();
-        let key = (node, address.to_owned());
-        match asked {
-            Ok(answer) => state.learn(key.clone(), answer),
-            Err(error) if !state.known.contains_key(&key) => return Err(error),
+        match refreshed {
+            Ok(()) => {}
+            Err(error) if !state.known.contains_key(key) => return Err(error),
             Err(error) => {
                 tracing::debug!(%address, %error, "name resolution failed; using the last good answer")
             }
         }
         let mut rng = state.rng.fork();
-        let Some(known) = state.known.get_mut(&key) else { return Ok(Vec::new()) };
+        let Some(known) = state.known.get_mut(key) else { return Ok(Vec::new()) };
         known.used.insert(waiter::current(), known.version);
         let mut ordered = known.answer.ordered(&mut rng);
         // Stable: those that are no suspects keep their order, and among suspects the oldest comes first.
@@ -162,10 +203,10 @@ impl<C: Connector> Names<C> {
 
     /// Waits for another answer than the one that the last attempt used.
     async fn answer_changed(&self, node: NodeId, address: &str) {
-        if address.parse::<SocketAddr>().is_ok() {
+        if numeric(address).is_some() {
             return std::future::pending().await;
         }
-        let key = (node, address.to_owned());
+        let key = (Some(node), clean(address).to_owned());
         let mut until = Instant::now() + LIFETIME_UNKNOWN;
         loop {
             if let Some(known) = self.lock().known.get(&key) {
@@ -175,10 +216,8 @@ impl<C: Connector> Names<C> {
                 until = known.until.max(Instant::now() + LIFETIME_LEAST);
             }
             sleep_until(until).await;
-            match self.ask(address).await {
-                // Whether it differs from what the last attempt used, if that got so far, is seen above.
-                Ok(answer) => self.lock().learn(key.clone(), answer),
-                Err(_) => until = Instant::now() + LIFETIME_UNKNOWN,
+            if self.refresh(&key).await.is_err() {
+                until = Instant::now() + LIFETIME_UNKNOWN;
             }
         }
     }
@@ -187,18 +226,22 @@ impl<C: Connector> Names<C> {
 #[async_trait]
 impl<C: Connector> Connector for Names<C> {
     async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
-        let candidates = self.candidates(node, address).await?;
-        let (inner, state) = (self.inner.clone(), self.state.clone());
-        let key = (node, address.to_owned());
-        let tried = (state.clone(), key.clone());
-        let (found, stream) = race(candidates, move |candidate| {
-            let inner = inner.clone();
-            // Before anything can fail, or be given up for want of time.
-            lock(&tried.0).suspect(&tried.1, candidate);
-            async move { Ok((candidate, inner.connect(node, &candidate.to_string()).await?)) }
-        })
-        .await?;
-        Ok(stream.when_established(move || lock(&state).clear(&key, found)))
+        self.open(Some(node), address).await
+    }
+
+    async fn connect_seed(&self, address: &str) -> io::Result<Stream> {
+        self.open(None, address).await
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        match numeric(address) {
+            Some(numeric) => self.inner.check_address(&numeric.to_string()),
+            None => self.resolver.check_address(clean(address)),
+        }
+    }
+
+    async fn shutdown(&self) {
+        self.inner.shutdown().await;
     }
 
     async fn changed(&self, node: NodeId, address: &str) {
@@ -216,7 +259,7 @@ impl<C> fmt::Debug for Names<C> {
 }
 
 impl State {
-    fn learn(&mut self, key: (NodeId, String), answer: Answer) {
+    fn learn(&mut self, key: Key, answer: Answer) {
         let lifetime = answer.ttl.unwrap_or(LIFETIME_UNKNOWN).clamp(LIFETIME_LEAST, LIFETIME_MOST);
         let until = Instant::now() + lifetime;
         self.attempts += 1;
@@ -245,7 +288,7 @@ impl State {
     }
 
     /// The address is tried, and hasn't shown that it is a good one.
-    fn suspect(&mut self, key: &(NodeId, String), address: SocketAddr) {
+    fn suspect(&mut self, key: &Key, address: SocketAddr) {
         self.attempts += 1;
         if let Some(known) = self.known.get_mut(key) {
             known.suspects.insert(address, Suspect { attempt: self.attempts, seen: Instant::now() });
@@ -253,7 +296,7 @@ impl State {
     }
 
     /// The address is a good one.
-    fn clear(&mut self, key: &(NodeId, String), address: SocketAddr) {
+    fn clear(&mut self, key: &Key, address: SocketAddr) {
         if let Some(known) = self.known.get_mut(key) {
             known.suspects.remove(&address);
         }
@@ -275,11 +318,31 @@ impl Known {
     }
 }
 
+/// Asks the resolver, within the limits of time and size.
+async fn ask(resolver: &dyn Resolve, address: &str, limit: Duration) -> io::Result<Answer> {
+    let mut answer =
+        timeout(limit, resolver.resolve(address)).await.map_err(|_| timed_out(address, limit))??;
+    answer.bound();
+    if answer.addresses().is_empty() {
+        let text = format!("{address} resolved to no addresses; check its DNS records");
+        return Err(io::Error::new(io::ErrorKind::NotFound, text));
+    }
+    Ok(answer)
+}
+
+fn timed_out(address: &str, limit: Duration) -> io::Error {
+    let text =
+        format!("{address} was not resolved within {limit:?}; check the resolver or raise `resolve_max`");
+    io::Error::new(io::ErrorKind::TimedOut, text)
+}
+
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
+/// How long a query may continue after its attempt has ended.
+const QUERY_MAX: Duration = Duration::from_secs(30);
 /// The lifetime of an answer that doesn't tell it, and the bounds of what others tell.
 const LIFETIME_UNKNOWN: Duration = Duration::from_secs(5);
 const LIFETIME_LEAST: Duration = Duration::from_secs(1);

@@ -1,28 +1,27 @@
 //! The task that drives one link: connects, runs the handshake, exchanges frames and reconnects.
 
 mod connection;
+mod dial;
 
 use std::convert::Infallible;
-use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Backoff, BootId, Jitter, NodeId};
 use quorate_transport::{NodeIdentity, PeerEvent, Reason, Refusal};
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::Instrument;
 
 pub(crate) use self::connection::status_of;
 use self::connection::{Connection, Ended};
+pub(crate) use self::dial::Dialled;
 use crate::Stream;
-use crate::boots::Standing;
-use crate::endpoint::{Peer, Shared};
-use crate::frame::FrameReader;
-use crate::handshake::{self, Class, HandshakeError, Hello};
+use crate::endpoint::Shared;
+use crate::handshake::{Class, HandshakeError};
 use crate::link::{Link, Reawakening};
+use crate::peer::{Attempt, Peer};
 use crate::telemetry;
-use crate::trust::refusal_in;
 
 /// What one such task works on.
 pub(crate) struct Route {
@@ -49,11 +48,16 @@ impl Route {
             }
             if self.class == Class::Bulk {
                 link.wait(None, Reawakening::Demand).await;
+                // An address change during that wait must not end the attempt.
+                if !link.dialling() {
+                    break;
+                }
             }
             let attempt = tokio::select! {
                 biased;
                 attempt = self.dial(false) => attempt,
-                () = link.wait(None, Reawakening::None) => break,
+                // The address has changed, or the link is closing.
+                () = link.wait(None, Reawakening::Address) => continue,
             };
             let (pause, unless) = match attempt {
                 Ok(dialled) => {
@@ -87,7 +91,10 @@ impl Route {
             if let Some(heeded) = *heeded {
                 sleep_until(heeded + HEEDED_LEAST).await;
             }
-            self.shared.connector.changed(self.node, &address).await;
+            match &address {
+                Some(address) => self.shared.connector.changed(self.node, address).await,
+                None => std::future::pending().await,
+            }
         };
         tokio::select! {
             biased;
@@ -97,27 +104,6 @@ impl Route {
         *heeded = Some(Instant::now());
         backoff.reset();
         link.wait(Some(Instant::now() + backoff.next_pause()), unless).await;
-    }
-
-    /// Opens a connection; one that `continues` takes over from one that is still in use.
-    async fn dial(&self, continues: bool) -> Result<Dialled, HandshakeError> {
-        let config = &self.shared.config;
-        let address = self.peer.address();
-        let connecting = self.shared.connector.connect(self.node, &address);
-        let limit = config.handshake_timeout;
-        let mut stream = timeout(limit, connecting).await.map_err(|_| timed_out("connecting", limit))??;
-        let mut reader = FrameReader::new(config.body_max);
-        let hello = Hello { continues, ..self.shared.hello(self.node, self.class) };
-        let boots = &self.shared.boots;
-        let arrival = boots.arrival();
-        let judge = |theirs: &Hello| {
-            boots.meet(&theirs.met(arrival)).ok_or(Refusal::Replaced { theirs: theirs.identity.boot })
-        };
-        let shaking = handshake::dial(&mut stream, &mut reader, &hello, judge);
-        let (theirs, standing) =
-            timeout(limit, shaking).await.map_err(|_| timed_out("the handshake", limit))??;
-        reader.set_body_max(config.body_max);
-        Ok(Dialled { stream, reader, theirs, standing })
     }
 
     /// Uses a connection until it ends, and says why. Counts those in a row that didn't last.
@@ -162,7 +148,8 @@ impl Route {
         loop {
             let Dialled { stream, reader, standing: _standing, .. } = dialled;
             let successor = pin!(self.successor(stream.is_proven(), boot));
-            let mut connection = Connection::new(stream, reader, self.link(), config, self.node, self.class);
+            let mut connection =
+                Connection::new(stream, reader, self.link(), &self.shared, self.node, self.class);
             // The peer serves the new connection once it has heard the end of the old one, before which there may
             // still be much on a slow way.
             if old.is_some() {
@@ -223,29 +210,29 @@ impl Route {
         refused: &mut Option<Refusal>,
         backoff: &mut Backoff,
     ) -> Duration {
-        let why = match &error {
-            HandshakeError::Refused(why) => Some(*why),
-            HandshakeError::Io(error) => refusal_in(error),
-            HandshakeError::Violation(_) => None,
-        };
+        let why = error.refusal();
         telemetry::handshake_failed(why);
+        let main = self.class == Class::Main;
+        let attempt = why.map_or_else(|| Attempt::Failed(error.to_string()), Attempt::Refused);
+        let is_news = main && !matches!(self.peer.attempt.send_replace(attempt), Attempt::Failed(_));
         let Some(why) = why else {
-            tracing::debug!(
-                local = %self.shared.local.node, peer = %self.node, address = ?self.peer.address(), %error,
-                "cannot connect; retrying"
-            );
+            let (local, peer, address) = (self.shared.local.node, self.node, self.peer.address());
+            if is_news {
+                tracing::warn!(%local, %peer, address, %error, "cannot connect; retrying");
+            } else {
+                tracing::debug!(%local, %peer, address, %error, "cannot connect; retrying");
+            }
             self.link().failed(Reason::Disconnected);
-            if refused.take().is_some() && self.class == Class::Main {
+            if refused.take().is_some() && main {
                 self.peer.reach.forget_refusal();
             }
             return backoff.next_pause();
         };
         // Report once, for the main class. Only the connection limit can reject bulk alone.
-        let main = self.class == Class::Main;
         if *refused != Some(why) && (main || why == Refusal::Full) {
             let (local, peer) = (self.shared.local.node, self.node);
             tracing::warn!(
-                %local, %peer, class = ?self.class, address = ?self.peer.address(), %error,
+                %local, %peer, class = ?self.class, address = self.peer.address(), %error,
                 "handshake rejected; retrying after refused_retry"
             );
         }
@@ -264,6 +251,7 @@ impl Drop for Route {
         self.link().end();
         if self.class == Class::Main {
             self.peer.reach.forget_refusal();
+            self.peer.attempt.send_replace(Attempt::Failed("the peer was removed".to_owned()));
         }
     }
 }
@@ -281,6 +269,7 @@ impl<'a> Up<'a> {
         if route.class == Class::Main {
             tracing::info!(local = %route.shared.local.node, peer = %peer, "connected");
             route.peer.reach.tell(PeerEvent::Up { peer });
+            route.peer.attempt.send_replace(Attempt::Up(peer.boot));
         }
         Self { route, peer, why: Reason::Closed }
     }
@@ -292,22 +281,10 @@ impl Drop for Up<'_> {
         telemetry::disconnected(route.class, *why);
         if route.class == Class::Main {
             tracing::info!(local = %route.shared.local.node, peer = %peer, %why, "disconnected");
+            route.peer.attempt.send_replace(Attempt::Pending);
             route.peer.reach.tell(PeerEvent::Down { peer: *peer, why: *why });
         }
     }
-}
-
-/// An established connection.
-pub(crate) struct Dialled {
-    stream: Stream,
-    reader: FrameReader,
-    theirs: Hello,
-    standing: Standing,
-}
-
-fn timed_out(step: &str, limit: Duration) -> io::Error {
-    let text = format!("{step} timed out after {limit:?}; check the address or raise `handshake_timeout`");
-    io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
 /// Minimum interval between backoff resets by the connector.

@@ -224,11 +224,13 @@ pub struct QuicConnector {
     used: Used,
 }
 
-#[async_trait]
-impl Connector for QuicConnector {
-    async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
+impl QuicConnector {
+    /// Connects to `node`, or to any node.
+    async fn open(&self, node: Option<NodeId>, address: &str) -> io::Result<Stream> {
         let (config, generation) = self.socket.client()?;
-        self.used.note(node, generation);
+        if let Some(node) = node {
+            self.used.note(node, generation);
+        }
         let name = self.socket.tls.server_name(node)?.to_str().into_owned();
         let is_v6 = self.socket.local.is_ipv6();
         let addresses = lookup(address).await?.into_iter().filter(move |address| address.is_ipv6() == is_v6);
@@ -238,11 +240,27 @@ impl Connector for QuicConnector {
             async move { Ok(connecting.map_err(io::Error::other)?.await?) }
         });
         let connection = connection.await?;
+        let (certificate, resolved) = (leaf(&connection), connection.remote_address());
         // One is allowed, so that it opens at once; the peer sees it with the first byte.
         let (writer, reader) = connection.open_bi().await?;
         let writer = Writer::new(writer, connection, self.socket.window.into());
-        // The certificate was verified to be this node's.
-        Ok(Stream::from_halves(reader, writer).sealed().proven(move |identity| identity.node == node))
+        let stream = Stream::from_halves(reader, writer).sealed().resolved_to(Some(resolved));
+        self.socket.tls.bind_dialled(stream, certificate, node)
+    }
+}
+
+#[async_trait]
+impl Connector for QuicConnector {
+    async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
+        self.open(Some(node), address).await
+    }
+
+    async fn connect_seed(&self, address: &str) -> io::Result<Stream> {
+        self.open(None, address).await
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        crate::address::check(address)
     }
 
     async fn changed(&self, node: NodeId, _address: &str) {
@@ -315,15 +333,17 @@ impl fmt::Debug for QuicAcceptor {
 /// The accepting end's part of the handshake.
 async fn welcome(incoming: Incoming, server: Arc<ServerConfig>, tls: Tls, window: u32) -> io::Result<Stream> {
     let connection = incoming.accept_with(server)?.await?;
-    let chain =
-        connection.peer_identity().and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let certificate = chain.and_then(|chain| chain.into_iter().next());
+    let certificate = leaf(&connection);
     let (writer, reader) = connection.accept_bi().await?;
     let stream = Stream::from_halves(reader, Writer::new(writer, connection, window.into())).sealed();
     Ok(match certificate {
-        Some(certificate) => stream.proven(move |identity| tls.names_node(&certificate, identity.node)),
+        Some(certificate) => tls.bind(stream, certificate),
         None => stream,
     })
+}
+
+fn leaf(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
+    connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
 }
 
 /// Counts an unfinished handshake.

@@ -43,12 +43,12 @@ impl Reach {
     }
 
     /// The peer is removed: if it was up, it is down.
-    pub(crate) fn remove(&self) {
+    pub(crate) fn remove(&self, why: Reason) {
         let mut state = self.lock();
         state.is_removed = true;
         self.events.forget_refusal(self.node);
         if let Some(peer) = state.up.take() {
-            self.events.tell(PeerEvent::Down { peer, why: Reason::UnknownPeer });
+            self.events.tell(PeerEvent::Down { peer, why });
         }
     }
 

@@ -3,6 +3,7 @@ mod watched;
 use std::fmt;
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -21,7 +22,8 @@ use crate::frame::Integrity;
 ///
 /// Implement it together with [`Acceptor`] to add a connection type, such as vsock or a simulated link.
 /// [`Endpoint`](crate::Endpoint) adds framing, the handshake and reconnection. The `custom_connector` example
-/// implements both traits.
+/// implements both traits. A connector that wraps [`Names`](crate::Names), TLS or QUIC must also forward the provided
+/// methods.
 ///
 /// ```
 /// use quorate_net::{Connector, NodeId, Stream, Tcp};
@@ -66,6 +68,32 @@ pub trait Connector: Send + Sync + 'static {
         let _ = (node, address);
         std::future::pending().await
     }
+
+    /// Opens a stream to whichever node is at `address`, for [`dial`](quorate_transport::Transport::dial).
+    ///
+    /// The default calls [`connect`](Self::connect) with node ID 0, which suits connectors that ignore the ID. An
+    /// authenticating connector checks the ID through [`Stream::proven`] instead.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`connect`](Self::connect).
+    async fn connect_seed(&self, address: &str) -> io::Result<Stream> {
+        self.connect(NodeId::new(0), address).await
+    }
+
+    /// Checks the syntax of a peer's address, without I/O. The default accepts any text.
+    ///
+    /// # Errors
+    ///
+    /// An error that says what is wrong with the address.
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        let _ = address;
+        Ok(())
+    }
+
+    /// Releases the connector's own sockets, promptly. [`Endpoint::drain`](crate::Endpoint::drain) calls it last, and
+    /// may call it more than once. The default does nothing.
+    async fn shutdown(&self) {}
 }
 
 /// Accepts byte streams from peers. The counterpart of [`Connector`].
@@ -155,6 +183,8 @@ pub struct Stream {
     established: Option<Box<dyn FnOnce() + Send>>,
     /// Peer activity below any wrapping layers.
     signs: Option<Signs>,
+    /// Which address of a host name the stream leads to.
+    pub(crate) resolved: Option<SocketAddr>,
 }
 
 /// Checks a claimed identity against the peer's credential.
@@ -179,6 +209,7 @@ impl Stream {
             vouches: None,
             established: None,
             signs: None,
+            resolved: None,
         }
     }
 
@@ -232,7 +263,7 @@ impl Stream {
         F: Future<Output = io::Result<T>>,
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let (vouches, established) = (self.vouches.take(), self.established.take());
+        let (vouches, established, resolved) = (self.vouches.take(), self.established.take(), self.resolved);
         if self.signs.is_none() {
             let signs = Signs::new();
             self = Self::from_halves(
@@ -243,7 +274,7 @@ impl Stream {
         }
         let signs = self.signs.take();
         let wrapped = Self::new(layer(self).await?);
-        Ok(Self { vouches, established, signs, ..wrapped })
+        Ok(Self { vouches, established, signs, resolved, ..wrapped })
     }
 
     /// Returns whether the stream is [integrity-protected](Self::sealed).
@@ -254,6 +285,11 @@ impl Stream {
     /// Returns whether the stream is [authenticated](Self::proven).
     pub fn is_proven(&self) -> bool {
         self.vouches.is_some()
+    }
+
+    pub(crate) fn resolved_to(mut self, address: Option<SocketAddr>) -> Self {
+        self.resolved = address;
+        self
     }
 
     /// Whether the other end can be `identity`, as far as it has proved anything.

@@ -29,7 +29,7 @@ impl Tcp {
     ///
     /// An I/O error if the address is invalid, in use, not local or not permitted.
     pub async fn bind(address: &str) -> io::Result<TcpAcceptor> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = TcpListener::bind(&*lookup(address).await?).await?;
         let address = listener.local_addr()?;
         Ok(TcpAcceptor { listener, address })
     }
@@ -40,6 +40,10 @@ impl Connector for Tcp {
     async fn connect(&self, _node: NodeId, address: &str) -> io::Result<Stream> {
         let addresses = lookup(address).await?;
         tuned(race(addresses, TcpStream::connect).await?)
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        crate::address::check(address)
     }
 }
 
@@ -69,8 +73,9 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
     #[cfg(any(target_os = "linux", target_os = "android"))]
     socket.set_tcp_notsent_lowat(UNSENT_MAX)?;
+    let resolved = stream.peer_addr().ok();
     let (reader, writer) = stream.into_split();
-    Ok(Stream::from_halves(reader, writer))
+    Ok(Stream::from_halves(reader, writer).resolved_to(resolved))
 }
 
 /// Both the idle time before the first probe and the pause between probes.

@@ -4,16 +4,19 @@ mod ahead;
 mod error;
 mod material;
 mod names;
+mod verify;
 mod wrap;
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use rustls::client::{Resumption, WebPkiServerVerifier};
+use quorate_transport::{Mistrust, Refusal};
+use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{CipherSuite, ClientConfig, ServerConfig};
 use tokio::sync::watch;
@@ -23,8 +26,11 @@ pub(crate) use self::error::refusal_of_alert;
 pub use self::error::{TlsError, TlsPart};
 pub(crate) use self::error::{refusal_of, refusal_of_config};
 pub use self::material::TlsMaterial;
+use self::names::Identity;
 pub use self::names::{ClusterNames, NodeNames};
+use self::verify::{Chains, Verifier, no_name};
 pub use self::wrap::{TlsAcceptor, TlsConnector};
+use crate::Stream;
 
 /// Mutual TLS (mTLS) with certificates bound to node IDs.
 ///
@@ -159,19 +165,35 @@ impl Tls {
         let _ = self.0.current.subscribe().wait_for(|current| current.generation > generation).await;
     }
 
-    /// The name that a node's certificate must carry.
-    pub(crate) fn server_name(&self, node: NodeId) -> Result<ServerName<'static>, TlsError> {
-        let name = self.0.names.name(node);
-        ServerName::try_from(name.clone()).map_err(|_| TlsError::Name { node, name })
+    /// The name that the TLS handshake checks when dialling `node`, or a seed.
+    pub(crate) fn server_name(&self, node: Option<NodeId>) -> Result<ServerName<'static>, TlsError> {
+        Ok(match node.map(|node| Identity::of(&*self.0.names, node)).transpose()? {
+            Some(Identity::Host(name)) => name,
+            Some(Identity::Spiffe(_)) | None => no_name(),
+        })
     }
 
-    /// Whether a certificate, whose issuer has been verified, carries the node's name.
-    pub(crate) fn names_node(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
-        let (Ok(name), Ok(parsed)) = (self.server_name(node), ParsedCertificate::try_from(certificate))
-        else {
-            return false;
-        };
-        rustls::client::verify_server_name(&parsed, &name).is_ok()
+    /// Binds a stream to the nodes that a verified certificate names.
+    pub(crate) fn bind(&self, stream: Stream, certificate: CertificateDer<'static>) -> Stream {
+        let tls = self.clone();
+        stream.proven(move |identity| tls.names_node(&certificate, identity.node))
+    }
+
+    /// Like [`bind`](Self::bind) for a dialled stream, which must lead to `node` if one is given.
+    pub(crate) fn bind_dialled(
+        &self,
+        stream: Stream,
+        certificate: Option<CertificateDer<'static>>,
+        node: Option<NodeId>,
+    ) -> io::Result<Stream> {
+        let named =
+            certificate.filter(|certificate| node.is_none_or(|node| self.names_node(certificate, node)));
+        let certificate = named.ok_or_else(|| io::Error::other(Refusal::Untrusted(Mistrust::WrongName)))?;
+        Ok(self.bind(stream, certificate))
+    }
+
+    fn names_node(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
+        Identity::of(&*self.0.names, node).is_ok_and(|identity| identity.is_in(certificate))
     }
 }
 
@@ -187,25 +209,20 @@ impl fmt::Debug for Tls {
 
 fn build(material: &TlsMaterial, config: TlsConfig, generation: u64) -> Result<Current, TlsError> {
     let provider = Arc::new(provider(config.provider));
-    let roots = Arc::new(material.root_store()?);
-    let crls = || material.crls.iter().cloned();
+    let chains = Arc::new(Chains::new(material, provider.clone())?);
+    let verifier = Arc::new(Verifier { chains, client_proof: config.client_proof });
 
-    let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
-    let servers = servers.with_crls(crls()).build().map_err(TlsError::of_verifier)?;
     let mut client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
-        .with_webpki_verifier(servers)
+        .dangerous()
+        .with_custom_certificate_verifier(verifier.clone())
         .with_client_auth_cert(material.chain.clone(), material.key.clone_key())?;
     client.resumption = Resumption::disabled();
     client.alpn_protocols = vec![ALPN.to_vec()];
 
-    let mut clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).with_crls(crls());
-    if config.client_proof == ClientProof::Optional {
-        clients = clients.allow_unauthenticated();
-    }
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(clients.build().map_err(TlsError::of_verifier)?)
+        .with_client_cert_verifier(verifier)
         .with_single_cert(material.chain.clone(), material.key.clone_key())?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;

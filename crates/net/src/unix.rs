@@ -12,6 +12,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
 use tokio::net::{UnixListener, UnixStream};
 
+use crate::address::{invalid, trim};
 use crate::{Accepted, Acceptor, Connector, Stream};
 
 /// Unix domain socket connections. Addresses are file system paths.
@@ -159,7 +160,19 @@ impl Unix {
 #[async_trait]
 impl Connector for Unix {
     async fn connect(&self, _node: NodeId, address: &str) -> io::Result<Stream> {
-        Ok(halved(UnixStream::connect(address).await?))
+        // A file name can end in white space, so the exact path comes first.
+        match UnixStream::connect(address).await {
+            Err(_) if trim(address) != address => UnixStream::connect(trim(address)).await,
+            connected => connected,
+        }
+        .map(halved)
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        match trim(address) {
+            "" => Err(invalid("the socket path is empty")),
+            path => SockAddr::unix(path).map(drop).map_err(|_| invalid("the socket path is too long")),
+        }
     }
 }
 

@@ -508,6 +508,6 @@ async fn a_peer_address_reaches_the_endpoint_through_wrappers() {
     let one = Traced::new(Arc::new(Metered::new(Arc::new(Faulty::new(one, 0)))));
     let call = || one.call(TWO, Message::new(PROTOCOL, "hello"));
     assert_eq!(call().await, Err(CallError::NotSent(Reason::UnknownPeer)));
-    one.set_peer_address(TWO, two.local_addr());
+    one.set_peer_address(TWO, two.local_addr()).expect("the address is valid");
     assert_eq!(soon(call()).await.expect("the address is known"), "hello");
 }

@@ -18,6 +18,7 @@ mod metrics;
 #[cfg(feature = "quic")]
 mod quic;
 mod renewals;
+mod seeds;
 mod slow;
 #[cfg(feature = "tls")]
 mod tls;

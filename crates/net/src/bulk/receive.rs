@@ -131,6 +131,8 @@ pub(crate) enum Event {
     Credit(u32, u64),
     /// The handler of a stream is done.
     Ended(u32, Result<Bytes, Status>),
+    /// A link needs a reverse connection from the peer.
+    Invited(crate::guests::Invitation),
 }
 
 struct Shared {

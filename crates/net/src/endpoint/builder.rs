@@ -1,18 +1,20 @@
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use async_trait::async_trait;
 use quorate_core::{BootId, ClusterId, NodeId, Rng};
 use quorate_transport::{NodeIdentity, PeerEventSender, Registry};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::{EVENTS_KEPT, Endpoint, Shared};
 use crate::boots::Boots;
 use crate::bulk::BulkRegistry;
 use crate::inbound::{CallLimits, Services};
 use crate::listen::Listener;
-use crate::{Acceptor, Connector, EndpointConfig, StartError, Tcp};
+use crate::{Accepted, Acceptor, Connector, EndpointConfig, Names, StartError, SystemResolver, Tcp, address};
 
 /// Configures and starts an [`Endpoint`]. Created by [`Endpoint::builder`].
 #[derive(Clone, Debug)]
@@ -23,11 +25,19 @@ pub struct Builder {
     boot: Option<BootId>,
     config: EndpointConfig,
     peers: BTreeMap<NodeId, String>,
+    advertised: Option<String>,
 }
 
 impl Builder {
     pub(super) fn new(cluster: ClusterId, node: NodeId) -> Self {
-        Self { cluster, node, boot: None, config: EndpointConfig::default(), peers: BTreeMap::new() }
+        Self {
+            cluster,
+            node,
+            boot: None,
+            config: EndpointConfig::default(),
+            peers: BTreeMap::new(),
+            advertised: None,
+        }
     }
 
     /// Sets the process incarnation ID, for reproducible tests. The default is random.
@@ -51,7 +61,30 @@ impl Builder {
         self
     }
 
-    /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port.
+    /// Sets the address that other nodes should dial, which membership and discovery publish.
+    ///
+    /// The default is the listening address. Set it when listening on a wildcard such as `0.0.0.0`, or behind NAT or a
+    /// container's port mapping. Port 0 stands for the listening port.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use quorate_net::{ClusterId, Endpoint, NodeId};
+    /// use quorate_transport::Transport;
+    ///
+    /// let builder = Endpoint::builder(ClusterId::new(1), NodeId::new(1));
+    /// let endpoint = builder.advertise("db-1.example.org:7000").bind("127.0.0.1:0").await?;
+    /// assert_eq!(endpoint.advertised_address().as_deref(), Some("db-1.example.org:7000"));
+    /// # Ok(()) }
+    /// ```
+    #[doc(alias = "advertised_address", alias = "external address")]
+    pub fn advertise(mut self, address: impl Into<String>) -> Self {
+        self.advertised = Some(address.into());
+        self
+    }
+
+    /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port. Host names are resolved
+    /// by [`Names`] with the [`SystemResolver`].
     ///
     /// # Cancel safety
     ///
@@ -64,26 +97,64 @@ impl Builder {
         self.config.check()?;
         let bound = Tcp::bind(address).await;
         let acceptor = bound.map_err(|source| StartError::Bind { address: address.to_owned(), source })?;
-        self.start(Tcp, acceptor)
+        self.start(Names::new(Tcp, SystemResolver), acceptor)
+    }
+
+    /// Starts an endpoint without a listener. The nodes that it connects to can still send to it, over
+    /// [reverse connections](Endpoint#reverse-connections). Each client needs a node ID of its own.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use quorate_net::{ClusterId, Endpoint, NodeId, Tcp};
+    /// use quorate_transport::Transport;
+    ///
+    /// let server = Endpoint::builder(ClusterId::new(1), NodeId::new(1)).bind("127.0.0.1:0").await?;
+    /// let client = Endpoint::builder(ClusterId::new(1), NodeId::new(1000)).start_client(Tcp)?;
+    /// assert_eq!(client.dial(server.local_addr()).await?, NodeId::new(1));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// The same as [`start`](Self::start).
+    #[doc(alias = "client")]
+    pub fn start_client(self, connector: impl Connector) -> Result<Endpoint, StartError> {
+        Self { advertised: None, ..self }.start(connector, NoListener)
     }
 
     /// Starts the endpoint over the given connection type.
     ///
     /// # Errors
     ///
-    /// A [`StartError`] if the configuration is invalid, the node is its own peer, there is no Tokio runtime, or system
+    /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio runtime, or system
     /// randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
-        let Self { cluster, node, boot, config, peers } = self;
+        let Self { cluster, node, boot, config, peers, advertised } = self;
         config.check()?;
         if peers.contains_key(&node) {
             return Err(StartError::OwnPeer(node));
         }
+        for (node, address) in &peers {
+            let invalid = |source| StartError::PeerAddress { node: *node, address: address.clone(), source };
+            connector.check_address(address).map_err(invalid)?;
+        }
+        let address = acceptor.address();
+        let advertised = match advertised {
+            Some(given) => {
+                let checked = checked_advertised(&given, &address, &connector);
+                Some(checked.map_err(|source| StartError::AdvertisedAddress { address: given, source })?)
+            }
+            None => {
+                Some(address.clone()).filter(|address| !address.is_empty() && !address::is_wildcard(address))
+            }
+        };
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         let drawn = || getrandom::u64().map_err(|error| StartError::Random(error.into()));
         let seed = config.seed.map_or_else(drawn, Ok)?;
         let boot = boot.map_or_else(|| drawn().map(BootId::new), Ok)?;
         let boots_max = config.connections_max;
+        let (invitations, invited) = mpsc::channel(INVITATIONS_MAX);
         let shared = Arc::new(Shared {
             local: NodeIdentity::new(cluster, node, boot),
             services: Services {
@@ -99,13 +170,13 @@ impl Builder {
             started: now(),
             peers: ArcSwap::default(),
             changing: Mutex::default(),
+            invitations,
             rng: Mutex::new(Rng::from_seed(seed)),
         });
         let (closing, closed) = watch::channel(false);
-        let address = acceptor.address();
-        let listening = Listener::new(shared.clone(), closed).run(acceptor);
+        let listening = Listener::new(shared.clone(), closed).run(acceptor, invited);
         let (alive, tasks) = (watch::Sender::new(0), Mutex::default());
-        let endpoint = Endpoint { shared, address, closing, alive, tasks, runtime };
+        let endpoint = Endpoint { shared, address, advertised, closing, alive, tasks, runtime };
         endpoint.spawn(listening);
         for (node, address) in peers {
             endpoint.set_peer(node, address);
@@ -113,6 +184,37 @@ impl Builder {
         Ok(endpoint)
     }
 }
+
+fn checked_advertised(given: &str, listening: &str, connector: &impl Connector) -> io::Result<String> {
+    let given = address::clean(given);
+    if address::is_wildcard(given) {
+        return Err(address::invalid(
+            "a wildcard cannot be dialled; give this node's host name or IP address",
+        ));
+    }
+    let advertised = match (given.strip_suffix(":0"), address::split(listening)) {
+        (Some(host), Ok((_, port))) => format!("{host}:{port}"),
+        _ => given.to_owned(),
+    };
+    connector.check_address(&advertised)?;
+    Ok(advertised)
+}
+
+struct NoListener;
+
+#[async_trait]
+impl Acceptor for NoListener {
+    async fn accept(&self) -> io::Result<Accepted> {
+        std::future::pending().await
+    }
+
+    fn address(&self) -> String {
+        String::new()
+    }
+}
+
+/// How many invitations may wait for the listener. Further ones are dropped, and their senders retry.
+const INVITATIONS_MAX: usize = 1024;
 
 /// Nanoseconds since 1970. Only says which of two boots of a node is the later one.
 #[expect(

@@ -58,7 +58,7 @@ impl Endpoint {
     /// A [`BulkError`] if the offer cannot be sent, is rejected or times out.
     #[doc(alias = "streaming", alias = "file transfer")]
     pub async fn open_bulk(&self, to: NodeId, open: BulkOpen) -> Result<BulkSink, BulkError> {
-        let link = self.shared.link(to, Class::Bulk).ok_or(BulkError::NotSent(self.why_unknown()))?;
+        let link = self.link(to, Class::Bulk).ok_or(BulkError::NotSent(self.why_unknown()))?;
         BulkSink::open(link, open, self.shared.config.bulk_idle_max).await
     }
 

@@ -338,7 +338,7 @@ proptest! {
         let class = Class::Main;
         let versions = (min, max);
         let hello =
-            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Integrity::Checksum, started };
+            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Integrity::Checksum, started, is_invitable: started & 1 == 1, is_reverse: started & 2 == 2 };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         // A later version may append fields; a shorter hello is none.

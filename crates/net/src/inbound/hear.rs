@@ -41,6 +41,9 @@ impl Inbound {
                         incoming.deadline = Some(Duration::from_millis(u64::from(header.deadline_ms)));
                     }
                     self.traffic.heard(header.lane);
+                    if let Some(visit) = &self.visit {
+                        visit.heard();
+                    }
                     if header.kind == Kind::OneWay {
                         self.services.registry.deliver(self.peer, incoming);
                         continue;
@@ -236,7 +239,7 @@ impl Inbound {
                     Err(status) => self.say(Kind::Reset, id, 0, &status_body(&status)),
                 }
             }
-            Event::Credit(..) | Event::Answered(..) => {}
+            Event::Credit(..) | Event::Answered(..) | Event::Invited(_) => {}
         }
     }
 

@@ -100,7 +100,7 @@ impl Link {
         let left = {
             let mut state = self.lock();
             state.met = true;
-            state.wake();
+            state.reopen();
             if state.connected {
                 state.heard = Some(boot).filter(|_| state.boot != Some(boot));
                 Left::default()
@@ -137,7 +137,7 @@ impl Link {
     pub(crate) fn readdressed(&self) {
         let mut state = self.lock();
         state.readdressed = true;
-        state.wake();
+        state.reopen();
     }
 
     /// Takes nothing new from now on.

@@ -6,6 +6,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
+use crate::address;
+
 /// Resolves `host:port`. Numeric addresses need no thread.
 ///
 /// Lookups cannot be cancelled, so at most [`LOOKUPS_MAX`] run at once. Otherwise a hung resolver would exhaust the
@@ -15,10 +17,11 @@ use tokio::task::spawn_blocking;
 ///
 /// Dropping the future leaves the wait queue, or lets the running lookup finish in the background.
 pub(crate) async fn lookup(address: &str) -> io::Result<Vec<SocketAddr>> {
-    if let Ok(numeric) = address.parse() {
+    if let Some(numeric) = address::numeric(address) {
         return Ok(vec![numeric]);
     }
-    let address = address.to_owned();
+    let (host, port) = address::split(address)?;
+    let address = (host.to_owned(), port);
     blocking(&LOOKUPS, move || Ok(address.to_socket_addrs()?.take(ADDRESSES_MAX).collect())).await
 }
 

@@ -35,6 +35,16 @@ pub trait Resolve: Send + Sync + 'static {
     ///
     /// Any I/O error. The last good answer is then used, if there is one.
     async fn resolve(&self, address: &str) -> io::Result<Answer>;
+
+    /// Checks the syntax of an address, without I/O. The default accepts any text.
+    ///
+    /// # Errors
+    ///
+    /// An error that says what is wrong with the address.
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        let _ = address;
+        Ok(())
+    }
 }
 
 /// The result of resolving a name.
@@ -129,6 +139,10 @@ pub struct SystemResolver;
 impl Resolve for SystemResolver {
     async fn resolve(&self, address: &str) -> io::Result<Answer> {
         Ok(Answer::of(lookup(address).await?))
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        crate::address::check(address)
     }
 }
 

@@ -7,10 +7,13 @@ use bytes::{Buf, Bytes};
 use quorate_core::NodeId;
 use quorate_transport::{Body, Reason, Status, StatusCode};
 use tokio::io::AsyncReadExt;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::Dialled;
+use crate::endpoint::Shared;
 use crate::frame::{Abandoned, Assembler, Frame, FrameReader, Header, Kind, Outbox, Room, Violation};
+use crate::guests::Invitation;
 use crate::handshake::Class;
 use crate::link::{Batch, Link, Queued, Signal};
 use crate::telemetry::{self, Direction, Traffic};
@@ -28,6 +31,7 @@ pub(super) struct Connection<'a> {
     peer: NodeId,
     class: Class,
     config: &'a EndpointConfig,
+    invitations: &'a mpsc::Sender<(NodeId, Invitation)>,
     /// The replacement that takes over once this connection is idle.
     retiring: Option<Retiring>,
     has_spoken: bool,
@@ -88,12 +92,12 @@ impl<'a> Connection<'a> {
         stream: Stream,
         mut reader: FrameReader,
         link: &'a Link,
-        config: &'a EndpointConfig,
+        shared: &'a Shared,
         peer: NodeId,
         class: Class,
     ) -> Self {
         reader.set_body_max(Header::BODY_MAX);
-        let now = Instant::now();
+        let (now, config) = (Instant::now(), &shared.config);
         let outbox = class.outbox().with_integrity(stream.integrity);
         Self {
             stream,
@@ -104,6 +108,7 @@ impl<'a> Connection<'a> {
             peer,
             class,
             config,
+            invitations: &shared.invitations,
             retiring: None,
             has_spoken: false,
             crowd: 0,
@@ -349,6 +354,10 @@ impl<'a> Connection<'a> {
                 }
                 Kind::Ping if self.class == Class::Bulk => {
                     self.outbox.answer_ping();
+                }
+                Kind::Open if self.class == Class::Main => {
+                    // If too many are waiting, the peer asks again.
+                    let _ = self.invitations.try_send((self.peer, Invitation::from_header(&header)?));
                 }
                 Kind::Goaway => self.link.peer_leaves(),
                 Kind::Accept | Kind::Credit | Kind::Done | Kind::Reset if self.class == Class::Bulk => {

@@ -86,8 +86,8 @@ impl TlsMaterial {
 
     /// Sets the certificate revocation lists (CRLs) from PEM data, replacing any set before.
     ///
-    /// **Pass only the newest list of each issuer.** Only the first list of an issuer is checked, so a certificate
-    /// revoked only in a later one is accepted.
+    /// A certificate is rejected if any list of its issuer revokes it, in whatever order the lists are given. To lift a
+    /// hold, leave out the lists that contain it. With several lists, each adds one chain verification to a handshake.
     ///
     /// Peer certificates whose issuer has no list are rejected. The `nextUpdate` date is not enforced: reload when a
     /// new list is published.

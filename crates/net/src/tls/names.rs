@@ -1,9 +1,12 @@
 use quorate_core::{ClusterId, NodeId};
+use rustls::pki_types::{CertificateDer, ServerName};
+
+use super::TlsError;
 
 /// Maps a node ID to the subject alternative name (SAN) that its certificate must carry.
 ///
-/// The name must be a DNS name or an IP address, and unique per node. It does not have to resolve. A wildcard
-/// certificate can act as any node that it matches.
+/// The name must be a DNS name, an IP address or a SPIFFE ID, and unique per node. It does not have to resolve. A
+/// wildcard certificate can act as any node that it matches.
 ///
 /// Use [`ClusterNames`] or a closure:
 ///
@@ -13,7 +16,19 @@ use quorate_core::{ClusterId, NodeId};
 /// let names = |node: NodeId| format!("db-{node}.eu.example.org");
 /// assert_eq!(names.name(NodeId::new(7)), "db-7.eu.example.org");
 /// ```
-#[doc(alias = "SAN")]
+///
+/// # SPIFFE
+///
+/// A name that starts with `spiffe://` must equal the certificate's only URI SAN, as in an X.509-SVID. Pass the trust
+/// bundle as the roots. Each root is trusted for all names, so do not add the bundles of other trust domains.
+///
+/// ```
+/// use quorate_net::{NodeId, NodeNames};
+///
+/// let names = |node: NodeId| format!("spiffe://example.org/ns/shop/db/{node}");
+/// assert_eq!(names.name(NodeId::new(7)), "spiffe://example.org/ns/shop/db/7");
+/// ```
+#[doc(alias = "SAN", alias = "SPIFFE", alias = "SVID")]
 pub trait NodeNames: Send + Sync + 'static {
     /// Returns the certificate name of `node`.
     fn name(&self, node: NodeId) -> String;
@@ -46,4 +61,38 @@ impl NodeNames for ClusterNames {
     fn name(&self, node: NodeId) -> String {
         format!("node-{node}.{}.quorate", self.0)
     }
+}
+
+/// A parsed node name.
+pub(super) enum Identity {
+    Host(ServerName<'static>),
+    Spiffe(String),
+}
+
+impl Identity {
+    pub(super) fn of(names: &dyn NodeNames, node: NodeId) -> Result<Self, TlsError> {
+        let name = names.name(node);
+        let trimmed = crate::address::trim(&name).to_owned();
+        if is_spiffe_id(&trimmed) {
+            return Ok(Self::Spiffe(trimmed));
+        }
+        ServerName::try_from(trimmed).map(Self::Host).map_err(|_| TlsError::Name { node, name })
+    }
+
+    pub(super) fn is_in(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Ok(parsed) = webpki::EndEntityCert::try_from(certificate) else { return false };
+        match self {
+            Self::Host(name) => parsed.verify_is_valid_for_subject_name(name).is_ok(),
+            Self::Spiffe(id) => parsed.valid_uri_names().eq([id.as_str()]),
+        }
+    }
+}
+
+/// Whether `name` is the SPIFFE ID of a workload, which has a trust domain and a path.
+fn is_spiffe_id(name: &str) -> bool {
+    let is_segment = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+    };
+    name.strip_prefix("spiffe://").is_some_and(|rest| rest.contains('/') && rest.split('/').all(is_segment))
 }

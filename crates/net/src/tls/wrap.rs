@@ -29,22 +29,49 @@ impl<C> TlsConnector<C> {
     }
 }
 
-#[async_trait]
-impl<C: Connector> Connector for TlsConnector<C> {
-    async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
+impl<C: Connector> TlsConnector<C> {
+    /// Connects to `node`, or to any node.
+    async fn open(&self, node: Option<NodeId>, address: &str) -> io::Result<Stream> {
         let current = self.tls.current();
-        self.used.note(node, current.generation);
+        if let Some(node) = node {
+            self.used.note(node, current.generation);
+        }
         let name = self.tls.server_name(node)?;
-        let plain = self.inner.connect(node, address).await?;
+        let plain = match node {
+            Some(node) => self.inner.connect(node, address).await?,
+            None => self.inner.connect_seed(address).await?,
+        };
+        let mut certificate = None;
+        let shown = &mut certificate;
         let secured = plain.wrapped(|plain| async move {
             let connector = tokio_rustls::TlsConnector::from(current.client);
             let mut secured = connector.connect(name, ReadAhead::new(plain)).await?;
             secured.get_mut().1.set_buffer_limit(Some(UNSENT_MAX));
             speaks_quorate(secured.get_ref().1)?;
+            *shown = leaf(secured.get_ref().1);
             Ok(secured)
         });
-        // The certificate was verified to be this node's.
-        Ok(secured.await?.sealed().proven(move |identity| identity.node == node))
+        let secured = secured.await?.sealed();
+        self.tls.bind_dialled(secured, certificate, node)
+    }
+}
+
+#[async_trait]
+impl<C: Connector> Connector for TlsConnector<C> {
+    async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream> {
+        self.open(Some(node), address).await
+    }
+
+    async fn connect_seed(&self, address: &str) -> io::Result<Stream> {
+        self.open(None, address).await
+    }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        self.inner.check_address(address)
+    }
+
+    async fn shutdown(&self) {
+        self.inner.shutdown().await;
     }
 
     async fn changed(&self, node: NodeId, address: &str) {
@@ -94,8 +121,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
                     Stream::new(secured).finish(FAREWELL_MAX).await;
                     return Err(error);
                 }
-                let certificates = secured.get_ref().1.peer_certificates();
-                *shown = certificates.and_then(|chain| chain.first()).map(|first| first.clone().into_owned());
+                *shown = leaf(secured.get_ref().1);
                 Ok(secured)
             }
             Err((error, plain)) => {
@@ -107,9 +133,13 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
     });
     let secured = secured.await?.sealed();
     Ok(match certificate {
-        Some(certificate) => secured.proven(move |identity| tls.names_node(&certificate, identity.node)),
+        Some(certificate) => tls.bind(secured, certificate),
         None => secured,
     })
+}
+
+fn leaf(secured: &CommonState) -> Option<CertificateDer<'static>> {
+    secured.peer_certificates()?.first().cloned()
 }
 
 /// Requires ALPN. rustls rejects a mismatch but accepts a peer that offers no protocol.

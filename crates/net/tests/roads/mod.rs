@@ -4,6 +4,8 @@
 #[cfg(feature = "tls")]
 mod certificates;
 mod lines;
+#[cfg(feature = "tls")]
+mod secure;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,6 +23,8 @@ use quorate_transport::{
 #[cfg(feature = "tls")]
 pub(crate) use self::certificates::{Authority, tls};
 pub(crate) use self::lines::{Far, Lines};
+#[cfg(feature = "tls")]
+pub(crate) use self::secure::{SECURE, Secure};
 
 pub(crate) const PROTOCOL: ProtocolId = ProtocolId::USER;
 pub(crate) const ONE: NodeId = NodeId::new(1);

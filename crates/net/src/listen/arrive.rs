@@ -1,0 +1,129 @@
+//! The handshakes of connections that this node will serve.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_transport::Refusal;
+use tokio::time::timeout;
+
+use super::places::{Place, Places};
+use crate::endpoint::Shared;
+use crate::frame::FrameReader;
+use crate::guests::{Invitation, Visit};
+use crate::handshake::{self, HandshakeError, Hello, Objection, within};
+use crate::outbound::Dialled;
+use crate::{Accepted, Stream, telemetry};
+
+/// A connection whose handshake is done.
+pub(super) struct Arrived {
+    pub(super) stream: Stream,
+    pub(super) reader: FrameReader,
+    pub(super) theirs: Hello,
+    pub(super) place: Place,
+    pub(super) visit: Option<Visit>,
+    /// The number of the connection.
+    pub(super) arrival: u64,
+}
+
+pub(super) struct Arriving {
+    shared: Arc<Shared>,
+    places: Arc<Places>,
+    arrival: u64,
+}
+
+impl Arriving {
+    pub(super) fn new(shared: Arc<Shared>, places: Arc<Places>) -> Self {
+        Self { arrival: shared.boots.arrival(), shared, places }
+    }
+
+    /// Runs the handshake of an incoming stream.
+    pub(super) async fn accept(self, accepted: Accepted) -> Option<Arrived> {
+        let Accepted { origin, open } = accepted;
+        let handshake_timeout = self.shared.config.handshake_timeout;
+        match timeout(handshake_timeout, async { self.shake(open.await?).await }).await {
+            Ok(Ok(arrived)) => return arrived,
+            Ok(Err(error)) => {
+                tracing::debug!(%origin, %error, "incoming handshake failed");
+                if let HandshakeError::Refused(why) = error {
+                    telemetry::handshake_failed(Some(why));
+                }
+            }
+            Err(_) => {
+                tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handshake timed out")
+            }
+        }
+        None
+    }
+
+    /// Opens the reverse connection that a peer asked for.
+    pub(super) async fn reverse(self, node: NodeId, invitation: Invitation) -> Option<Arrived> {
+        let opened = self.open_reverse(node, invitation).await;
+        opened
+            .inspect_err(|error| tracing::debug!(peer = %node, %error, "cannot open a reverse connection"))
+            .ok()
+    }
+
+    /// Returns `None` for a reverse connection, which goes to the link that asked for it.
+    async fn shake(&self, mut stream: Stream) -> Result<Option<Arrived>, HandshakeError> {
+        let Self { shared, places, arrival } = self;
+        let mut reader = FrameReader::new(0);
+        let (mut place, mut visit, mut link) = (None, None, None);
+        // A TLS client without a certificate must not receive what is meant for the node that it claims to be.
+        let is_anonymous = stream.is_sealed() && !stream.is_proven();
+        // All is reserved before the reply, so that an accepted peer is not then disconnected or unknown.
+        let object = |theirs: &Hello| {
+            let node = theirs.identity.node;
+            if shared.boots.is_old(&theirs.met(*arrival)) {
+                return Objection::OldBoot;
+            }
+            match (theirs.is_reverse, is_anonymous) {
+                (true, true) => return Objection::Distrust,
+                (true, false) => link = shared.lock_peers().take_invited(node, theirs.class),
+                (false, _) => place = places.take(node, theirs.class),
+            }
+            if place.is_some() && theirs.is_invitable && !is_anonymous {
+                visit = Some(Visit::new(shared.clone(), node));
+            }
+            if place.is_some() || link.is_some() { Objection::None } else { Objection::Full }
+        };
+        let answer = |theirs: &Hello| shared.hello(theirs.identity.node, theirs.class);
+        let theirs = match handshake::accept(&mut stream, &mut reader, answer, object).await {
+            Err(refused @ HandshakeError::Refused(_)) => {
+                // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
+                stream.finish(FAREWELL_MAX).await;
+                return Err(refused);
+            }
+            shaken => shaken?,
+        };
+        if let Some(link) = link {
+            let standing = shared.boots.meet(&theirs.met(*arrival)).ok_or(Refusal::OldBoot)?;
+            // If the link has given up meanwhile, the connection is closed.
+            let _ = link.send(Dialled { stream, reader, theirs, standing });
+            return Ok(None);
+        }
+        Ok(place.map(|place| Arrived { stream, reader, theirs, place, visit, arrival: *arrival }))
+    }
+
+    async fn open_reverse(self, node: NodeId, invitation: Invitation) -> Result<Arrived, HandshakeError> {
+        let Self { shared, places, arrival } = self;
+        let Invitation { class, continues } = invitation;
+        let address = shared.peer(node).and_then(|peer| {
+            let location = peer.location();
+            location.found.clone().or_else(|| location.address.clone())
+        });
+        let address = address.ok_or_else(|| io::Error::other("the peer was removed"))?;
+        let place = places.take(node, class).ok_or(Refusal::Full)?;
+        let mut stream = shared.connect(node, &address).await?;
+        let (mut reader, ours) =
+            (FrameReader::new(0), Hello { is_reverse: true, ..shared.hello(node, class) });
+        let shaking = handshake::dial(&mut stream, &mut reader, &ours, |_| Ok(()));
+        let (theirs, ()) = within(shared.config.handshake_timeout, "the handshake", shaking).await?;
+        let theirs = Hello { class, continues, ..theirs };
+        Ok(Arrived { stream, reader, theirs, place, visit: None, arrival })
+    }
+}
+
+/// How long a peer that is refused may take to hang up.
+const FAREWELL_MAX: Duration = Duration::from_millis(500);
