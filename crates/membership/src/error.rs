@@ -1,0 +1,71 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_transport::{AddressError, CallError, RegisterError};
+
+use crate::METADATA_MAX;
+use crate::swim::DecodeError;
+
+/// An error from [`Membership`](crate::Membership) or [`Config`](crate::Config).
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A setting is invalid.
+    #[error("invalid membership configuration: `{field}` is {value}, but must be {expected}")]
+    #[non_exhaustive]
+    Config {
+        /// The name of the setting.
+        field: &'static str,
+        /// Its value.
+        value: String,
+        /// What is allowed.
+        expected: String,
+    },
+    /// The metadata exceeds [`METADATA_MAX`]. The previous metadata stays in use.
+    #[error("metadata not set: {len} bytes exceed the limit of {METADATA_MAX}")]
+    #[non_exhaustive]
+    MetadataTooLarge {
+        /// Its size in bytes.
+        len: usize,
+    },
+    /// The transport is shut down, or already runs a `Membership`.
+    #[error("membership not started: {0}")]
+    Register(#[source] RegisterError),
+    /// No seed has answered yet. The node keeps trying.
+    #[error("not joined after {timeout:?}, still trying{}", list(seeds))]
+    #[non_exhaustive]
+    NotJoined {
+        /// How long the caller waited.
+        timeout: Duration,
+        /// Each seed's address and latest failure.
+        seeds: Vec<(String, SeedError)>,
+    },
+    /// The node has stopped, but other members may not know. They will report it as failed.
+    #[error("leave outcome unknown: no member acknowledged it, so this node may be reported as failed")]
+    LeaveUnacknowledged,
+    /// The node has stopped, or too many requests are queued. The call had no effect.
+    #[error(transparent)]
+    NotQueued(quorate_driver::Error),
+}
+
+/// Why a node could not sync with a seed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SeedError {
+    /// The seed has not answered.
+    #[error("no answer")]
+    NoAnswer,
+    /// The address is malformed or unreachable, or the handshake failed, as it does with another cluster.
+    #[error(transparent)]
+    Dial(Arc<AddressError>),
+    /// The seed was reached, but the request failed, as it does if the seed runs no `Membership`.
+    #[error("membership request failed: {0}")]
+    Call(#[source] CallError),
+    /// The response was invalid.
+    #[error(transparent)]
+    Response(DecodeError),
+}
+
+fn list(seeds: &[(String, SeedError)]) -> String {
+    seeds.iter().map(|(address, error)| format!("; seed {address}: {error}")).collect()
+}

@@ -1,0 +1,163 @@
+use std::hash::{Hash, Hasher};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use quorate_core::{Fingerprint, Liveness, NodeId, Rng, Time};
+use quorate_driver::Driver;
+use quorate_transport::Transport;
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::config::{check_metadata, invalid};
+use crate::host::{Published, SwimHost};
+use crate::swim::Swim;
+use crate::{Config, Error, Event, Members};
+
+/// A running member of a gossip cluster. The [crate page](crate) has an example.
+///
+/// It gives each member's address to the transport, so other protocols on that transport can send to any member.
+/// Clones share the node. Dropping the last one starts a [`leave`](Self::leave) in the background.
+#[doc(alias("memberlist", "gossip", "cluster"))]
+#[derive(Clone, Debug)]
+#[must_use = "dropping a membership leaves the cluster"]
+pub struct Membership(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    id: NodeId,
+    driver: Driver<SwimHost>,
+    published: Published,
+}
+
+impl Membership {
+    /// Starts a node, which joins through [`Config::seeds`] in the background and retries until it succeeds.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Config::validate`]. [`Error::Config`] if the transport advertises no address, or a wildcard such as
+    /// `0.0.0.0`. [`Error::Register`] if the transport is shut down or already has a `Membership`.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a Tokio runtime, or if the runtime's timer is not enabled.
+    pub fn start(transport: Arc<dyn Transport>, config: Config) -> Result<Self, Error> {
+        let address = advertised_address(&*transport)?;
+        let mut seed = Fingerprint::default();
+        (transport.local(), &address).hash(&mut seed);
+        let id = transport.local().node;
+        let core = Swim::new(id, &address, config.clone(), Time::ZERO, Rng::from_seed(seed.finish()))?;
+        let (driver, published) = SwimHost::start(transport, core, &config)?;
+        Ok(Self(Arc::new(Inner { id, driver, published })))
+    }
+
+    /// Waits until this node has met another member. A node with no seed but itself is a new cluster, and has joined.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotJoined`] after `timeout`, with the cause for each seed. [`Error::NotQueued`] if the node stopped.
+    pub async fn joined(&self, timeout: Duration) -> Result<(), Error> {
+        let mut status = self.0.published.status.clone();
+        let joined = async { status.wait_for(|status| status.pending_seeds.is_empty()).await.map(drop) };
+        match tokio::time::timeout(timeout, joined).await {
+            Ok(joined) => joined.map_err(|_| Error::NotQueued(quorate_driver::Error::NotRunning)),
+            Err(_) => {
+                let pending = status.borrow().pending_seeds.clone();
+                let seeds = pending.into_iter().map(|(seed, error)| (seed.to_string(), error)).collect();
+                Err(Error::NotJoined { timeout, seeds })
+            }
+        }
+    }
+
+    /// The local node's ID.
+    pub fn id(&self) -> NodeId {
+        self.0.id
+    }
+
+    /// Returns the current members in O(1) time. After the node has stopped, it returns the last snapshot.
+    pub fn members(&self) -> Members {
+        self.0.published.members.borrow().clone()
+    }
+
+    /// Yields the current members, and then a snapshot after each change. A slow reader skips to the latest.
+    ///
+    /// A suspicion is not a change. The stream does not keep the node running, and ends when the node stops.
+    pub fn watch(&self) -> BoxStream<'static, Members> {
+        let mut members = self.0.published.members.clone();
+        members.mark_changed();
+        let snapshots = stream::unfold(members, |mut members| async {
+            members.changed().await.ok()?;
+            let snapshot = members.borrow_and_update().clone();
+            Some((snapshot, members))
+        });
+        snapshots.fuse().boxed()
+    }
+
+    /// Yields each change from now on. Read [`members`](Self::members) after this call to miss none.
+    ///
+    /// A reader that is more than 4,096 events behind gets [`Event::Lagged`]. The stream ends when the node stops.
+    #[doc(alias = "subscribe")]
+    pub fn events(&self) -> BoxStream<'static, Event> {
+        let events = self.0.published.events.upgrade().map(|events| events.subscribe());
+        let events = stream::unfold(events, |mut events| async {
+            let event = match events.as_mut()?.recv().await {
+                Ok(event) => event,
+                Err(RecvError::Lagged(count)) => Event::Lagged { count },
+                Err(RecvError::Closed) => return None,
+            };
+            Some((event, events))
+        });
+        events.fuse().boxed()
+    }
+
+    /// Replaces this node's metadata without waiting. Other members may skip a value that is soon replaced.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::MetadataTooLarge`] or [`Error::NotQueued`].
+    pub fn set_metadata(&self, metadata: impl Into<Bytes>) -> Result<(), Error> {
+        let metadata = metadata.into();
+        check_metadata(&metadata)?;
+        self.0.driver.send(metadata).map_err(Error::NotQueued)
+    }
+
+    /// Tells the cluster that this node is leaving, and stops the node. Call it before shutting down the transport.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the leave continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaveUnacknowledged`] if no member answers within [`Config::leave_timeout`]. The node stops anyway.
+    #[doc(alias = "shutdown")]
+    pub async fn leave(&self) -> Result<(), Error> {
+        self.0.driver.shutdown().await;
+        let is_acknowledged = self.0.published.status.borrow().leave_acknowledged;
+        is_acknowledged.then_some(()).ok_or(Error::LeaveUnacknowledged)
+    }
+}
+
+/// A node is suspected from its first missed probe, or its leave, until it refutes or returns, or its tombstone expires.
+impl Liveness for Membership {
+    fn is_suspected(&self, node: NodeId) -> bool {
+        self.0.published.status.borrow().suspected.contains(&node)
+    }
+}
+
+fn advertised_address(transport: &dyn Transport) -> Result<String, Error> {
+    let is_wildcard =
+        |address: &str| address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
+    match transport.advertised_address() {
+        Some(address) if !is_wildcard(&address) => Ok(address),
+        other => {
+            let expected = "an address at which other nodes can reach this one; set it on the transport";
+            Err(invalid("advertised_address", other, expected))
+        }
+    }
+}
