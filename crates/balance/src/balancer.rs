@@ -1,0 +1,342 @@
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+use std::hash::BuildHasher;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwap;
+use futures_core::Stream;
+use quorate_resilience::{Clock, Health, HealthConfig, TokioClock};
+use tokio::sync::Notify;
+
+use crate::config::BACKENDS_MAX;
+use crate::ewma::Ewma;
+use crate::in_flight::InFlight;
+use crate::pick::Slot;
+use crate::registry::{Registry, id_of};
+use crate::routes::{Random, Routes};
+use crate::tasks::{self, Check, Executor, Task};
+use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Policy, Tried};
+
+/// A load balancer over backends of type `T`. Clones are cheap and share all state.
+///
+/// Picks take no lock and allocate nothing, apart from one allocation on a thread's first pick. See the
+/// [crate documentation](crate) for an example.
+///
+/// A background task runs health checks and ends ejections. It runs on the Tokio runtime in which the balancer is
+/// created, which must have timers enabled and outlive the balancer. Outside a runtime, it gets its own thread. It stops
+/// when the last clone is dropped.
+#[doc(alias("load balancer", "upstream", "cluster"))]
+pub struct Balancer<T> {
+    shared: Arc<Shared<T>>,
+}
+
+pub(crate) struct Shared<T> {
+    routes: ArcSwap<Routes<T>>,
+    random: Random,
+    pub(crate) config: Config,
+    pub(crate) clock: TokioClock,
+    registry: Mutex<Registry<T>>,
+    /// Wakes the maintenance task.
+    pub(crate) wake: Arc<Notify>,
+    published: Notify,
+    maintenance: Mutex<Option<Task>>,
+    follower: Mutex<Option<Task>>,
+    executor: Executor,
+}
+
+impl<T: Send + Sync + 'static> Balancer<T> {
+    /// Creates a balancer with no backends from a [`Policy`] or a [`Config`]. Its health checking is passive only.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] if a field is out of range, or [`Error::Thread`].
+    pub fn new(config: impl Into<Config>) -> Result<Self, Error> {
+        Self::start(config.into(), None)
+    }
+
+    /// Like [`new`](Self::new), with active health checks. `check` resolves to `true` if the backend is healthy.
+    ///
+    /// A new backend is checked at once, and then as [`Config::checks`] says. A check that times out or panics fails.
+    ///
+    /// ```
+    /// use quorate_balance::{Balancer, Policy};
+    /// use std::net::SocketAddr;
+    ///
+    /// let balancer = Balancer::with_health_check(Policy::LeastRequests, |&address: &SocketAddr| async move {
+    ///     tokio::net::TcpStream::connect(address).await.is_ok()
+    /// })?;
+    /// # Ok::<(), quorate_balance::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new).
+    pub fn with_health_check<F>(
+        config: impl Into<Config>,
+        check: impl Fn(&T) -> F + Send + Sync + 'static,
+    ) -> Result<Self, Error>
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        Self::start(config.into(), Some(Arc::new(move |value| Box::pin(check(value)))))
+    }
+
+    /// Applies each snapshot of a stream as [`update`](Self::update) does, in a background task.
+    ///
+    /// It replaces any stream that was followed before. When the stream ends, the last list stays in use. A snapshot
+    /// that is too long is logged and skipped. Use [`ready`](Self::ready) to wait for the first backend.
+    #[doc(alias("discover", "watch"))]
+    pub fn follow<S>(&self, snapshots: S)
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<T>>>> + Send + 'static,
+    {
+        self.follow_with(snapshots, |value: T| value);
+    }
+
+    /// Like [`follow`](Self::follow), but creates values as [`update_with`](Self::update_with) does.
+    pub fn follow_with<A: 'static, S>(&self, snapshots: S, connect: impl FnMut(A) -> T + Send + 'static)
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
+    {
+        let task =
+            self.shared.executor.spawn(tasks::follow(Arc::downgrade(&self.shared), snapshots, connect));
+        *lock(&self.shared.follower) = Some(task);
+    }
+
+    fn start(config: Config, check: Option<Check<T>>) -> Result<Self, Error> {
+        config.check()?;
+        let health = HealthConfig { checks: check.as_ref().map(|_| config.checks), ..config.health() };
+        let health = Health::new(health).map_err(|error| config.invalid(error.field, error.range))?;
+        #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
+        let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
+        let shared = Arc::new(Shared {
+            routes: ArcSwap::from_pointee(Routes { tiers: Vec::new(), ring: None, backends: 0 }),
+            random: Random(seed.into()),
+            config,
+            clock: TokioClock::new(),
+            registry: Mutex::new(Registry::new(health)),
+            wake: Arc::default(),
+            published: Notify::new(),
+            maintenance: Mutex::new(None),
+            follower: Mutex::new(None),
+            executor: Executor::new()?,
+        });
+        let task =
+            shared.executor.spawn(tasks::maintain(Arc::downgrade(&shared), shared.wake.clone(), check));
+        *lock(&shared.maintenance) = Some(task);
+        Ok(Self { shared })
+    }
+}
+
+impl<T> Balancer<T> {
+    /// Picks a backend for a request.
+    ///
+    /// # Errors
+    ///
+    /// [`NoBackend`] if no backend is usable.
+    #[inline]
+    pub fn pick(&self) -> Result<Pick<T>, NoBackend> {
+        self.choose(&Tried::new())
+    }
+
+    /// Picks the backend for a session key under [`Policy::Affinity`]. Other policies ignore the key.
+    ///
+    /// Processes with the same backend names, weights, health and zone preference agree on the backend. While that
+    /// backend is not usable, the key goes to the next one on the ring.
+    ///
+    /// # Errors
+    ///
+    /// [`NoBackend`] if no backend is usable.
+    #[inline]
+    pub fn pick_by_key(&self, key: impl AsRef<[u8]>) -> Result<Pick<T>, NoBackend> {
+        self.choose(&Tried::with_key(key))
+    }
+
+    /// Picks a backend that is not in `tried`, and adds it. Use it for each attempt of a request that may be retried.
+    ///
+    /// ```
+    /// use quorate_balance::{Balancer, NoBackend, Policy, Tried};
+    ///
+    /// let balancer = Balancer::new(Policy::RoundRobin)?;
+    /// balancer.update(["a", "b"])?;
+    /// let mut tried = Tried::new();
+    /// let (first, second) = (balancer.pick_untried(&mut tried)?, balancer.pick_untried(&mut tried)?);
+    /// assert_ne!(first.value(), second.value());
+    /// assert_eq!(balancer.pick_untried(&mut tried).err(), Some(NoBackend::AllTried));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`NoBackend`] if no backend is usable, or each usable one has been tried.
+    #[doc(alias("retry", "failover"))]
+    #[inline]
+    pub fn pick_untried(&self, tried: &mut Tried) -> Result<Pick<T>, NoBackend> {
+        self.choose(tried).inspect(|pick| tried.insert(pick.slot.id))
+    }
+
+    /// Replaces the backend list. The order does not matter, and of two backends with one name the first counts.
+    ///
+    /// A backend whose name stays takes its new weight and zone. It keeps its value, requests in flight, latency, health
+    /// and drain. Requests in flight to a removed backend continue.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooManyBackends`] above 100,000.
+    pub fn update(&self, backends: impl IntoIterator<Item: Into<Backend<T>>>) -> Result<(), Error> {
+        self.shared.update(backends, |value: T| value)
+    }
+
+    /// Like [`update`](Self::update), but `connect` turns each new backend's address into its value, such as a client.
+    ///
+    /// `connect` runs under the balancer's lock, so it must not block or call the balancer.
+    ///
+    /// # Errors
+    ///
+    /// As for [`update`](Self::update).
+    pub fn update_with<A>(
+        &self,
+        backends: impl IntoIterator<Item: Into<Backend<A>>>,
+        connect: impl FnMut(A) -> T,
+    ) -> Result<(), Error> {
+        self.shared.update(backends, connect)
+    }
+
+    /// Waits until a backend is usable. Cancel safe. Wrap it in a timeout to bound the wait.
+    pub async fn ready(&self) {
+        loop {
+            let published = self.shared.published.notified();
+            if !self.shared.routes.load().tiers.is_empty() {
+                return;
+            }
+            published.await;
+        }
+    }
+
+    /// Stops new requests to the named backend, until [`resume`](Self::resume) or until it leaves the list.
+    ///
+    /// Requests in flight continue, and [`Drain::idle`] waits for them.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::UnknownBackend`].
+    pub fn drain(&self, name: impl Display) -> Result<Drain<T>, Error> {
+        let mut registry = self.shared.registry();
+        let entry = registry.entry(name.to_string())?;
+        entry.is_drained = true;
+        let slot = entry.slot.clone();
+        // In this order, a pick that finds the backend closed also finds routes without it.
+        self.shared.publish(&registry);
+        slot.in_flight.close();
+        Ok(Drain(slot))
+    }
+
+    /// Undoes [`drain`](Self::drain).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::UnknownBackend`].
+    pub fn resume(&self, name: impl Display) -> Result<(), Error> {
+        let mut registry = self.shared.registry();
+        let entry = registry.entry(name.to_string())?;
+        entry.is_drained = false;
+        entry.slot.in_flight.open();
+        self.shared.publish(&registry);
+        Ok(())
+    }
+
+    /// The state of each backend, in order of name, for metrics and status pages. It takes a lock.
+    pub fn status(&self) -> Vec<BackendStatus> {
+        let mut status: Vec<_> =
+            self.shared.registry().entries.values().map(|entry| entry.status()).collect();
+        status.sort_by(|left, right| left.name.cmp(&right.name));
+        status
+    }
+
+    #[inline]
+    pub(crate) fn choose(&self, tried: &Tried) -> Result<Pick<T>, NoBackend> {
+        let Shared { routes, random, config, clock, .. } = &*self.shared;
+        let now = (config.policy == Policy::PeakEwma).then(|| clock.now());
+        loop {
+            if let Some(pick) = Pick::start(routes.load().choose(config.policy, tried, random, now)?, now) {
+                return Ok(pick);
+            }
+        }
+    }
+}
+
+impl<T> Shared<T> {
+    pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<T>> {
+        lock(&self.registry)
+    }
+
+    pub(crate) fn update<A>(
+        self: &Arc<Self>,
+        backends: impl IntoIterator<Item: Into<Backend<A>>>,
+        mut connect: impl FnMut(A) -> T,
+    ) -> Result<(), Error> {
+        let mut by_id = BTreeMap::new();
+        for backend in backends.into_iter().map(Into::into) {
+            by_id.entry(id_of(&backend.name)).or_insert(backend);
+            if by_id.len() > BACKENDS_MAX {
+                return Err(Error::TooManyBackends { max: BACKENDS_MAX });
+            }
+        }
+        let mut registry = self.registry();
+        let now = self.clock.now();
+        let gone = registry.replace(now, by_id, |id, name, address| Slot {
+            in_flight: InFlight::default(),
+            ewma: Ewma::new(self.config.ewma_decay),
+            id,
+            name,
+            value: connect(address),
+            clock: self.clock,
+            idle: Notify::new(),
+            shared: Arc::downgrade(self),
+        });
+        registry.refresh(now);
+        self.publish(&registry);
+        // Dropping a value runs the user's code, so release the lock first.
+        drop(registry);
+        drop(gone);
+        self.wake.notify_one();
+        Ok(())
+    }
+
+    pub(crate) fn record_failure(&self, slot: &Arc<Slot<T>>) {
+        let mut registry = self.registry();
+        let now = self.clock.now();
+        if registry.record_failure(now, slot, &self.config) {
+            registry.refresh(now);
+            self.publish(&registry);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Replaces the routes. The caller holds the registry's lock, which orders the replacements.
+    pub(crate) fn publish(&self, registry: &Registry<T>) {
+        let routes = registry.routes(&self.config, &self.routes.load(), &self.random);
+        self.routes.store(Arc::new(routes));
+        self.published.notify_waiters();
+    }
+}
+
+impl<T> Clone for Balancer<T> {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone() }
+    }
+}
+
+impl<T> fmt::Debug for Balancer<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Balancer")
+            .field("policy", &self.shared.config.policy)
+            .field("backends", &self.shared.routes.load().backends)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Ignores poisoning: a panic in the user's `connect` leaves a valid list, which the next update replaces.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,53 @@
+use quorate_resilience::Outcome;
+
+/// A balancer could not be created or changed. Nothing took effect.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A field of [`Config`](crate::Config) is out of range.
+    #[error("invalid balancer configuration: `{field}` must be {range}, but is {value}")]
+    #[non_exhaustive]
+    Config {
+        /// The field's path, such as `checks.every`.
+        field: &'static str,
+        /// The allowed values.
+        range: &'static str,
+        /// The rejected value.
+        value: String,
+    },
+    /// A backend list is too long. The previous list stays in use.
+    #[error("backend list not applied: it has more than {max} backends")]
+    #[non_exhaustive]
+    TooManyBackends {
+        /// The limit.
+        max: usize,
+    },
+    /// No backend in the list has this name.
+    #[error("no backend is named {0:?}")]
+    UnknownBackend(String),
+    /// The background thread, which is needed outside a Tokio runtime, could not be started.
+    #[error("cannot start the balancer's background thread")]
+    Thread(#[source] std::io::Error),
+}
+
+/// No backend can take the request. Nothing was sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NoBackend {
+    /// The backend list is empty.
+    #[error("no usable backend: the backend list is empty")]
+    Empty,
+    /// Each backend is unhealthy, ejected or draining.
+    #[error("no usable backend: each one is unhealthy, ejected or draining")]
+    Unavailable,
+    /// This request has already tried each usable backend.
+    #[error("no usable backend: this request has already tried each one")]
+    AllTried,
+}
+
+impl NoBackend {
+    /// Returns [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
