@@ -53,7 +53,6 @@ pub struct Config {
     pub zone: Option<String>,
     /// All zones share the requests while less than this fraction of the local zone's weight is healthy. A low value
     /// saves cross-zone traffic but loads the remaining local backends more. Default: 70 %.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub zone_failover_below: Rate,
     /// Time for a new or recovered backend to ramp from 10 % to its full weight, up to 1 hour. Backends that are added
     /// to an empty list start at full weight. Default: zero, which disables slow start.
@@ -64,15 +63,12 @@ pub struct Config {
     #[cfg_attr(feature = "serde", serde(deserialize_with = "duration"))]
     pub ewma_decay: Duration,
     /// Timing of active health checks. Only [`with_health_check`](crate::Balancer::with_health_check) uses it.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub checks: CheckConfig,
     /// Passive outlier detection, from the results that picks record. By default, five consecutive failures eject a
     /// backend for 30 s, and at most 10 % of the backends, or one, are ejected at once.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub outliers: OutlierConfig,
     /// Panic threshold: while a smaller fraction of the backends is healthy, health is ignored. Default: zero, which
     /// disables it.
-    #[cfg_attr(feature = "serde", serde(skip))]
     pub panic_below: Rate,
     /// RNG seed. Default: `None`, a random seed, so that processes do not pick in step. Set it in tests.
     pub seed: Option<u64>,
