@@ -69,6 +69,13 @@ pub use codec::{Codec, CodecError};
 #[cfg_attr(docsrs, doc(cfg(feature = "postcard")))]
 pub use codec::Postcard;
 
+#[cfg(feature = "bincode")]
+#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+mod rpc;
+#[cfg(feature = "bincode")]
+#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+pub use rpc::{Rpc, RpcError};
+
 #[cfg(feature = "letter")]
 #[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
 mod letter;

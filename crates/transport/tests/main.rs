@@ -16,3 +16,5 @@ mod laws;
 mod memory;
 #[cfg(all(feature = "conformance", feature = "faulty", feature = "metrics", feature = "tracing"))]
 mod observed;
+#[cfg(all(feature = "bincode", feature = "memory"))]
+mod rpc;

@@ -1,0 +1,179 @@
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_core::{NodeId, Outcome};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use crate::{
+    Bincode, Body, CallError, Codec, CodecError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId,
+    RegisterError, Registration, Status, StatusCode, Transport,
+};
+
+/// A typed request/response protocol: serde values in place of bytes, and an async closure as the server.
+///
+/// ```
+/// # #[cfg(not(feature = "memory"))]
+/// # fn main() {}
+/// # #[cfg(feature = "memory")]
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, ProtocolId, Rpc};
+///
+/// const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
+///
+/// let network = MemoryNetwork::new(ClusterId::new(1));
+/// let (client, server) = (network.join(NodeId::new(1)), network.join(NodeId::new(2)));
+/// let _registration = GREET.serve(&server, async |_from, name| Ok(format!("hello, {name}")))?;
+/// assert_eq!(GREET.call(&client, NodeId::new(2), &"Ada".to_owned()).await?, "hello, Ada");
+/// # Ok(()) }
+/// ```
+///
+/// For several operations, make the request an enum. For typed application errors, make the response a `Result`.
+///
+/// Values are encoded with [`Bincode`], up to 16 MiB and the transport's [`body_max`](Transport::body_max). The
+/// encoding has no field names, so both sides need the same types. Appending enum variants is compatible: an older
+/// server rejects the new ones.
+#[doc(alias = "typed", alias = "service")]
+pub struct Rpc<Request, Response> {
+    protocol: ProtocolId,
+    lane: Lane,
+    timeout: Duration,
+    types: PhantomData<fn(Request) -> Response>,
+}
+
+impl<Request, Response> Rpc<Request, Response> {
+    /// Declares a protocol whose calls use the normal lane and time out after 10 s.
+    pub const fn new(protocol: ProtocolId) -> Self {
+        Self { protocol, lane: Lane::Normal, timeout: Duration::from_secs(10), types: PhantomData }
+    }
+
+    /// Sets the lane of the calls.
+    #[must_use]
+    pub const fn on_lane(self, lane: Lane) -> Self {
+        Self { lane, ..self }
+    }
+
+    /// Sets the timeout of each call. `Duration::MAX` means no limit.
+    #[doc(alias = "timeout")]
+    #[must_use]
+    pub const fn within(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Sends a request and waits for the response.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`Transport::call`].
+    ///
+    /// # Errors
+    ///
+    /// An [`RpcError`]. Check its [`outcome`](RpcError::outcome) before retrying.
+    pub async fn call(
+        self,
+        transport: &dyn Transport,
+        to: NodeId,
+        request: &Request,
+    ) -> Result<Response, RpcError>
+    where
+        Request: Serialize,
+        Response: DeserializeOwned,
+    {
+        let body = Bincode::default().encode_complete(request).map_err(RpcError::Request)?;
+        let message = Message::new(self.protocol, body).on_lane(self.lane).within(self.timeout);
+        Bincode::default().decode(&transport.call(to, message).await?).map_err(RpcError::Response)
+    }
+
+    /// Answers requests with `handler` until the returned guard is dropped. The notes on [`Handler::on_call`] apply.
+    ///
+    /// A request that does not decode gets [`StatusCode::Rejected`] without reaching the handler. To share state,
+    /// clone it into each future: `move |_, request| { let state = state.clone(); async move { .. } }`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Transport::register`].
+    pub fn serve<F, Answer>(
+        self,
+        transport: &dyn Transport,
+        handler: F,
+    ) -> Result<Registration, RegisterError>
+    where
+        Request: DeserializeOwned + Send + 'static,
+        Response: Serialize + 'static,
+        F: Fn(NodeIdentity, Request) -> Answer + Send + Sync + 'static,
+        Answer: Future<Output = Result<Response, Status>> + Send,
+    {
+        transport.register(self.protocol, Arc::new(Server { handler, types: self.types }))
+    }
+}
+
+impl<Request, Response> Clone for Rpc<Request, Response> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<Request, Response> Copy for Rpc<Request, Response> {}
+
+impl<Request, Response> fmt::Debug for Rpc<Request, Response> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Rpc({}, {:?} lane, within {:?})", self.protocol, self.lane, self.timeout)
+    }
+}
+
+/// An error from [`Rpc::call`].
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum RpcError {
+    /// The request could not be encoded.
+    #[error("request not sent: {0}")]
+    Request(#[source] CodecError),
+    /// The call failed, or the server returned a [`Status`].
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// The server handled the request, but its response could not be decoded.
+    #[error("the request was handled, but its response is unreadable: {0}")]
+    Response(#[source] CodecError),
+}
+
+impl RpcError {
+    /// Returns whether the request may have taken effect.
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Request(_) => Outcome::NotDone,
+            Self::Call(error) => error.outcome(),
+            Self::Response(_) => Outcome::Unknown,
+        }
+    }
+}
+
+struct Server<F, Request, Response> {
+    handler: F,
+    types: PhantomData<fn(Request) -> Response>,
+}
+
+#[async_trait]
+impl<F, Answer, Request, Response> Handler for Server<F, Request, Response>
+where
+    Request: DeserializeOwned + Send + 'static,
+    Response: Serialize + 'static,
+    F: Fn(NodeIdentity, Request) -> Answer + Send + Sync + 'static,
+    Answer: Future<Output = Result<Response, Status>> + Send,
+{
+    async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
+        let codec = Bincode::default();
+        let request = codec
+            .decode(&call.body)
+            .map_err(|error| Status::new(StatusCode::Rejected, format!("invalid request: {error}")))?;
+        let response = (self.handler)(from, request).await?;
+        let body = codec
+            .encode_complete(&response)
+            .map_err(|error| Status::new(StatusCode::Failed, format!("response not sent: {error}")))?;
+        Ok(body.into())
+    }
+}
