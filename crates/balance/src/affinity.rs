@@ -4,7 +4,7 @@ use quorate_resilience::NodeId;
 use quorate_ring::{KeyHash, Node, Ring, RingConfig};
 
 use crate::Tried;
-use crate::routes::{Member, mix};
+use crate::routes::{Member, Tier, mix};
 
 /// Builds the ring for backends in ID order, or returns `previous` if it is the same.
 ///
@@ -23,23 +23,23 @@ pub(crate) fn ring(weights: &[(NodeId, u32)], previous: Option<&Ring>) -> Ring {
     }
 }
 
-/// The key's first untried backend among `members`, which are in ID order.
+/// The key's first untried backend in `tier`.
 #[inline]
 pub(crate) fn choose<'a, T>(
     ring: &Ring,
-    members: &'a [Member<T>],
+    tier: &'a Tier<T>,
     key: KeyHash,
     tried: &Tried,
 ) -> Option<&'a Member<T>> {
     let accept = |id: NodeId| {
-        let member = &members[members.binary_search_by_key(&id, |member| member.id).ok()?];
+        let member = tier.member(id)?;
         // In slow start, a backend takes a growing subset of its keys, so each key moves once.
         (!tried.contains(id) && (member.ramp >= 1.0 || score(key, id) < member.ramp)).then_some(member)
     };
     ring.owner_of(key).and_then(accept).or_else(|| ring.walk(key).take(WALK_MAX).find_map(accept)).or_else(
         || {
             // Few backends are usable. Weighted rendezvous hashing over them is stable too, and allocates nothing.
-            let untried = members.iter().filter(|member| !tried.contains(member.id));
+            let untried = tier.members.iter().filter(|member| !tried.contains(member.id));
             let ranked = untried.map(|member| (score(key, member.id).ln() * member.cost, member));
             ranked.max_by(|left, right| left.0.total_cmp(&right.0)).map(|(_, member)| member)
         },

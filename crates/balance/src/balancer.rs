@@ -38,7 +38,8 @@ pub(crate) struct Shared<T> {
     registry: Mutex<Registry<T>>,
     /// Wakes the maintenance task.
     pub(crate) wake: Arc<Notify>,
-    published: Notify,
+    /// Notified when the routes are replaced.
+    published: Arc<Notify>,
     maintenance: Mutex<Option<Task>>,
     follower: Mutex<Option<Task>>,
     executor: Executor,
@@ -106,7 +107,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     fn start(config: Config, check: Option<Check<T>>) -> Result<Self, Error> {
         config.check()?;
         let health = HealthConfig { checks: check.as_ref().map(|_| config.checks), ..config.health() };
-        let health = Health::new(health).map_err(|error| config.invalid(error.field, error.range))?;
+        let health = Health::new(health).map_err(Error::from_health)?;
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
         let shared = Arc::new(Shared {
@@ -116,7 +117,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
             clock: TokioClock::new(),
             registry: Mutex::new(Registry::new(health)),
             wake: Arc::default(),
-            published: Notify::new(),
+            published: Arc::default(),
             maintenance: Mutex::new(None),
             follower: Mutex::new(None),
             executor: Executor::new()?,
@@ -262,6 +263,21 @@ impl<T> Balancer<T> {
                 return Ok(pick);
             }
         }
+    }
+}
+
+#[cfg(feature = "tower")]
+impl<T> Balancer<T> {
+    pub(crate) fn policy(&self) -> Policy {
+        self.shared.config.policy
+    }
+
+    pub(crate) fn routes_changed(&self) -> tokio::sync::futures::OwnedNotified {
+        self.shared.published.clone().notified_owned()
+    }
+
+    pub(crate) fn is_usable(&self, pick: &Pick<T>) -> bool {
+        self.shared.routes.load().tiers.iter().any(|tier| tier.member(pick.slot.id).is_some())
     }
 }
 

@@ -32,7 +32,8 @@ pub enum Policy {
 
 /// Configuration for a [`Balancer`](crate::Balancer). A [`Policy`] converts into one with the other defaults.
 ///
-/// With serde, each field is optional, unknown fields are errors, and durations are text such as `"250ms"`.
+/// With serde, each field is optional, unknown fields are errors, durations are text such as `"250ms"`, and
+/// fractions are text such as `"70%"`.
 ///
 /// ```
 /// use quorate_balance::{Config, Policy};
@@ -47,20 +48,23 @@ pub enum Policy {
 #[non_exhaustive]
 pub struct Config {
     /// The algorithm. Default: [`Policy::PowerOfTwo`].
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::policy"))]
     pub policy: Policy,
     /// The caller's zone. Its backends are preferred; the others take retries and failover. Default: none.
     #[doc(alias("locality"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::zone"))]
     pub zone: Option<String>,
     /// All zones share the requests while less than this fraction of the local zone's weight is healthy. A low value
     /// saves cross-zone traffic but loads the remaining local backends more. Default: 70 %.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::zone_failover_below"))]
     pub zone_failover_below: Rate,
     /// Time for a new or recovered backend to ramp from 10 % to its full weight, up to 1 hour. Backends that are added
     /// to an empty list start at full weight. Default: zero, which disables slow start.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::slow_start"))]
     pub slow_start: Duration,
     /// Time constant of [`Policy::PeakEwma`], 1 ms to 1 hour. With a shorter one, a backend that was slow is tried
     /// again sooner. Default: 10 s.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "duration"))]
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::ewma_decay"))]
     pub ewma_decay: Duration,
     /// Timing of active health checks. Only [`with_health_check`](crate::Balancer::with_health_check) uses it.
     pub checks: CheckConfig,
@@ -69,8 +73,10 @@ pub struct Config {
     pub outliers: OutlierConfig,
     /// Panic threshold: while a smaller fraction of the backends is healthy, health is ignored. Default: zero, which
     /// disables it.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::panic_below"))]
     pub panic_below: Rate,
     /// RNG seed. Default: `None`, a random seed, so that processes do not pick in step. Set it in tests.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::seed"))]
     pub seed: Option<u64>,
 }
 
@@ -82,12 +88,13 @@ impl Config {
     /// Returns [`Error::Config`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), Error> {
         if !(Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&self.ewma_decay) {
-            return Err(self.invalid("ewma_decay", "1 ms to an hour"));
+            let value = format!("{:?}", self.ewma_decay);
+            return Err(Error::Config { field: "ewma_decay", range: "1 ms to an hour", value });
         }
         if self.zone.as_deref() == Some("") {
-            return Err(self.invalid("zone", "absent or not empty"));
+            return Err(Error::Config { field: "zone", range: "a name or absent", value: "empty".into() });
         }
-        self.health().check().map_err(|error| self.invalid(error.field, error.range))
+        self.health().check().map_err(Error::from_health)
     }
 
     pub(crate) fn health(&self) -> HealthConfig {
@@ -99,17 +106,6 @@ impl Config {
             endpoints_max: BACKENDS_MAX,
             seed: self.seed,
         }
-    }
-
-    pub(crate) fn invalid(&self, field: &'static str, range: &'static str) -> Error {
-        let value: &dyn std::fmt::Debug = match field {
-            "zone" => &self.zone.as_deref().unwrap_or_default(),
-            "slow_start" => &self.slow_start,
-            "ewma_decay" => &self.ewma_decay,
-            _ if field.starts_with("checks.") => &self.checks,
-            _ => &self.outliers,
-        };
-        Error::Config { field, range, value: format!("{value:?}") }
     }
 }
 
@@ -135,10 +131,38 @@ impl From<Policy> for Config {
     }
 }
 
+/// Readers whose errors name the field, which formats such as JSON do not do.
 #[cfg(feature = "serde")]
-fn duration<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    let text: String = serde::Deserialize::deserialize(deserializer)?;
-    humantime::parse_duration(&text).map_err(serde::de::Error::custom)
+mod fields {
+    use serde::de::{Deserialize, Deserializer, Error};
+
+    use super::{Duration, Policy, Rate};
+
+    macro_rules! fields {
+        ($($name:ident: $type:ty = $read:expr;)*) => {$(
+            pub(super) fn $name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<$type, D::Error> {
+                $read(deserializer).map_err(|error: D::Error| {
+                    Error::custom(format_args!("`{}`: {}", stringify!($name), error.to_string().trim_end()))
+                })
+            }
+        )*};
+    }
+
+    fields! {
+        policy: Policy = Deserialize::deserialize;
+        zone: Option<String> = Deserialize::deserialize;
+        zone_failover_below: Rate = Deserialize::deserialize;
+        slow_start: Duration = duration;
+        ewma_decay: Duration = duration;
+        panic_below: Rate = Deserialize::deserialize;
+        seed: Option<u64> = Deserialize::deserialize;
+    }
+
+    fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        humantime::parse_duration(&text)
+            .map_err(|_| Error::custom(format_args!("{text:?} is not a duration such as \"250ms\"")))
+    }
 }
 
 pub(crate) const BACKENDS_MAX: usize = 100_000;

@@ -1,4 +1,4 @@
-use quorate_resilience::Outcome;
+use quorate_resilience::{ConfigError, Outcome};
 
 /// A balancer could not be created or changed. Nothing took effect.
 #[derive(Debug, thiserror::Error)]
@@ -28,6 +28,12 @@ pub enum Error {
     /// The background thread, which is needed outside a Tokio runtime, could not be started.
     #[error("cannot start the balancer's background thread")]
     Thread(#[source] std::io::Error),
+}
+
+impl Error {
+    pub(crate) fn from_health(error: ConfigError) -> Self {
+        Self::Config { field: error.field, range: error.range, value: error.value().to_string() }
+    }
 }
 
 /// No backend can take the request. Nothing was sent.

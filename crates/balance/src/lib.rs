@@ -44,6 +44,8 @@ mod pick;
 mod registry;
 mod routes;
 mod schedule;
+#[cfg(feature = "tower")]
+mod service;
 mod tasks;
 mod tried;
 
@@ -54,4 +56,6 @@ pub use error::{Error, NoBackend};
 pub use pick::{Drain, Pick};
 pub use quorate_resilience::{CheckConfig, OutlierConfig, Rate};
 pub use quorate_ring::KeyHash;
+#[cfg(feature = "tower")]
+pub use service::{Balance, ResponseFuture};
 pub use tried::Tried;

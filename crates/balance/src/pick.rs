@@ -77,6 +77,13 @@ impl<T> Pick<T> {
         }
     }
 
+    /// Records a success and ends the request.
+    #[cfg(feature = "tower")]
+    #[inline]
+    pub(crate) fn finish_successfully(mut self) {
+        self.late_success = self.record(Ending::Success);
+    }
+
     /// Returns whether this is the request's first result.
     #[inline]
     fn record(&mut self, ending: Ending) -> bool {

@@ -22,7 +22,7 @@ pub(crate) struct Routes<T> {
 /// Backends of equal preference.
 pub(crate) struct Tier<T> {
     /// In ID order.
-    members: Vec<Member<T>>,
+    pub(crate) members: Vec<Member<T>>,
     schedule: Arc<Schedule>,
 }
 
@@ -64,7 +64,7 @@ impl<T> Routes<T> {
     ) -> Result<&Arc<Slot<T>>, NoBackend> {
         for tier in &self.tiers {
             let member = match (&self.ring, tried.key) {
-                (Some(ring), Some(key)) => affinity::choose(ring, &tier.members, key, tried),
+                (Some(ring), Some(key)) => affinity::choose(ring, tier, key, tried),
                 _ if tried.is_empty() => Some(tier.first_attempt(policy, random, now)),
                 _ => tier.retry(policy, tried, random, now),
             };
@@ -110,6 +110,11 @@ impl<T> Tier<T> {
             None => Arc::new(Schedule::new(&weights, random.next() as u32)),
         };
         Some(Self { members, schedule })
+    }
+
+    #[inline]
+    pub(crate) fn member(&self, id: NodeId) -> Option<&Member<T>> {
+        self.members.get(self.members.binary_search_by_key(&id, |member| member.id).ok()?)
     }
 
     #[inline]

@@ -46,6 +46,9 @@ impl Tried {
     }
 
     pub(crate) fn insert(&mut self, id: NodeId) {
+        if self.contains(id) {
+            return;
+        }
         match self.first.iter_mut().find(|place| place.is_none()) {
             Some(place) => *place = Some(id),
             None => self.rest.insert(self.rest.partition_point(|other| *other < id), id),

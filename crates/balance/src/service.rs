@@ -1,0 +1,226 @@
+//! The tower service.
+
+mod waiting;
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll, Waker, ready};
+
+use pin_project_lite::pin_project;
+use quorate_ring::KeyHash;
+use tower_service::Service;
+
+use self::waiting::Waiting;
+use crate::balancer::lock;
+use crate::{Balancer, NoBackend, Pick, Tried};
+
+/// A tower service that sends each request to one of a [`Balancer`]'s services, and records the result.
+///
+/// Clones are cheap and share the balancer, so it needs no `Buffer`. Each request uses a clone of its backend.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), tower::BoxError> {
+/// use quorate_balance::{Balance, Balancer, Policy};
+/// use tower::{ServiceExt, service_fn};
+///
+/// let snapshots = futures_util::stream::iter([["10.0.0.1:80", "10.0.0.2:80"]]);
+/// let balancer = Balancer::new(Policy::PeakEwma)?;
+/// balancer.follow_with(snapshots, |address: &'static str| {
+///     service_fn(move |path: &'static str| async move { std::io::Result::Ok(format!("{address}{path}")) })
+/// });
+/// balancer.ready().await;
+///
+/// let response = Balance::new(balancer).oneshot("/users").await?;
+/// assert!(response.ends_with(":80/users"));
+/// # Ok(()) }
+/// ```
+///
+/// # Readiness
+///
+/// `poll_ready` is always ready, because the pick can depend on the request. If the picked backend is not ready, the
+/// response future waits for up to 32 backends and uses the first that becomes ready. A request with a session key waits
+/// for its own backend. Put a concurrency limit and a timeout around this service to bound the waiting requests.
+///
+/// # Results
+///
+/// A request is in flight until its response future completes. A dropped future counts as cancelled, so only a timeout
+/// inside the backend's service counts as a failure. A backend whose `poll_ready` fails gets a failure, and the request
+/// goes to another one.
+///
+/// # Errors
+///
+/// The boxed error downcasts to [`NoBackend`] or to the backend's own error.
+pub struct Balance<S: Service<R>, R> {
+    balancer: Balancer<S>,
+    is_failure: IsFailure<S, R>,
+    key: Option<fn(&R) -> Option<KeyHash>>,
+    tried: Option<TriedOf<R>>,
+}
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+type IsFailure<S, R> = fn(&Result<<S as Service<R>>::Response, <S as Service<R>>::Error>) -> bool;
+type TriedOf<R> = fn(&R) -> Option<&Mutex<Tried>>;
+
+pin_project! {
+    /// The response future of [`Balance`].
+    pub struct ResponseFuture<S, R> where S: Service<R> {
+        #[pin]
+        state: State<S, R>,
+        is_failure: IsFailure<S, R>,
+    }
+}
+
+pin_project! {
+    #[project = StateProjection]
+    enum State<S, R> where S: Service<R> {
+        Sent { #[pin] response: S::Future, pick: Option<Pick<S>> },
+        Waiting { waiting: Box<Waiting<S, R>> },
+        Refused { error: NoBackend },
+    }
+}
+
+impl<S: Service<R>, R> Balance<S, R> {
+    /// Creates a service that counts errors as failures and responses as successes.
+    pub fn new(balancer: Balancer<S>) -> Self {
+        Self { balancer, is_failure: Result::is_err, key: None, tried: None }
+    }
+
+    /// Sets which results count as a failure of the backend, such as errors and HTTP 5xx responses.
+    #[must_use]
+    pub fn failure_if(self, is_failure: fn(&Result<S::Response, S::Error>) -> bool) -> Self {
+        Self { is_failure, ..self }
+    }
+
+    /// Sets how to find a request's session key, for [`Policy::Affinity`](crate::Policy::Affinity).
+    #[must_use]
+    pub fn key_by(self, key: fn(&R) -> Option<KeyHash>) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
+    /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
+    ///
+    /// The attempts must share the set, for example as an `Arc<Mutex<Tried>>` in the extensions of an HTTP request. Once
+    /// each usable backend has been tried, the set is cleared for another round.
+    #[must_use]
+    pub fn tried_in(self, tried: fn(&R) -> Option<&Mutex<Tried>>) -> Self {
+        Self { tried: Some(tried), ..self }
+    }
+
+    /// The balancer, for updates and status.
+    pub fn balancer(&self) -> &Balancer<S> {
+        &self.balancer
+    }
+
+    /// The request's key and the backends that its earlier attempts tried.
+    #[inline]
+    fn history(&self, request: &R) -> Tried {
+        let mut tried = self.shared_history(request).map(|tried| lock(tried).clone()).unwrap_or_default();
+        tried.key = self.key.and_then(|key| key(request)).or(tried.key);
+        tried
+    }
+
+    #[inline]
+    fn shared_history<'a>(&self, request: &'a R) -> Option<&'a Mutex<Tried>> {
+        self.tried.and_then(|tried| tried(request))
+    }
+
+    #[inline]
+    fn send(&self, pick: Pick<S>, mut backend: S, request: R) -> State<S, R> {
+        if let Some(tried) = self.shared_history(&request) {
+            lock(tried).insert(pick.slot.id);
+        }
+        State::Sent { response: backend.call(request), pick: Some(pick) }
+    }
+
+    #[inline]
+    fn pick(&self, request: &R) -> Result<Pick<S>, NoBackend> {
+        if self.key.is_none() && self.tried.is_none() {
+            return self.balancer.pick();
+        }
+        match (self.balancer.choose(&self.history(request)), self.shared_history(request)) {
+            (Err(NoBackend::AllTried), Some(tried)) => {
+                lock(tried).clear();
+                self.balancer.choose(&self.history(request))
+            }
+            (picked, _) => picked,
+        }
+    }
+}
+
+impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, R> {
+    type Response = S::Response;
+    type Error = BoxError;
+    type Future = ResponseFuture<S, R>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    #[inline]
+    fn call(&mut self, request: R) -> Self::Future {
+        let state = match self.pick(&request) {
+            Ok(pick) => {
+                let mut backend = pick.value().clone();
+                // If it is not ready, the response future polls it again with the task's waker.
+                match backend.poll_ready(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(Ok(())) => self.send(pick, backend, request),
+                    readiness => {
+                        let readiness = readiness.map_err(Into::into);
+                        State::Waiting {
+                            waiting: Waiting::new(self.clone(), request, pick, backend, readiness),
+                        }
+                    }
+                }
+            }
+            Err(error) => State::Refused { error },
+        };
+        ResponseFuture { state, is_failure: self.is_failure }
+    }
+}
+
+impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Future for ResponseFuture<S, R> {
+    type Output = Result<S::Response, BoxError>;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        loop {
+            match this.state.as_mut().project() {
+                StateProjection::Sent { response, pick } => {
+                    let result = ready!(response.poll(context));
+                    match pick.take() {
+                        Some(mut pick) if (this.is_failure)(&result) => pick.failure(),
+                        Some(pick) => pick.finish_successfully(),
+                        None => {}
+                    }
+                    return Poll::Ready(result.map_err(Into::into));
+                }
+                StateProjection::Waiting { waiting } => {
+                    let sent = ready!(waiting.poll_send(context))?;
+                    this.state.set(sent);
+                }
+                StateProjection::Refused { error } => return Poll::Ready(Err((*error).into())),
+            }
+        }
+    }
+}
+
+impl<S: Service<R>, R> Clone for Balance<S, R> {
+    fn clone(&self) -> Self {
+        Self { balancer: self.balancer.clone(), ..*self }
+    }
+}
+
+impl<S: Service<R>, R> fmt::Debug for Balance<S, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Balance").field(&self.balancer).finish()
+    }
+}
+
+impl<S: Service<R>, R> fmt::Debug for ResponseFuture<S, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ResponseFuture").finish_non_exhaustive()
+    }
+}
