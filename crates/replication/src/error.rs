@@ -1,3 +1,5 @@
+use std::fmt;
+
 use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
@@ -70,11 +72,12 @@ pub enum Error {
     /// The deadline passed before the operation started. Nothing was sent.
     #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
     TooLate,
-    /// The session has seen an old version that no replica holds. It was either lost, or deleted and purged. The
-    /// session no longer requires it, so a retry can return an older value. Nothing was changed.
+    /// The session has seen a version that it can no longer guarantee. No replica holds it, because it was lost or was
+    /// deleted and purged, or a strict session's token has overflowed. The session no longer requires the version, so
+    /// a retry can return an older value. Nothing was changed.
     #[error(
-        "the session has seen a version of this key that no replica holds any more; the operation had no effect, and \
-         a retry may see an older value"
+        "the session has seen a version that no replica holds any more, or more unreplicated versions than it can \
+         track; the operation had no effect, and a retry may see an older value"
     )]
     SessionExpired,
     /// A required peer is configured differently or belongs to another cluster.
@@ -166,6 +169,8 @@ pub enum Refusal {
 }
 
 /// An invalid configuration.
+///
+/// With the `driver` feature, a node that fails to start also logs the rejected values through `tracing`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("invalid `{field}`: {reason}")]
 pub struct ConfigError {
@@ -180,4 +185,25 @@ impl ConfigError {
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
     }
+
+    /// Logs the error with the rejected values, for which the type has no field.
+    #[cfg_attr(not(feature = "driver"), expect(unused_variables, reason = "only drivers have `tracing`"))]
+    pub(crate) fn logged(self, values: fmt::Arguments<'_>) -> Self {
+        #[cfg(feature = "driver")]
+        tracing::error!("node not started: {self} ({values})");
+        self
+    }
+
+    /// Returns the first check that fails.
+    pub(crate) fn check(checks: &[FieldCheck<'_>]) -> Result<(), Self> {
+        match checks.iter().find(|(_, _, holds, _)| !holds) {
+            Some(&(field, value, _, reason)) => {
+                Err(Self { field, reason }.logged(format_args!("got {value:?}")))
+            }
+            None => Ok(()),
+        }
+    }
 }
+
+/// A field's name, its value, whether the value is valid, and the requirement.
+pub(crate) type FieldCheck<'a> = (&'static str, &'a dyn fmt::Debug, bool, &'static str);

@@ -355,6 +355,21 @@ impl tracing::Subscriber for Warnings {
     fn exit(&self, _: &span::Id) {}
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_rejected_start_logs_the_values() {
+    let (warnings, _guard) = Warnings::capture();
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let config = |node| Config::new(node, 1..=3).founded_by(1);
+    let disk = storage(2);
+    Replica::start(join(&network, 2), disk.clone(), config(2)).await.unwrap().shutdown().await;
+    assert!(Replica::start(join(&network, 3), disk, config(3)).await.is_err());
+    assert!(warnings.contains("this is node 3, the storage's node is 2"));
+
+    let small = Config { batch_bytes_max: 17, ..config(1) };
+    assert!(Replica::start(join(&network, 1), storage(1), small).await.is_err());
+    assert!(warnings.contains("invalid `batch_bytes_max`: must be 1 KiB or more (got 17)"));
+}
+
 /// The configured rule would have kept it.
 #[tokio::test(start_paused = true)]
 async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {

@@ -12,7 +12,7 @@ use quorate_transport::{ProtocolId, Transport};
 use tokio::sync::{oneshot, watch};
 
 use super::alarms::{Alarm, Events, Observer};
-use super::network::{Network, fit};
+use super::network::{Network, check_node, fit};
 use super::{Stop, StopReason, recover};
 use crate::io::Urgency;
 use crate::storage::shared::{SharedStorage, WeakStorage};
@@ -64,9 +64,7 @@ pub(crate) async fn open<R: Send + 'static, C>(
     read: fn(&dyn Storage) -> Result<R, StorageError>,
     new: impl FnOnce(R, BootId) -> Result<C, ConfigError>,
 ) -> Result<(C, Box<dyn Storage>), StartError> {
-    if transport.local().node != node {
-        return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
-    }
+    check_node(transport, node)?;
     fit(transport, limits)?;
     let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
     let opened = async {

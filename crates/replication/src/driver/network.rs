@@ -54,12 +54,24 @@ impl Network {
     }
 }
 
+/// Rejects a transport that belongs to another node.
+pub(crate) fn check_node(transport: &dyn Transport, node: NodeId) -> Result<(), ConfigError> {
+    let local = transport.local().node;
+    if local == node {
+        return Ok(());
+    }
+    let error = ConfigError { field: "node", reason: "must equal the transport's node ID" };
+    Err(error.logged(format_args!("got {node}, the transport's is {local}")))
+}
+
 /// Rejects named byte limits that allow a message too long for the transport, which would block replication.
 pub(crate) fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), ConfigError> {
     let room = transport.body_max().saturating_sub(HEAD_BYTES_MAX);
     match limits.iter().find(|(_, bytes)| *bytes > room) {
-        Some((field, _)) => {
-            Err(ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" })
+        Some((field, bytes)) => {
+            let error =
+                ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" };
+            Err(error.logged(format_args!("got {bytes} bytes, `body_max` is {}", transport.body_max())))
         }
         None => Ok(()),
     }

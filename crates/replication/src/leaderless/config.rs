@@ -146,7 +146,7 @@ impl Config {
     }
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        self.view.validate()?;
+        self.view.validate().map_err(|error| error.logged(format_args!("got {:?}", self.view)))?;
         let bytes_max = 1 << 30;
         let (milli, year) = (Duration::from_millis(1), Duration::from_secs(365 * 24 * 3600));
         let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
@@ -160,50 +160,110 @@ impl Config {
             AskFirst::Enough { hedge: Hedge::Live { percent_max } } => (1..=100).contains(&percent_max),
             _ => true,
         };
-        let checks = [
-            ("ask.hedge.percent_max", hedges, "must be between 1 and 100"),
+        ConfigError::check(&[
+            ("ask.hedge.percent_max", &self.ask, hedges, "must be between 1 and 100"),
             (
                 "hints.life",
+                &self.hints.life,
                 outlives,
                 "must be less than `tombstones_after` minus `operation_max` minus the `hand_off` delay",
             ),
-            ("hints.bytes_per_second", self.hints.bytes_per_second >= 1024, "must be 1 KiB or more"),
-            ("drift_max", self.drift_max <= Duration::from_secs(3600), "must be at most an hour"),
-            ("anti_entropy.every", entropy.every >= milli, "must be a millisecond or longer"),
-            ("anti_entropy.every", entropy.every <= year, "must be at most a year; `None` turns it off"),
-            ("anti_entropy.sums_bytes", entropy.sums_bytes >= 4096, "must be 4 KiB or more"),
-            ("anti_entropy.bytes_per_second", entropy.bytes_per_second >= 1024, "must be 1 KiB or more"),
+            (
+                "hints.bytes_per_second",
+                &self.hints.bytes_per_second,
+                self.hints.bytes_per_second >= 1024,
+                "must be 1 KiB or more",
+            ),
+            (
+                "drift_max",
+                &self.drift_max,
+                self.drift_max <= Duration::from_secs(3600),
+                "must be at most an hour",
+            ),
+            ("anti_entropy.every", &entropy.every, entropy.every >= milli, "must be a millisecond or longer"),
+            (
+                "anti_entropy.every",
+                &entropy.every,
+                entropy.every <= year,
+                "must be at most a year; `None` turns it off",
+            ),
+            (
+                "anti_entropy.sums_bytes",
+                &entropy.sums_bytes,
+                entropy.sums_bytes >= 4096,
+                "must be 4 KiB or more",
+            ),
+            (
+                "anti_entropy.bytes_per_second",
+                &entropy.bytes_per_second,
+                entropy.bytes_per_second >= 1024,
+                "must be 1 KiB or more",
+            ),
             (
                 "tombstones_after",
+                &self.tombstones_after,
                 self.tombstones_after >= Duration::from_secs(1),
                 "must be a second or longer",
             ),
             (
                 "tombstones_after",
+                &self.tombstones_after,
                 self.tombstones_after > self.operation_max,
                 "must be longer than `operation_max`",
             ),
-            ("resend_after", self.resend_after >= milli, "must be a millisecond or longer"),
-            ("operation_max", self.operation_max >= milli, "must be a millisecond or longer"),
-            ("operations_max", self.operations_max >= 1, "must be at least one"),
-            ("requests_max", self.requests_max >= 1, "must be at least one"),
-            ("value_bytes_max", self.value_bytes_max <= bytes_max, "must be at most 1 GiB"),
-            ("record_bytes_max", self.record_bytes_max <= bytes_max, "must be at most 1 GiB"),
-            ("record_bytes_max", holds_a_value, "must be at least `value_bytes_max` plus 1 KiB"),
-            ("siblings_max", (1..=65_535).contains(&self.siblings_max), "must be between 1 and 65,535"),
-            ("fill_bytes_per_second", self.fill_bytes_per_second >= 1024, "must be 1 KiB or more"),
-            ("fill_bytes_max", self.fill_bytes_max >= 1024, "must be 1 KiB or more"),
+            (
+                "resend_after",
+                &self.resend_after,
+                self.resend_after >= milli,
+                "must be a millisecond or longer",
+            ),
+            (
+                "operation_max",
+                &self.operation_max,
+                self.operation_max >= milli,
+                "must be a millisecond or longer",
+            ),
+            ("operations_max", &self.operations_max, self.operations_max >= 1, "must be at least one"),
+            ("requests_max", &self.requests_max, self.requests_max >= 1, "must be at least one"),
+            (
+                "value_bytes_max",
+                &self.value_bytes_max,
+                self.value_bytes_max <= bytes_max,
+                "must be at most 1 GiB",
+            ),
+            (
+                "record_bytes_max",
+                &self.record_bytes_max,
+                self.record_bytes_max <= bytes_max,
+                "must be at most 1 GiB",
+            ),
+            (
+                "record_bytes_max",
+                &self.record_bytes_max,
+                holds_a_value,
+                "must be at least `value_bytes_max` plus 1 KiB",
+            ),
+            (
+                "siblings_max",
+                &self.siblings_max,
+                (1..=65_535).contains(&self.siblings_max),
+                "must be between 1 and 65,535",
+            ),
+            (
+                "fill_bytes_per_second",
+                &self.fill_bytes_per_second,
+                self.fill_bytes_per_second >= 1024,
+                "must be 1 KiB or more",
+            ),
+            ("fill_bytes_max", &self.fill_bytes_max, self.fill_bytes_max >= 1024, "must be 1 KiB or more"),
             (
                 "keyspaces",
+                &self.keyspaces,
                 !self.keyspaces.values().any(merged),
                 "only causal keyspaces can have a merge function",
             ),
-            ("keyspaces", self.keyspaces.len() <= 4096, "must have at most 4,096 entries"),
-        ];
-        match checks.into_iter().find(|(_, holds, _)| !holds) {
-            Some((field, _, reason)) => Err(ConfigError { field, reason }),
-            None => Ok(()),
-        }
+            ("keyspaces", &self.keyspaces, self.keyspaces.len() <= 4096, "must have at most 4,096 entries"),
+        ])
     }
 }
 

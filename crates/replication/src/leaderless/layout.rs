@@ -73,7 +73,11 @@ impl Layout {
                     continue;
                 }
             };
-            return Err(ConfigError { field, reason });
+            return Err(ConfigError { field, reason }.logged(format_args!(
+                "keyspace {} is stored as {:?}",
+                entry.keyspace.get(),
+                entry.manner
+            )));
         }
         Ok(())
     }

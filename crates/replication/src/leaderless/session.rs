@@ -64,8 +64,8 @@ use crate::wire::{Reader, WireError};
 /// if no quorum was known to hold it, and fails while they are unreachable. This applies at any level, even if the
 /// token tracks the key again. Sessions that read this session's writes inherit its keys and filter.
 ///
-/// The filter is cleared after one grace period without an eviction. By then all replicas hold the writes, unless their
-/// only holder was down for longer or lost its disk. The filter holds no versions, so it cannot report that.
+/// The filter is cleared after one grace period without an eviction. It holds no versions, so it cannot tell if an
+/// evicted version lost its only copy. [`has_overflowed`](Self::has_overflowed) reports when a token takes that risk.
 ///
 /// Writes keep their own level. A causal write first reads its key if the session saw it longer ago than a hint lives.
 #[doc(alias = "session token")]
@@ -110,6 +110,22 @@ impl Token {
     /// Adds what another session has seen.
     pub fn merge(&mut self, other: &Self) {
         self.dependencies.merge(&other.dependencies);
+    }
+
+    /// Whether the token has evicted a version that no quorum was known to hold, or inherited such an eviction.
+    ///
+    /// The guarantees then hold only if that version survives: its replica must not lose its disk, leave the cluster or
+    /// stay down beyond the grace period before it replicates. Check after each operation, because the result returns
+    /// to `false` when the filter is cleared. `Session` logs a warning, and `Session::strict` returns an error.
+    pub fn has_overflowed(&self) -> bool {
+        self.dependencies.forgotten.as_ref().is_some_and(|forgotten| forgotten.has_unsettled())
+    }
+
+    /// Stops requiring the versions that [`has_overflowed`](Self::has_overflowed) reports.
+    #[cfg(feature = "driver")]
+    pub(crate) fn clear_overflow(&mut self) {
+        let filter = &mut self.dependencies.forgotten;
+        *filter = filter.take().and_then(|forgotten| forgotten.without_unsettled()).map(Box::new);
     }
 }
 

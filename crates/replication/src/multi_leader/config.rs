@@ -104,29 +104,42 @@ impl Config {
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let milli = Duration::from_millis(1);
-        let checks = [
-            ("links", !self.links.contains_key(&self.node), "must not include this site"),
-            ("links", self.links.len() <= 64, "must have at most 64 entries"),
+        ConfigError::check(&[
+            ("links", &self.links, !self.links.contains_key(&self.node), "must not include this site"),
+            ("links", &self.links, self.links.len() <= 64, "must have at most 64 entries"),
             (
                 "links",
+                &self.links,
                 self.links.values().all(Scope::is_valid),
                 "a scope allows 1,024 prefixes of up to 4,096 bytes",
             ),
-            ("batch_bytes_max", self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
-            ("idle", self.idle >= milli, "must be a millisecond or longer"),
-            ("resend_after", self.resend_after >= milli, "must be a millisecond or longer"),
-            ("value_bytes_max", self.value_bytes_max <= 64 << 20, "must be at most 64 MiB"),
+            ("batch_bytes_max", &self.batch_bytes_max, self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
+            ("idle", &self.idle, self.idle >= milli, "must be a millisecond or longer"),
+            (
+                "resend_after",
+                &self.resend_after,
+                self.resend_after >= milli,
+                "must be a millisecond or longer",
+            ),
+            (
+                "value_bytes_max",
+                &self.value_bytes_max,
+                self.value_bytes_max <= 64 << 20,
+                "must be at most 64 MiB",
+            ),
             (
                 "record_bytes_max",
+                &self.record_bytes_max,
                 self.record_bytes_max >= self.value_bytes_max,
                 "must be value_bytes_max or more",
             ),
-            ("versions_max", (1..=65_535).contains(&self.versions_max), "must be between 1 and 65,535"),
-            ("requests_max", self.requests_max >= 1, "must be at least one"),
-        ];
-        match checks.into_iter().find(|(_, holds, _)| !holds) {
-            Some((field, _, reason)) => Err(ConfigError { field, reason }),
-            None => Ok(()),
-        }
+            (
+                "versions_max",
+                &self.versions_max,
+                (1..=65_535).contains(&self.versions_max),
+                "must be between 1 and 65,535",
+            ),
+            ("requests_max", &self.requests_max, self.requests_max >= 1, "must be at least one"),
+        ])
     }
 }

@@ -112,7 +112,7 @@ impl Metadata {
         metadata.read_links(config, recovered, boot, is_format_1)?;
         let Self { counts, identity, knowledge, evicted, writes, .. } = &mut metadata;
         if identity.node != config.node {
-            return Err(owner::WRONG_NODE);
+            return Err(owner::wrong_node(config.node, Some(identity.node)));
         }
         if identity.keeps_siblings != config.conflicts.keeps_siblings() && counts.changes > 0 {
             return Err(OTHER_POLICY);
@@ -183,7 +183,7 @@ impl Metadata {
             };
             if node == config.node {
                 // Format 1 does not name its node, but no site has a link to itself.
-                return Err(owner::WRONG_NODE);
+                return Err(owner::wrong_node(node, None));
             }
             if is_format_1 {
                 link.place.iter().for_each(|place| _ = self.identity.roster.add(place.store, node));

@@ -107,30 +107,33 @@ impl Config {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let milli = Duration::from_millis(1);
         let enough = self.acknowledge.replicas(self.others()) <= self.others();
-        let checks = [
-            ("members", self.members.contains(&self.node), "must include the node itself"),
-            ("members", self.members.len() <= 64, "must have at most 64 entries"),
+        ConfigError::check(&[
+            ("members", &self.members, self.members.contains(&self.node), "must include the node itself"),
+            ("members", &self.members, self.members.len() <= 64, "must have at most 64 entries"),
             (
                 "acknowledge",
+                &self.acknowledge,
                 enough,
                 "requires more followers than exist; a single node must use `Asynchronous`",
             ),
-            ("exposed_max", self.exposed_max >= 1, "must be at least one"),
-            ("batch_bytes_max", self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
-            ("idle", self.idle >= milli, "must be a millisecond or longer"),
-            ("resend_after", self.resend_after >= milli, "must be a millisecond or longer"),
-            ("writes_max", self.writes_max >= 1, "must be at least one"),
-            ("reads_max", self.reads_max >= 1, "must be at least one"),
+            ("exposed_max", &self.exposed_max, self.exposed_max >= 1, "must be at least one"),
+            ("batch_bytes_max", &self.batch_bytes_max, self.batch_bytes_max >= 1024, "must be 1 KiB or more"),
+            ("idle", &self.idle, self.idle >= milli, "must be a millisecond or longer"),
+            (
+                "resend_after",
+                &self.resend_after,
+                self.resend_after >= milli,
+                "must be a millisecond or longer",
+            ),
+            ("writes_max", &self.writes_max, self.writes_max >= 1, "must be at least one"),
+            ("reads_max", &self.reads_max, self.reads_max >= 1, "must be at least one"),
             (
                 "entry_bytes_max",
+                &self.entry_bytes_max,
                 (64..=64 << 20).contains(&self.entry_bytes_max),
                 "must be 64 bytes to 64 MiB",
             ),
-        ];
-        match checks.into_iter().find(|(_, holds, _)| !holds) {
-            Some((field, _, reason)) => Err(ConfigError { field, reason }),
-            None => Ok(()),
-        }
+        ])
     }
 }
 

@@ -71,7 +71,7 @@ impl Metadata {
     pub(crate) fn bind(&self, node: NodeId) -> Result<Option<Bytes>, ConfigError> {
         // Format 1 names only the leader.
         if self.reign.has_led && self.reign.leader != Some(node) {
-            return Err(owner::WRONG_NODE);
+            return Err(owner::wrong_node(node, self.reign.leader));
         }
         Ok(match owner::bind(STATE_OWNER, self.owner.as_ref(), node)? {
             Some(Write::State { value, .. }) => Some(value),

@@ -145,7 +145,8 @@ impl Node {
         let Metadata { reign, standing, group, migration, .. } = metadata;
         let is_new = reign.history.get() == 0;
         if matches!(config.start, Start::Found { leader } if is_new && !config.members.contains(&leader)) {
-            return Err(invalid("start", "the initial leader must be in `members`"));
+            let error = invalid("start", "the initial leader must be in `members`");
+            return Err(error.logged(format_args!("got {:?} and members {:?}", config.start, config.members)));
         }
         let (store, settings, is_format_2) = (recovered.store, Settings::of(&config), group.is_some());
         let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });

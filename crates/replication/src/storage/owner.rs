@@ -7,10 +7,13 @@ use quorate_core::NodeId;
 
 use crate::{ConfigError, StateName, Write};
 
-pub(crate) const WRONG_NODE: ConfigError = ConfigError {
-    field: "node",
-    reason: "the storage belongs to another node and was not changed; use this node's own storage or an empty one",
-};
+/// The error for storage that `node` does not own. Format 1 does not always name the `owner`.
+pub(crate) fn wrong_node(node: NodeId, owner: Option<NodeId>) -> ConfigError {
+    let reason = "the storage belongs to another node and was not changed; use this node's own storage or an empty one";
+    let owner = owner.map_or_else(|| "unknown".to_owned(), |owner| owner.to_string());
+    ConfigError { field: "node", reason }
+        .logged(format_args!("this is node {node}, the storage's node is {owner}"))
+}
 
 /// Checks the `stored` entry, or returns the write that creates it.
 pub(crate) fn bind(
@@ -18,12 +21,15 @@ pub(crate) fn bind(
     stored: Option<&Bytes>,
     node: NodeId,
 ) -> Result<Option<Write>, ConfigError> {
-    let value = [&[VERSION][..], &node.get().to_le_bytes()].concat();
-    match stored {
-        None => Ok(Some(Write::State { name, value: value.into() })),
-        Some(stored) if stored.starts_with(&value) => Ok(None),
-        Some(stored) if stored.len() >= value.len() && stored[0] == VERSION => Err(WRONG_NODE),
-        Some(_) => Err(ConfigError {
+    let Some(stored) = stored else {
+        let value = [&[VERSION][..], &node.get().to_le_bytes()].concat();
+        return Ok(Some(Write::State { name, value: value.into() }));
+    };
+    let owner = stored.strip_prefix(&[VERSION]).and_then(<[u8]>::first_chunk);
+    match owner.map(|id| NodeId::new(u64::from_le_bytes(*id))) {
+        Some(owner) if owner == node => Ok(None),
+        Some(owner) => Err(wrong_node(node, Some(owner))),
+        None => Err(ConfigError {
             field: "recovered",
             reason: "stored metadata is corrupt or from a newer version",
         }),

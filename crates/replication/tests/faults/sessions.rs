@@ -3,6 +3,7 @@
 use quorate_replication::{Context, Error};
 
 use super::*;
+use crate::leaders_driver::Warnings;
 
 #[tokio::test(start_paused = true)]
 async fn a_session_writes_and_reads_a_key_again_after_its_tombstone_is_purged() {
@@ -45,5 +46,37 @@ async fn a_session_says_once_that_its_write_was_lost_before_it_reads_an_older_va
     for (key, older) in [("replaced", Some("old".into())), ("created", None)] {
         assert_eq!(names(1).get(key).await, Err(Error::SessionExpired.into()));
         assert_eq!(names(1).get(key).await, Ok(older));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_says_when_it_has_more_unreplicated_writes_than_it_can_track() {
+    let (warnings, _guard) = Warnings::capture();
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    let (default, strict, quorum) =
+        (stores[0].session(), stores[0].session().strict(), stores[1].session().strict());
+    let weak = |session| names(&stores[0]).at(Level::ONE).in_session(session);
+    network.links.isolate(NodeId::new(1));
+    for key in 0..17 {
+        assert!(!default.token().has_overflowed());
+        for session in [&default, &strict] {
+            weak(session).put(format!("key {key}"), "value").await.unwrap();
+        }
+    }
+    assert!(default.token().has_overflowed());
+    assert_eq!(weak(&strict).put("refused", "value").await, Err(Error::SessionExpired.into()));
+    assert_eq!(names(&stores[0]).at(Level::ONE).get("refused").await, Ok(None), "it had no effect");
+    weak(&strict).put("retried", "value").await.expect("an overflow is reported once");
+    assert!(!warnings.contains("no quorum holds"));
+    weak(&default).put("accepted", "value").await.unwrap();
+    assert!(warnings.contains("no quorum holds"));
+
+    for key in 0..40 {
+        names(&stores[1])
+            .in_session(&quorum)
+            .put(format!("safe {key}"), "value")
+            .await
+            .expect("a quorum holds it");
     }
 }

@@ -169,6 +169,11 @@ impl Clients {
         key: u64,
         reads: bool,
     ) -> bool {
+        if options.strands_copies() && self.clients[place].session.as_ref().is_some_and(Token::has_overflowed)
+        {
+            // The token has said that its guarantees end here.
+            self.renew(place);
+        }
         let known = self.clients[place].known.get(&key).cloned().unwrap_or_default();
         let is_deleting = self.mood == Mood::Deleting;
         let deletes = is_deleting || options.deletes > 0 && self.rng.range(0..options.deletes) == 0;
@@ -176,7 +181,7 @@ impl Clients {
         let new = (!deletes || options.keyspace == LATEST && options.sessions).then_some(self.values);
         let text = |number: i64| Bytes::from(format!("{number:<0$}", options.value_bytes));
         let value = new.map(text);
-        let is_quorum = self.rng.chance(500_000) || !options.sessions || options.is_forgotten();
+        let is_quorum = self.rng.chance(500_000) || !options.sessions;
         let is_weak = options.weak_writes && !reads && self.rng.chance(500_000);
         let level = if is_quorum && !is_weak { Level::QUORUM } else { Level::ONE };
         let (action, call) = match (options.keyspace, reads) {

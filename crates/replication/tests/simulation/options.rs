@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_replication::{
-    AntiEntropy, AskFirst, Config, HandOff, Hedge, HintLimits, Keyspace, KeyspaceId, Member, Repair, Token,
-    View,
+    AntiEntropy, AskFirst, Config, HandOff, Hedge, HintLimits, Keyspace, KeyspaceId, Member, Repair, View,
 };
 use quorate_sim::{ClockPromise, DiskPromise, Faults, Promise, Swarm};
 
@@ -186,9 +185,9 @@ impl Options {
         self.losses == 0 && self.horizon != HORIZON_SHORT
     }
 
-    /// Whether a token may evict a version that then vanishes or stays on an absent replica. Its filter cannot report that.
-    pub(crate) fn is_forgotten(&self) -> bool {
-        self.keys > Token::ENTRIES_MAX as u64 && (self.absence > self.horizon || self.loses_copies())
+    /// Whether a version on a single replica can vanish, or stay out of reach beyond the grace period.
+    pub(crate) fn strands_copies(&self) -> bool {
+        self.absence > self.horizon || self.loses_copies()
     }
 
     pub(crate) fn config(&self, node: NodeId, view: View) -> Config {
@@ -200,10 +199,6 @@ impl Options {
             (CONSENSUS, Keyspace::CONSENSUS),
         ]);
         (config.repair, config.ask, config.hand_off) = (self.repair, self.ask, self.hand_off);
-        if self.sessions && self.is_forgotten() {
-            // A read at a quorum, too, can find a write under way that a single owner has.
-            config.repair = Repair::Blocking;
-        }
         config.anti_entropy =
             Some(AntiEntropy { every: self.compare_every, sums_bytes: 4096, ..AntiEntropy::default() });
         config.operation_max = Duration::from_secs(1);

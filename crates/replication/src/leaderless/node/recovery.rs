@@ -24,7 +24,7 @@ use crate::leaderless::storage_scan::Maintenance;
 use crate::leaderless::version::Ordinals;
 use crate::leaderless::wire::read_roster;
 use crate::storage::checksum::Location;
-use crate::storage::owner::WRONG_NODE;
+use crate::storage::owner::wrong_node;
 use crate::storage::restored;
 use crate::wire::{Reader, WireError};
 use crate::{Config, ConfigError, Epoch, KeyspaceId, Recovered, Roster, Start, StateName, View};
@@ -168,15 +168,24 @@ impl States {
             _ => false,
         };
         if is_foreign {
-            return Err(WRONG_NODE);
+            let mut stores = self.roster.iter().flat_map(|roster| &roster.stores);
+            return Err(wrong_node(
+                config.node,
+                stores.find(|(_, known)| known.1 == store).map(|(node, _)| *node),
+            ));
         }
-        if view.is_some_and(|view| view.epoch == config.view.epoch && *view != config.view) {
+        let Some(view) = view else { return Ok(()) };
+        let rejected = |reason| {
+            Err(ConfigError { field: "view", reason }
+                .logged(format_args!("got {:?}, stored {view:?}", config.view)))
+        };
+        if view.epoch == config.view.epoch && *view != config.view {
             let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
-            return Err(ConfigError { field: "view", reason });
+            return rejected(reason);
         }
-        if view.is_some_and(|view| view.epoch < config.view.epoch && !config.view.may_follow(view)) {
+        if view.epoch < config.view.epoch && !config.view.may_follow(view) {
             let reason = "cannot follow the stored view; restore it, and change members with a joint view";
-            return Err(ConfigError { field: "view", reason });
+            return rejected(reason);
         }
         Ok(())
     }

@@ -33,6 +33,16 @@ impl Forgotten {
         self.when = self.when.max(other.when);
     }
 
+    pub(super) fn has_unsettled(&self) -> bool {
+        self.unsettled != Bits::default()
+    }
+
+    /// Keeps the keys that a quorum holds. An empty filter has no encoding, so it becomes `None`.
+    #[cfg(feature = "driver")]
+    pub(super) fn without_unsettled(self) -> Option<Self> {
+        (self.settled != Bits::default()).then_some(Self { unsettled: Bits::default(), ..self })
+    }
+
     pub(super) fn floor(&self, key: u64) -> Floor {
         let has =
             |bits: &Bits| places(key).into_iter().all(|place| bits[place / 64] >> (place % 64) & 1 == 1);

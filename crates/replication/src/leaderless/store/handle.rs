@@ -29,7 +29,7 @@ impl Handle {
 
     /// Has an operation done. If the future is dropped once it has begun, it goes on without anybody to hear of it.
     pub(super) async fn run(&self, key: impl Into<Bytes>, action: Action) -> Result<Done, StoreError> {
-        let given = self.session.as_ref().map(Session::token);
+        let given = self.session.as_ref().map(Session::begin).transpose()?;
         let operation = Operation {
             key: Key::new(self.keyspace, key),
             action,

@@ -10,7 +10,7 @@ use super::host::StoreHost;
 use super::{Detector, Shared, Store};
 use crate::driver;
 use crate::driver::alarms::Events;
-use crate::driver::network::Network;
+use crate::driver::network::{Network, check_node};
 use crate::leaderless::hints::stored::{HINTS, HintsInStorage};
 use crate::leaderless::hints::{HintLog, HintsInMemory, Shelf};
 use crate::leaderless::io::{Event, Input};
@@ -158,13 +158,15 @@ impl Builder {
     /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer } = self;
-        if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
-        }
+        check_node(&*transport, config.node)?;
         if config.message_bytes_max() > transport.body_max() {
             let reason =
                 "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
-            return Err(ConfigError { field: "record_bytes_max", reason }.into());
+            let error = ConfigError { field: "record_bytes_max", reason };
+            let (needed, room) = (config.message_bytes_max(), transport.body_max());
+            return Err(error
+                .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
+                .into());
         }
         let shared = SharedStorage::new(storage);
         let storage = shared.downgrade();
