@@ -4,14 +4,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use quorate_core::{BootId, NodeId};
 
+use crate::seldom::Seldom;
+
 /// Tracks superseded incarnations of each peer, so that a stale process cannot displace its successor.
 ///
-/// Incarnations are ordered by wall-clock start time, then by first connection. Clocks may be wrong, so an apparently
-/// older one is admitted while the other is disconnected; neither is then marked as superseded.
+/// Incarnations are ordered by wall-clock start time, then by first connection. An older one is admitted while the other
+/// is disconnected, because a clock may be wrong or the newer one may have been started by mistake.
 pub(crate) struct Boots {
     known: Mutex<BTreeMap<NodeId, Known>>,
     nodes_max: usize,
     arrivals: AtomicU64,
+    warnings: Seldom,
 }
 
 /// An incarnation seen in a handshake.
@@ -40,7 +43,7 @@ struct Known {
 
 impl Boots {
     pub(crate) fn new(nodes_max: usize) -> Self {
-        Self { known: Mutex::default(), nodes_max, arrivals: AtomicU64::new(0) }
+        Self { known: Mutex::default(), nodes_max, arrivals: AtomicU64::new(0), warnings: Seldom::default() }
     }
 
     /// The number of a new connection.
@@ -48,15 +51,19 @@ impl Boots {
         self.arrivals.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether a later boot of the same node has been met.
+    /// Whether a later boot of the same node is connected.
     pub(crate) fn is_old(&self, met: &Met) -> bool {
-        self.lock().get(&met.node).is_some_and(|known| known.is_old(met))
+        let all = self.lock();
+        let Some(known) = all.get(&met.node) else { return false };
+        self.note_clash(known, met);
+        known.is_old(met)
     }
 
     /// Notes that a boot was met, and gives what its connection is to hold. `None` if it is an old one.
     pub(crate) fn meet(&self, met: &Met) -> Option<Standing> {
         let mut all = self.lock();
         if let Some(known) = all.get_mut(&met.node) {
+            self.note_clash(known, met);
             return known.meet(met);
         }
         if all.len() >= self.nodes_max {
@@ -77,6 +84,17 @@ impl Boots {
         Some(standing)
     }
 
+    /// Logs an incarnation that is still running after another took its node ID.
+    fn note_clash(&self, known: &Known, met: &Met) {
+        let is_old = known.is_old(met);
+        if (is_old || known.replaced.contains(&met.boot)) && self.warnings.is_due() {
+            tracing::warn!(
+                peer = %met.node, boot = %met.boot, other_boot = %known.current.boot, admitted = !is_old,
+                "two processes use one node ID; the newer one wins while it is connected; stop the duplicate"
+            );
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Known>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,7 +111,8 @@ impl Known {
 
     fn is_old(&self, met: &Met) -> bool {
         met.boot != self.current.boot
-            && (self.replaced.contains(&met.boot) || (!self.is_later(met) && self.is_standing()))
+            && self.is_standing()
+            && (self.replaced.contains(&met.boot) || !self.is_later(met))
     }
 
     fn meet(&mut self, met: &Met) -> Option<Standing> {
@@ -101,6 +120,7 @@ impl Known {
             return None;
         }
         if met.boot != self.current.boot {
+            self.replaced.retain(|boot| *boot != met.boot);
             let is_later = self.is_later(met);
             if is_later && !self.is_doubtful {
                 if self.replaced.len() >= REPLACED_KEPT {
@@ -133,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_boot_is_old_from_then_on() {
+    fn a_replaced_boot_is_old_while_its_successor_is_connected() {
         let boots = Boots::new(10);
         let first = boots.meet(&met(&boots, 1, 100));
         assert!(first.is_some() && boots.meet(&met(&boots, 1, 100)).is_some());
@@ -141,9 +161,11 @@ mod tests {
         // It replaces the one before, though that is still connected.
         let second = boots.meet(&met(&boots, 2, 200));
         assert!(second.is_some());
-        drop((first, second));
+        drop(first);
         assert!(boots.is_old(&met(&boots, 1, 100)) && !boots.is_old(&met(&boots, 2, 200)));
         assert!(boots.meet(&met(&boots, 1, 100)).is_none());
+        drop(second);
+        let _back = boots.meet(&met(&boots, 1, 100)).expect("the other has gone");
         assert!(boots.meet(&met(&boots, 2, 200)).is_some());
     }
 

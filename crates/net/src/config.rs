@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
@@ -167,58 +168,97 @@ impl EndpointConfig {
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] with the first invalid field.
+    /// [`StartError::Config`] with the first invalid field. Its value is logged as an error.
     #[doc(alias = "validate")]
     pub fn check(&self) -> Result<(), StartError> {
         let calls_in = 1..=self.calls_in_max;
-        let rules = [
-            ("body_max", "1 MiB to 1 GiB", (BODY_MAX_LEAST..=1 << 30).contains(&self.body_max)),
-            ("queue_messages", "at least 1", self.queue_messages > 0),
-            ("queue_bytes", "at least body_max", self.queue_bytes >= self.body_max),
-            ("calls_out_max", "1 to 2^20", (1..=1 << 20).contains(&self.calls_out_max)),
-            ("calls_in_max", "at least 1", self.calls_in_max > 0),
+        let rules: &[Rule<'_>] = &[
+            (
+                "body_max",
+                &self.body_max,
+                "1 MiB to 1 GiB",
+                (BODY_MAX_LEAST..=1 << 30).contains(&self.body_max),
+            ),
+            ("queue_messages", &self.queue_messages, "at least 1", self.queue_messages > 0),
+            ("queue_bytes", &self.queue_bytes, "at least body_max", self.queue_bytes >= self.body_max),
+            ("calls_out_max", &self.calls_out_max, "1 to 2^20", (1..=1 << 20).contains(&self.calls_out_max)),
+            ("calls_in_max", &self.calls_in_max, "at least 1", self.calls_in_max > 0),
             (
                 "calls_in_of",
+                &self.calls_in_of,
                 "1 to calls_in_max each",
                 self.calls_in_of.values().all(|max| calls_in.contains(max)),
             ),
-            ("peer_calls_max", "at least 1", self.peer_calls_max > 0),
-            ("peer_bytes_max", "at least 1", self.peer_bytes_max > 0),
-            ("orphans_max", "at least 1", self.orphans_max > 0),
-            ("bulk_window", "64 KiB to 1 GiB", (64 << 10..=1 << 30).contains(&self.bulk_window)),
-            ("bulk_buffer", "at least 1", self.bulk_buffer > 0),
-            ("bulk_streams_max", "at least 1", self.bulk_streams_max > 0),
-            ("bulk_idle_max", "above zero", !self.bulk_idle_max.is_zero()),
-            ("bulk_idle_max", A_DAY, self.bulk_idle_max <= DURATION_MAX),
-            ("connections_max", "at least 1", self.connections_max > 0),
-            ("handshakes_max", "at least 1", self.handshakes_max > 0),
-            ("handshake_timeout", "above zero", !self.handshake_timeout.is_zero()),
-            ("backoff_min", "above zero", !self.backoff_min.is_zero()),
-            ("backoff_max", "at least backoff_min", self.backoff_max >= self.backoff_min),
-            ("refused_retry", "above zero", !self.refused_retry.is_zero()),
-            ("ping_interval", "above zero", !self.ping_interval.is_zero()),
-            ("silence_max", "at least twice ping_interval", self.silence_max / 2 >= self.ping_interval),
-            ("connection_age_max", "above zero", !self.connection_age_max.is_zero()),
-            ("connection_age_grace", "above zero", !self.connection_age_grace.is_zero()),
-            ("shutdown_max", "above zero", !self.shutdown_max.is_zero()),
-            ("connection_age_max", A_DAY, self.connection_age_max <= DURATION_MAX),
-            ("connection_age_grace", A_DAY, self.connection_age_grace <= DURATION_MAX),
+            ("peer_calls_max", &self.peer_calls_max, "at least 1", self.peer_calls_max > 0),
+            ("peer_bytes_max", &self.peer_bytes_max, "at least 1", self.peer_bytes_max > 0),
+            ("orphans_max", &self.orphans_max, "at least 1", self.orphans_max > 0),
+            (
+                "bulk_window",
+                &self.bulk_window,
+                "64 KiB to 1 GiB",
+                (64 << 10..=1 << 30).contains(&self.bulk_window),
+            ),
+            ("bulk_buffer", &self.bulk_buffer, "at least 1", self.bulk_buffer > 0),
+            ("bulk_streams_max", &self.bulk_streams_max, "at least 1", self.bulk_streams_max > 0),
+            ("bulk_idle_max", &self.bulk_idle_max, "above zero", !self.bulk_idle_max.is_zero()),
+            ("bulk_idle_max", &self.bulk_idle_max, A_DAY, self.bulk_idle_max <= DURATION_MAX),
+            ("connections_max", &self.connections_max, "at least 1", self.connections_max > 0),
+            ("handshakes_max", &self.handshakes_max, "at least 1", self.handshakes_max > 0),
+            ("handshake_timeout", &self.handshake_timeout, "above zero", !self.handshake_timeout.is_zero()),
+            ("backoff_min", &self.backoff_min, "above zero", !self.backoff_min.is_zero()),
+            ("backoff_max", &self.backoff_max, "at least backoff_min", self.backoff_max >= self.backoff_min),
+            ("refused_retry", &self.refused_retry, "above zero", !self.refused_retry.is_zero()),
+            ("ping_interval", &self.ping_interval, "above zero", !self.ping_interval.is_zero()),
+            (
+                "silence_max",
+                &self.silence_max,
+                "at least twice ping_interval",
+                self.silence_max / 2 >= self.ping_interval,
+            ),
             (
                 "connection_age_max",
+                &self.connection_age_max,
+                "above zero",
+                !self.connection_age_max.is_zero(),
+            ),
+            (
+                "connection_age_grace",
+                &self.connection_age_grace,
+                "above zero",
+                !self.connection_age_grace.is_zero(),
+            ),
+            ("shutdown_max", &self.shutdown_max, "above zero", !self.shutdown_max.is_zero()),
+            ("connection_age_max", &self.connection_age_max, A_DAY, self.connection_age_max <= DURATION_MAX),
+            (
+                "connection_age_grace",
+                &self.connection_age_grace,
+                A_DAY,
+                self.connection_age_grace <= DURATION_MAX,
+            ),
+            (
+                "connection_age_max",
+                &self.connection_age_max,
                 "at least four times connection_age_grace",
                 self.connection_age_max / 4 >= self.connection_age_grace,
             ),
-            ("handshake_timeout", A_DAY, self.handshake_timeout <= DURATION_MAX),
-            ("backoff_max", A_DAY, self.backoff_max <= DURATION_MAX),
-            ("refused_retry", A_DAY, self.refused_retry <= DURATION_MAX),
-            ("silence_max", A_DAY, self.silence_max <= DURATION_MAX),
-            ("shutdown_max", A_DAY, self.shutdown_max <= DURATION_MAX),
+            ("handshake_timeout", &self.handshake_timeout, A_DAY, self.handshake_timeout <= DURATION_MAX),
+            ("backoff_max", &self.backoff_max, A_DAY, self.backoff_max <= DURATION_MAX),
+            ("refused_retry", &self.refused_retry, A_DAY, self.refused_retry <= DURATION_MAX),
+            ("silence_max", &self.silence_max, A_DAY, self.silence_max <= DURATION_MAX),
+            ("shutdown_max", &self.shutdown_max, A_DAY, self.shutdown_max <= DURATION_MAX),
         ];
-        match rules.into_iter().find(|(_, _, holds)| !holds) {
-            Some((field, range, _)) => Err(StartError::Config { field, range }),
-            None => Ok(()),
-        }
+        check("endpoint", rules).map_err(|(field, range)| StartError::Config { field, range })
     }
+}
+
+/// A field's name, value and range, and whether the value is in the range.
+pub(crate) type Rule<'a> = (&'static str, &'a dyn Debug, &'static str, bool);
+
+/// Returns the field and range of the first broken rule. Its value is logged, because the error types cannot hold it.
+pub(crate) fn check(config: &str, rules: &[Rule<'_>]) -> Result<(), (&'static str, &'static str)> {
+    let Some(&(field, value, range, _)) = rules.iter().find(|(.., holds)| !holds) else { return Ok(()) };
+    tracing::error!("invalid {config} config: {field} is {value:?}, but must be {range}");
+    Err((field, range))
 }
 
 /// Keeps deadline arithmetic from overflowing.

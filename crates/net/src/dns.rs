@@ -6,19 +6,19 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{
     LookupIpStrategy, NameServerConfigGroup, ResolveHosts, ResolverConfig, ResolverOpts,
 };
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::name_server::TokioConnectionProvider;
+use hickory_resolver::{Name, TokioResolver};
 use quorate_core::Outcome;
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Answer, Resolve, Target};
+use crate::{Answer, Resolve, Target, address};
 
 /// A caching DNS resolver with SRV support.
 ///
@@ -28,8 +28,8 @@ use crate::{Answer, Resolve, Target};
 /// - `_service._proto.name` resolves SRV records (RFC 2782). Up to 32 targets are followed. Targets without an address
 ///   and the target `.` are skipped; if none remains, resolution fails.
 ///
-/// Answers are cached for their TTL, up to 60 s. A resolution returns the addresses found within 900 ms. Each query
-/// times out after 400 ms, so use [`SystemResolver`](crate::SystemResolver) with slower name servers.
+/// Answers are cached for their TTL, up to 60 s. Queries use the system's timeout and retries, by default 5 s and
+/// two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.
 ///
 /// ```no_run
 /// use quorate_net::{DnsResolver, Names, NodeId, Tcp};
@@ -99,7 +99,7 @@ impl DnsResolver {
     }
 
     /// Returns the addresses found by `until`. The families are queried separately because some servers ignore one.
-    async fn addresses(self, host: String, until: Instant) -> io::Result<(Vec<IpAddr>, Duration)> {
+    async fn addresses(self, host: Name, until: Instant) -> io::Result<(Vec<IpAddr>, Duration)> {
         let mut questions = JoinSet::new();
         for resolver in [self.sixth, self.fourth] {
             let host = host.clone();
@@ -110,8 +110,8 @@ impl DnsResolver {
         Ok((in_turn(found.iter().flat_map(LookupIp::iter)), ttl))
     }
 
-    async fn service(&self, name: &str, until: Instant) -> io::Result<Answer> {
-        let asked = timeout_at(until, self.fourth.srv_lookup(name)).await.map_err(|_| timed_out())?;
+    async fn service(&self, name: Name, until: Instant) -> io::Result<Answer> {
+        let asked = timeout_at(until, self.fourth.srv_lookup(name.clone())).await.map_err(|_| timed_out())?;
         let found = asked.map_err(io::Error::other)?;
         let ttl = remaining(found.as_lookup());
         if found.iter().all(|record| record.target().is_root()) {
@@ -123,26 +123,31 @@ impl DnsResolver {
         let mut questions = JoinSet::new();
         for record in found.iter().filter(|record| !record.target().is_root()).take(TARGETS_MAX) {
             let (priority, weight, port) = (record.priority(), record.weight(), record.port());
-            let asked = self.clone().addresses(record.target().to_ascii(), until);
+            let asked = self.clone().addresses(record.target().clone(), until);
             questions.spawn(async move {
                 let (addresses, ttl) = asked.await?;
                 let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
                 Ok::<_, io::Error>((Target { priority, weight, addresses }, ttl))
             });
         }
-        // The hosts' own questions end at that time, and what came of them is still to be heard.
-        let (targets, lifetimes): (Vec<_>, Vec<_>) =
-            gathered(questions, until + MARGIN).await?.into_iter().unzip();
+        let (targets, lifetimes): (Vec<_>, Vec<_>) = gathered(questions, until).await?.into_iter().unzip();
         Ok(Answer { targets, ttl: lifetimes.into_iter().chain([ttl]).min() })
     }
 }
 
-/// Collects the results that arrive by `until`, or fails if there are none. Dropping the future cancels the queries.
-async fn gathered<T: 'static>(mut questions: JoinSet<io::Result<T>>, until: Instant) -> io::Result<Vec<T>> {
+/// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future cancels
+/// the queries.
+async fn gathered<T: 'static>(
+    mut questions: JoinSet<io::Result<T>>,
+    mut until: Instant,
+) -> io::Result<Vec<T>> {
     let (mut found, mut failed) = (Vec::new(), None);
     while let Ok(Some(answered)) = timeout_at(until, questions.join_next()).await {
         match answered.map_err(io::Error::other).and_then(|answered| answered) {
-            Ok(answer) => found.push(answer),
+            Ok(answer) => {
+                found.push(answer);
+                until = until.min(Instant::now() + STRAGGLERS_MAX);
+            }
             Err(error) => failed = Some(error),
         }
     }
@@ -150,35 +155,46 @@ async fn gathered<T: 'static>(mut questions: JoinSet<io::Result<T>>, until: Inst
 }
 
 fn timed_out() -> io::Error {
-    let text = format!("no DNS answer within {ANSWER_MAX:?}; check the servers or use `SystemResolver`");
-    io::Error::new(io::ErrorKind::TimedOut, text)
+    io::Error::new(
+        io::ErrorKind::TimedOut,
+        format!("no DNS answer within {ANSWER_MAX:?}; check the name servers"),
+    )
 }
 
 #[async_trait]
 impl Resolve for DnsResolver {
     async fn resolve(&self, address: &str) -> io::Result<Answer> {
         let until = Instant::now() + ANSWER_MAX;
-        if address.starts_with('_') {
-            return self.service(address, until).await;
+        if let Some(service) = service_in(address) {
+            return self.service(name(service)?, until).await;
         }
-        let malformed = || {
-            io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("address {address:?} is not a valid host:port"),
-            )
-        };
-        let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
-        let port = port.parse::<u16>().map_err(|_| malformed())?;
-        let (addresses, ttl) = self.clone().addresses(host.to_owned(), until).await?;
+        let (host, port) = address::split(address)?;
+        // With the `ndots:5` of Kubernetes, hickory would first look an IP address up in each search domain.
+        if let Ok(ip) = host.parse() {
+            return Ok(Answer::of([SocketAddr::new(ip, port)]));
+        }
+        let (addresses, ttl) = self.clone().addresses(name(host)?, until).await?;
         let answer = Answer::of(addresses.into_iter().map(|address| SocketAddr::new(address, port)));
         Ok(Answer { ttl: Some(ttl), ..answer })
     }
+
+    fn check_address(&self, address: &str) -> io::Result<()> {
+        service_in(address).map_or_else(|| address::check(address), |service| name(service).map(drop))
+    }
+}
+
+/// The SRV name, if the address is one.
+fn service_in(address: &str) -> Option<&str> {
+    Some(address::clean(address)).filter(|name| name.starts_with('_') && !name.contains(':'))
+}
+
+/// Allows underscores, which Docker Compose puts in host names.
+fn name(text: &str) -> io::Result<Name> {
+    Name::from_str_relaxed(text)
+        .map_err(|error| address::invalid(format!("{text:?} is not a DNS name: {error}")))
 }
 
 fn tune(options: &mut ResolverOpts, family: LookupIpStrategy) {
-    options.timeout = Duration::from_millis(400);
-    // After the first.
-    options.attempts = 1;
     options.cache_size = 1024;
     options.ip_strategy = family;
     // Failures are forgotten soon: a peer that has just got its name is to be dialled.
@@ -194,7 +210,6 @@ fn remaining(lookup: &Lookup) -> Duration {
 
 /// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one attempt.
 fn in_turn(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
-    // A numeric host is the answer to both questions.
     let mut seen = BTreeSet::new();
     let (sixth, fourth): (Vec<_>, Vec<_>) =
         addresses.filter(|address| seen.insert(*address)).partition(IpAddr::is_ipv6);
@@ -203,9 +218,9 @@ fn in_turn(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
 }
 
 const TARGETS_MAX: usize = 32;
-/// How long an answer may take: two attempts at a question, below the time that [`Names`](crate::Names) waits.
-const ANSWER_MAX: Duration = Duration::from_millis(850);
-/// How much longer an answer may take that is put together of others.
-const MARGIN: Duration = Duration::from_millis(50);
+/// How long a resolution may take, with all its retries and search domains.
+const ANSWER_MAX: Duration = Duration::from_secs(20);
+/// How long the other IP version and other SRV targets are waited for once there is an address.
+const STRAGGLERS_MAX: Duration = Duration::from_millis(400);
 /// The longest that an answer is kept.
 const POSITIVE_MAX: Duration = Duration::from_secs(60);

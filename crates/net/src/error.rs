@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A configuration field is out of range.
+    /// A configuration field is out of range. Its value is logged as an error.
     #[error("invalid endpoint config: {field} must be {range}")]
     Config {
         /// The field's name.

@@ -1,5 +1,6 @@
 //! QUIC: TLS, loss recovery and congestion control in user space, over one UDP socket.
 
+mod sockets;
 mod writer;
 
 use std::fmt;
@@ -21,7 +22,9 @@ use rustls::AlertDescription;
 use rustls::pki_types::CertificateDer;
 use thiserror::Error;
 
+use self::sockets::Sockets;
 use self::writer::Writer;
+use crate::config::{Rule, check};
 use crate::names::lookup;
 use crate::race::race;
 use crate::tls::refusal_of_alert;
@@ -31,8 +34,9 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// QUIC connections for an [`Endpoint`](crate::Endpoint).
 ///
 /// Each endpoint connection is a QUIC connection with one stream, so bulk traffic has its own congestion window. All of
-/// them share one UDP socket. Certificates, node names and reloading come from [`Tls`]. Compared with TLS over TCP,
-/// QUIC saves a round trip when connecting and uses more CPU per byte.
+/// them share one UDP socket, apart from a second one for dialling the other IP version. Certificates, node names and
+/// reloading come from [`Tls`]. Compared with TLS over TCP, QUIC saves a round trip when connecting and uses more
+/// CPU per byte.
 ///
 /// ```no_run
 /// use quorate_net::{ClusterId, ClusterNames, Quic, QuicConfig, Tls, TlsConfig, TlsMaterial};
@@ -47,9 +51,11 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// # Limits
 ///
 /// - Session resumption, 0-RTT data and connection migration are disabled.
-/// - Only addresses of the socket's IP version are dialled, even when it is bound to `[::]`.
-/// - The UDP port can remain bound after the endpoint's `shutdown` returns.
-/// - Detecting a restarted peer can take as long as [`QuicConfig::idle_max`].
+/// - A node that restarts at the same address with the same private key resets its old connections at their next
+///   packet. With a new key, peers wait for [`QuicConfig::idle_max`], unless the node connects to them first.
+/// - Give each node its own private key, because the key also authenticates those resets.
+/// - The endpoint's `shutdown` frees the port, and takes about 50 ms longer for it. If the endpoint is only dropped, the
+///   port stays bound until its connections have drained.
 #[derive(Clone, Copy, Debug)]
 pub struct Quic;
 
@@ -89,7 +95,7 @@ impl Default for QuicConfig {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum QuicError {
-    /// A configuration field is out of range.
+    /// A configuration field is out of range. Its value is logged as an error.
     #[error("invalid QUIC config: {field} must be {range}")]
     Config {
         /// The field's name.
@@ -135,34 +141,33 @@ impl Quic {
         let failed = |source| QuicError::Bind { address: address.to_owned(), source };
         let resolved = lookup(address).await.map_err(failed)?;
         let nowhere = || failed(io::ErrorKind::NotFound.into());
-        let endpoint = quinn::Endpoint::client(*resolved.first().ok_or_else(nowhere)?).map_err(failed)?;
+        let first = *resolved.first().ok_or_else(nowhere)?;
+        let (sockets, endpoint) = Sockets::bind(first, tls.current().key.secret_der()).map_err(failed)?;
         let local = endpoint.local_addr().map_err(failed)?;
         let (tls, transport, window) = (tls.clone(), Arc::new(config.transport()), config.window);
-        let socket = Socket { tls, transport, window, endpoint, local };
+        let socket = Socket { tls, transport, window, local };
         let server = socket.server().map_err(failed)?;
-        socket.endpoint.set_server_config(Some((*server).clone()));
+        endpoint.set_server_config(Some((*server).clone()));
         let acceptor = QuicAcceptor {
             socket: socket.clone(),
+            endpoint,
             unproven_max: config.unproven_max,
             unfinished: Arc::default(),
             told: AtomicBool::new(false),
         };
-        Ok((QuicConnector { socket, used: Used::default() }, acceptor))
+        Ok((QuicConnector { socket, sockets, used: Used::default() }, acceptor))
     }
 }
 
 impl QuicConfig {
     fn check(&self) -> Result<(), QuicError> {
-        let rules = [
-            ("keep_alive", "above zero", !self.keep_alive.is_zero()),
-            ("idle_max", "above keep_alive", self.idle_max > self.keep_alive),
-            ("idle_max", "at most an hour", self.idle_max <= Duration::from_secs(3600)),
-            ("window", "64 KiB to 1 GiB", (64 << 10..=1 << 30).contains(&self.window)),
+        let rules: &[Rule<'_>] = &[
+            ("keep_alive", &self.keep_alive, "above zero", !self.keep_alive.is_zero()),
+            ("idle_max", &self.idle_max, "above keep_alive", self.idle_max > self.keep_alive),
+            ("idle_max", &self.idle_max, "at most an hour", self.idle_max <= Duration::from_secs(3600)),
+            ("window", &self.window, "64 KiB to 1 GiB", (64 << 10..=1 << 30).contains(&self.window)),
         ];
-        match rules.into_iter().find(|(_, _, holds)| !holds) {
-            Some((field, range, _)) => Err(QuicError::Config { field, range }),
-            None => Ok(()),
-        }
+        check("QUIC", rules).map_err(|(field, range)| QuicError::Config { field, range })
     }
 
     fn transport(&self) -> TransportConfig {
@@ -170,6 +175,7 @@ impl QuicConfig {
         let window = VarInt::from_u32(self.window);
         let idle = VarInt::from_u32(u32::try_from(self.idle_max.as_millis()).unwrap_or(u32::MAX));
         transport
+            .initial_rtt(INITIAL_RTT)
             .keep_alive_interval(Some(self.keep_alive))
             .max_idle_timeout(Some(idle.into()))
             .max_concurrent_bidi_streams(1u8.into())
@@ -188,7 +194,6 @@ struct Socket {
     tls: Tls,
     transport: Arc<TransportConfig>,
     window: u32,
-    endpoint: quinn::Endpoint,
     local: SocketAddr,
 }
 
@@ -216,10 +221,10 @@ impl Socket {
     }
 }
 
-/// The QUIC [`Connector`], from [`Quic::bind`]. It resolves `host:port` and tries the addresses of the socket's IP
-/// version.
+/// The QUIC [`Connector`], from [`Quic::bind`]. It resolves `host:port` on each attempt.
 pub struct QuicConnector {
     socket: Socket,
+    sockets: Sockets,
     /// Which material was last used for a node.
     used: Used,
 }
@@ -232,12 +237,11 @@ impl QuicConnector {
             self.used.note(node, generation);
         }
         let name = self.socket.tls.server_name(node)?.to_str().into_owned();
-        let is_v6 = self.socket.local.is_ipv6();
-        let addresses = lookup(address).await?.into_iter().filter(move |address| address.is_ipv6() == is_v6);
-        let endpoint = &self.socket.endpoint;
-        let connection = race(addresses, |address| {
-            let connecting = endpoint.connect_with(config.clone(), address, &name);
-            async move { Ok(connecting.map_err(io::Error::other)?.await?) }
+        let connection = race(lookup(address).await?, |address| {
+            let endpoint = self.sockets.towards(address);
+            let connecting = endpoint
+                .and_then(|from| from.connect_with(config.clone(), address, &name).map_err(io::Error::other));
+            async move { Ok(connecting?.await?) }
         });
         let connection = connection.await?;
         let (certificate, resolved) = (leaf(&connection), connection.remote_address());
@@ -263,6 +267,10 @@ impl Connector for QuicConnector {
         crate::address::check(address)
     }
 
+    async fn shutdown(&self) {
+        self.sockets.shutdown().await;
+    }
+
     async fn changed(&self, node: NodeId, _address: &str) {
         self.socket.tls.newer_than(self.used.last(node)).await;
     }
@@ -277,6 +285,7 @@ impl fmt::Debug for QuicConnector {
 /// The QUIC [`Acceptor`], from [`Quic::bind`]. Dropping it rejects further connections.
 pub struct QuicAcceptor {
     socket: Socket,
+    endpoint: quinn::Endpoint,
     unproven_max: usize,
     unfinished: Arc<AtomicUsize>,
     /// Whether it has been logged that nothing comes any more.
@@ -287,8 +296,8 @@ pub struct QuicAcceptor {
 impl Acceptor for QuicAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         loop {
-            let Some(incoming) = self.socket.endpoint.accept().await else {
-                // This code never closes the endpoint, so the socket driver has failed permanently.
+            let Some(incoming) = self.endpoint.accept().await else {
+                // The listener stops before the socket is shut down, so the socket driver has failed permanently.
                 if !self.told.swap(true, Ordering::Relaxed) {
                     tracing::error!(
                         address = %self.socket.local,
@@ -320,7 +329,7 @@ impl Acceptor for QuicAcceptor {
 
 impl Drop for QuicAcceptor {
     fn drop(&mut self) {
-        self.socket.endpoint.set_server_config(None);
+        self.endpoint.set_server_config(None);
     }
 }
 
@@ -398,6 +407,9 @@ fn alert_of(code: TransportErrorCode) -> Option<AlertDescription> {
     u64::from(code).checked_sub(0x100).and_then(|alert| u8::try_from(alert).ok()).map(AlertDescription::from)
 }
 
+/// Paces the first retransmissions. UDP has no "connection refused", so the default of 333 ms would add seconds to the
+/// restart of a peer.
+const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// How many connections may wait to be looked at, and with how many bytes each.
 const INCOMING_MAX: usize = 1024;
 const INCOMING_BYTES_MAX: u64 = 64 << 10;

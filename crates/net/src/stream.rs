@@ -234,6 +234,8 @@ impl Stream {
     ///
     /// If both sides declare this, frame bodies skip their CRC32C checksum. [`wrapped`](Self::wrapped) clears the mark,
     /// because nothing verifies the added layer.
+    ///
+    /// A sealed stream that is not [`proven`](Self::proven) counts as anonymous, and gets no reverse connections.
     #[doc(alias = "integrity")]
     pub fn sealed(mut self) -> Self {
         self.integrity = Integrity::Sealed;

@@ -4,6 +4,7 @@ mod ahead;
 mod error;
 mod material;
 mod names;
+mod pem;
 mod verify;
 mod wrap;
 
@@ -54,7 +55,7 @@ use crate::Stream;
 /// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
 /// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
 /// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs both
-/// `serverAuth` and `clientAuth`.
+/// `serverAuth` and `clientAuth`, unless it is loaded with [`TlsMaterial::allow_single_usage`].
 ///
 /// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each
 /// connection is fully verified. The process-wide rustls provider is neither used nor installed.
@@ -73,6 +74,8 @@ struct Inner {
 pub(crate) struct Current {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
+    #[cfg(feature = "quic")]
+    pub(crate) key: Arc<rustls::pki_types::PrivateKeyDer<'static>>,
     /// How often the material was replaced before.
     pub(crate) generation: u64,
 }
@@ -114,29 +117,36 @@ pub enum ClientProof {
 impl Tls {
     /// Creates a TLS context.
     ///
-    /// The local certificate's validity period, name and key usage are not checked here. Peers check them in the
-    /// handshake.
+    /// A certificate that is expired, not yet valid or a CA's is logged as an error but accepted, so that the node can
+    /// start and be repaired with [`reload`](Self::reload). Only peers check the certificate's name and issuer.
     ///
     /// # Errors
     ///
-    /// A [`TlsError`] if the key does not match the certificate or the material is malformed.
+    /// A [`TlsError`] if the material is malformed, the key does not match the certificate, or the certificate lacks a
+    /// key usage.
     pub fn new(names: impl NodeNames, material: TlsMaterial, config: TlsConfig) -> Result<Self, TlsError> {
-        let current = watch::Sender::new(build(&material, config, 0)?);
+        let current = watch::Sender::new(build(&material, config)?);
+        match material.check(&provider(config.provider)) {
+            Ok(()) => {}
+            Err(error @ TlsError::KeyUsage { .. }) => return Err(error),
+            Err(error) => tracing::error!(%error, "peers will reject this node's certificate"),
+        }
         Ok(Self(Arc::new(Inner { names: Box::new(names), config, current })))
     }
 
     /// Rotates certificates without a restart.
     ///
     /// New handshakes use `material`, and pending reconnects retry early. Existing connections continue until
-    /// [`connection_age_max`](crate::EndpointConfig::connection_age_max). An expired certificate is accepted here and
-    /// makes later handshakes fail.
+    /// [`connection_age_max`](crate::EndpointConfig::connection_age_max).
     ///
     /// # Errors
     ///
-    /// The same as [`new`](Self::new). The previous material stays in use.
+    /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid or a CA's. The previous material
+    /// stays in use.
     #[doc(alias = "rotate")]
     pub fn reload(&self, material: TlsMaterial) -> Result<(), TlsError> {
-        let built = build(&material, self.0.config, 0)?;
+        let built = build(&material, self.0.config)?;
+        material.check(&provider(self.0.config.provider))?;
         self.0.current.send_modify(|current| {
             let generation = current.generation + 1;
             *current = Current { generation, ..built };
@@ -207,7 +217,7 @@ impl fmt::Debug for Tls {
     }
 }
 
-fn build(material: &TlsMaterial, config: TlsConfig, generation: u64) -> Result<Current, TlsError> {
+fn build(material: &TlsMaterial, config: TlsConfig) -> Result<Current, TlsError> {
     let provider = Arc::new(provider(config.provider));
     let chains = Arc::new(Chains::new(material, provider.clone())?);
     let verifier = Arc::new(Verifier { chains, client_proof: config.client_proof });
@@ -227,7 +237,13 @@ fn build(material: &TlsMaterial, config: TlsConfig, generation: u64) -> Result<C
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     server.alpn_protocols = vec![ALPN.to_vec()];
-    Ok(Current { client: Arc::new(client), server: Arc::new(server), generation })
+    Ok(Current {
+        client: Arc::new(client),
+        server: Arc::new(server),
+        #[cfg(feature = "quic")]
+        key: material.key.clone(),
+        generation: 0,
+    })
 }
 
 /// The provider is passed explicitly: with two compiled in, rustls panics when choosing a default.

@@ -56,7 +56,7 @@ impl Default for UnixConfig {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UnixError {
-    /// A configuration field is out of range.
+    /// A configuration field is out of range. Its value is logged as an error.
     #[error("invalid Unix socket config: {field} must be {range}")]
     Config {
         /// The field's name.
@@ -110,12 +110,14 @@ impl UnixError {
 
 impl UnixConfig {
     fn check(self) -> Result<(), UnixError> {
-        let refused = |field, range| Err(UnixError::Config { field, range });
-        match self {
-            Self { mode: 0o1000.., .. } => refused("mode", "0 to 0o777"),
-            Self { backlog: 0, .. } => refused("backlog", "1 to 65,535"),
-            _ => Ok(()),
-        }
+        crate::config::check(
+            "Unix socket",
+            &[
+                ("mode", &format_args!("{:#o}", self.mode), "0 to 0o777", self.mode <= 0o777),
+                ("backlog", &self.backlog, "1 to 65,535", self.backlog > 0),
+            ],
+        )
+        .map_err(|(field, range)| UnixError::Config { field, range })
     }
 }
 

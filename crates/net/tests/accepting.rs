@@ -96,6 +96,30 @@ async fn an_address_that_leads_to_a_replaced_boot_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_is_readmitted_after_a_duplicate_of_it_exits() {
+    // The real node dials, is dialled, or both.
+    for (dials, is_dialled) in [(true, false), (false, true), (true, true)] {
+        let (logs, lines) = (crate::support::Logs::record(), Lines::default());
+        let (one, real) = (start(&lines, 1, "one"), start_as(&lines, TWO, 2, "two"));
+        let _echoing = (Echo::register(&one), Echo::register(&real));
+        let pairs = [(dials, &real, ONE, "one"), (is_dialled, &one, TWO, "two")];
+        for boot in 20..23 {
+            for (_, from, to, address) in pairs.iter().filter(|pair| pair.0) {
+                from.set_peer(*to, *address);
+                let began = Instant::now();
+                echoed(from, *to, "the real node").await;
+                assert!(began.elapsed() <= Duration::from_secs(10), "{:?}", began.elapsed());
+            }
+            let duplicate = start_as(&lines, TWO, boot, "duplicate");
+            duplicate.set_peer(ONE, "one");
+            echoed(&duplicate, ONE, "the duplicate").await;
+            sleep(Duration::from_secs(boot - 20)).await;
+        }
+        logs.assert_has("two processes use one node ID");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flood_that_goes_on_keeps_nobody_out() {
     let lines = Lines::default();
     let mut small = config();

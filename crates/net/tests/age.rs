@@ -111,7 +111,11 @@ async fn a_peer_that_can_no_longer_prove_itself_is_dropped() {
     pair.one.set_peer(TWO, "two");
     let hi = || pair.one.call(TWO, Message::new(PROTOCOL, "hi"));
     assert_eq!(soon(hi()).await.expect("two answers"), "hi");
-    pair.two_tls.reload(authority.expired(2)).expect("the material fits together");
+    // An expired certificate cannot be reloaded, so the renewal is sent to a listener that started with one.
+    let (expired, lines) = (crate::roads::tls(authority.expired(2)), &pair.lines);
+    let _expired =
+        builder_with(TWO, aging(MINUTE)).start(lines.clone(), expired.acceptor(lines.listen("expired")));
+    pair.one.set_peer(TWO, "expired");
     assert_eq!(soon(hi()).await.expect("the old connection stands"), "hi");
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
     let down = tokio::time::timeout(2 * MINUTE, events.next()).await.expect("it gets old");

@@ -267,6 +267,47 @@ async fn a_resolver_that_hangs_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_resolver_connects_and_follows_a_move() {
+    struct Slow(Book, Duration);
+    #[async_trait]
+    impl Resolve for Slow {
+        async fn resolve(&self, address: &str) -> io::Result<Answer> {
+            sleep(self.1).await;
+            self.0.resolve(address).await
+        }
+    }
+    // The system resolver takes 5 s for each name server that is down.
+    for delay in [1200, 5000, 10_100].map(Duration::from_millis) {
+        let (lines, book) = (Lines::default(), Book::default());
+        let one = patient(Names::new(lines.clone(), Slow(book.clone(), delay)), &lines);
+        one.set_peer(TWO, "two.example:1");
+        for address in ["10.0.0.2:1", "10.0.0.3:1"] {
+            book.say(&[address]);
+            let two = node(&lines, TWO, address);
+            let (_echoing, began) = (Echo::register(&two), Instant::now());
+            echoed(&one, TWO, "found").await;
+            assert!(began.elapsed() <= delay + Duration::from_secs(3), "{delay:?}: {:?}", began.elapsed());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dialling_a_name_of_several_nodes_visits_each() {
+    let (lines, addresses) = (Lines::default(), ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"]);
+    let names = Names::new(lines.clone(), Book::of(&addresses));
+    let one = builder(ONE).start(names, lines.listen(addresses[0])).expect("the configuration is valid");
+    let _echoing = Echo::register(&one);
+    let seeds = [2, 3].map(|id| node(&lines, NodeId::new(id), addresses[id as usize - 1]));
+    assert!(one.dial("seeds:1").await.is_err(), "the first address is its own");
+    for seed in &seeds {
+        let _echoing = Echo::register(seed);
+        assert_eq!(one.dial("seeds:1").await.expect("it listens"), seed.local().node);
+        crate::seeds::assert_answers(&one, seed.local().node).await;
+        crate::seeds::assert_answers(seed, ONE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn numeric_addresses_are_not_asked_for() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
@@ -377,6 +418,9 @@ mod server {
             ("half.test", A) => vec![vec![10, 0, 0, 4]],
             ("_closed._tcp.two.test", SRV) => vec![srv(0, 0, 0, ".")],
             ("_half._tcp.two.test", SRV) => vec![srv(0, 0, 0, "."), srv(0, 0, 7010, "a.two.test")],
+            ("slow.test" | "shop_db_1" | "_db.test", A) => vec![vec![10, 0, 0, 5]],
+            ("_slow._tcp.test", SRV) => vec![srv(0, 0, 1, "slow.test")],
+            ("_docker._tcp.test", SRV) => vec![srv(0, 0, 1, "shop_db_1")],
             ("long.test", A) => vec![vec![10, 0, 0, 3]],
             ("a.two.test", A) => vec![vec![10, 0, 0, 1]],
             ("a.two.test", AAAA) => vec![vec![0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]],
@@ -389,11 +433,17 @@ mod server {
     async fn serve() -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("loopback is free");
         let address = socket.local_addr().expect("it is bound");
+        let socket = Arc::new(socket);
         tokio::spawn(async move {
             let mut asked = [0; 512];
             while let Ok((len, from)) = socket.recv_from(&mut asked).await {
                 if !is_ignored(&asked[..len]) {
-                    let _ = socket.send_to(&answer(&asked[..len]), from).await;
+                    let is_slow = asked[..len].windows(4).any(|window| window == b"slow");
+                    let (socket, answer) = (socket.clone(), answer(&asked[..len]));
+                    tokio::spawn(async move {
+                        sleep(Duration::from_millis(if is_slow { 500 } else { 0 })).await;
+                        let _ = socket.send_to(&answer, from).await;
+                    });
                 }
             }
         });
@@ -493,6 +543,28 @@ mod server {
             let answer = soon(asking).await;
             let found: Vec<_> = answer.targets.into_iter().flat_map(|target| target.addresses).collect();
             assert_eq!(found, [SocketAddr::from(([10, 0, 0, 4], port))], "{address}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_server_that_takes_half_a_second_is_waited_for() {
+        let lines = Lines::default();
+        let _listening = lines.listen("10.0.0.5:1");
+        let connect = async |address| {
+            let names = Names::new(lines.clone(), DnsResolver::with_servers(&[serve().await]));
+            soon(names.connect(TWO, address)).await.expect(address);
+        };
+        tokio::join!(connect("slow.test:1"), connect("_slow._tcp.test"));
+    }
+
+    #[tokio::test]
+    async fn host_names_of_docker_and_kubernetes_resolve() {
+        let resolver = DnsResolver::with_servers(&[serve().await]);
+        for address in
+            ["shop_db_1:1", "SHOP_DB_1.:1\r\n", "_db.test:1", "_docker._tcp.test\n", "tcp://10.0.0.5:1"]
+        {
+            let answer = soon(resolver.resolve(address)).await.expect(address);
+            assert_eq!(answer.targets[0].addresses, [SocketAddr::from(([10, 0, 0, 5], 1))], "{address}");
         }
     }
 

@@ -4,9 +4,12 @@ mod roads;
 mod support;
 
 mod accepting;
+mod addresses;
 #[cfg(feature = "tls")]
 mod age;
 mod bulk;
+#[cfg(feature = "tls")]
+mod certificates;
 mod conformance;
 mod dns;
 mod endpoint;

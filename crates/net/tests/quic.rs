@@ -123,11 +123,12 @@ async fn datagrams_that_are_no_quic_harm_nobody() {
 
 #[tokio::test]
 async fn limits_out_of_their_range_are_named() {
-    let tls = Authority::new().tls(1);
+    let (logs, tls) = (crate::support::Logs::record(), Authority::new().tls(1));
     let mut config = QuicConfig::default();
     config.idle_max = Duration::from_secs(1);
     let refused = Quic::bind("127.0.0.1:0", &tls, config).await;
     assert!(matches!(refused, Err(QuicError::Config { field: "idle_max", .. })), "{refused:?}");
+    logs.assert_has("idle_max is 1s, but must be above keep_alive");
     let refused = Quic::bind("256.0.0.1:0", &tls, QuicConfig::default()).await;
     assert!(matches!(refused, Err(QuicError::Bind { .. })), "{refused:?}");
 }
@@ -179,4 +180,83 @@ async fn little_waits_to_be_sent_where_nothing_urgent_can_pass_it() {
         tokio::task::yield_now().await;
     }
     assert!((1..=256 << 10).contains(&taken), "{taken} bytes were taken in");
+}
+
+async fn start_at(address: &str, builder: quorate_net::Builder, tls: &Tls) -> Result<Endpoint, QuicError> {
+    // No timeout may help these tests.
+    let mut config = QuicConfig::default();
+    config.idle_max = Duration::from_secs(3600);
+    let (connector, acceptor) = Quic::bind(address, tls, config).await?;
+    Ok(builder.start(connector, acceptor).expect("the configuration is valid"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_port_is_free_after_shutdown() {
+    let authority = Authority::new();
+    let one = start(ONE, &authority.tls(1), QuicConfig::default()).await;
+    let silent = UdpSocket::bind("127.0.0.1:0").await.expect("loopback is free");
+    let (mut address, mut stopped) = ("127.0.0.1:0".to_owned(), Vec::new());
+    for boot in 10..14 {
+        let two =
+            start_at(&address, builder(TWO).boot(quorate_core::BootId::new(boot)), &authority.tls(2)).await;
+        let two = two.expect("the port is free");
+        let _echoing = Echo::register(&two);
+        address = two.local_addr().to_owned();
+        one.set_peer(TWO, &address);
+        two.set_peer(ONE, one.local_addr());
+        two.set_peer(quorate_core::NodeId::new(3), silent.local_addr().unwrap().to_string());
+        echoed(&one, TWO, "hi").await;
+        if boot % 2 == 0 {
+            two.shutdown().await
+        } else {
+            two.drain(Duration::ZERO).await
+        }
+        stopped.push(two);
+    }
+}
+
+#[tokio::test]
+async fn either_ip_version_is_dialled_from_any_socket() {
+    if UdpSocket::bind("[::1]:0").await.is_err() {
+        let line = b"skipped: either_ip_version_is_dialled_from_any_socket: no IPv6\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
+    }
+    let authority = Authority::new();
+    for (from, to) in [("[::]:0", "127.0.0.1:0"), ("[::1]:0", "127.0.0.1:0"), ("127.0.0.1:0", "[::1]:0")] {
+        let one = start_at(from, builder(ONE), &authority.tls(1)).await.unwrap();
+        let two = start_at(to, builder(TWO), &authority.tls(2)).await.unwrap();
+        let _echoing = Echo::register(&two);
+        one.set_peer(TWO, two.local_addr());
+        assert_eq!(soon(one.call(TWO, Message::new(PROTOCOL, "hi"))).await.expect(from), "hi");
+    }
+}
+
+#[tokio::test]
+async fn a_killed_server_is_reached_as_soon_as_it_is_back() {
+    let authority = Authority::new();
+    let (one, tls) =
+        (start_at("127.0.0.1:0", builder(ONE), &authority.tls(1)).await.unwrap(), authority.tls(2));
+    let mut address = "127.0.0.1:0".to_owned();
+    for boot in 10..13 {
+        // Dropping a runtime stops its tasks before they can send a close frame.
+        let (started, address_of) = tokio::sync::oneshot::channel();
+        let (kill, killed) = tokio::sync::oneshot::channel::<()>();
+        let tls = tls.clone();
+        let process = tokio::task::spawn_blocking(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let two = runtime
+                .block_on(start_at(&address, builder(TWO).boot(quorate_core::BootId::new(boot)), &tls))
+                .unwrap();
+            let _echoing = Echo::register(&two);
+            started.send(two.local_addr().to_owned()).unwrap();
+            let _ = runtime.block_on(killed);
+            drop(runtime);
+        });
+        address = address_of.await.expect("the port is free");
+        one.set_peer(TWO, &address);
+        let reached = tokio::time::timeout(Duration::from_secs(20), echoed(&one, TWO, "hi")).await;
+        reached.expect("the old connection is reset, long before its timeout");
+        drop(kill);
+        process.await.expect("no panic");
+    }
 }

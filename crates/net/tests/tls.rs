@@ -280,6 +280,8 @@ async fn certificates_of_clients_can_be_optional() {
     };
     let (bare, _) = dialling_bare(&two).await;
     echoed(&bare, TWO, "without a certificate").await;
+    let back = two.call(ONE, Message::new(PROTOCOL, "for the real node 1")).await;
+    assert_eq!(back, Err(CallError::NotSent(quorate_transport::Reason::UnknownPeer)));
     let strict = listening(&authority.tls(2), patient()).await;
     let (_bare, mut events) = dialling_bare(&strict).await;
     assert_eq!(refusal(&mut events).await, Refusal::Untrusted(Mistrust::Missing));

@@ -55,7 +55,7 @@ impl Builder {
         self
     }
 
-    /// Adds a peer. Its address is resolved on each connection attempt. See also [`Endpoint::set_peer`].
+    /// Adds a peer, as [`Endpoint::set_peer`] does. Its address is resolved on each connection attempt.
     pub fn peer(mut self, node: NodeId, address: impl Into<String>) -> Self {
         self.peers.insert(node, address.into());
         self

@@ -1,6 +1,7 @@
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
 use quorate_transport::{Mistrust, Refusal};
@@ -21,15 +22,15 @@ pub enum TlsError {
         source: io::Error,
     },
     /// An input is not valid PEM.
-    #[error("invalid PEM in the {part}: {reason}; check that the input is complete")]
+    #[error("invalid PEM in the {part}: {reason}")]
     Pem {
         /// The affected input.
         part: TlsPart,
         /// The parse error. It contains no key material.
         reason: String,
     },
-    /// An input has no PEM section of the expected type. Encrypted private keys are not supported.
-    #[error("no {part} found; expected unencrypted PEM")]
+    /// An input has no PEM section of the expected type.
+    #[error("no {part} found; check that it is the right file, in PEM or DER")]
     Missing {
         /// The affected input.
         part: TlsPart,
@@ -37,7 +38,7 @@ pub enum TlsError {
     /// The key does not match the certificate, or an input is malformed or unsupported.
     #[error("cannot use the TLS certificates or key: {0}; check their formats and that the key matches")]
     Unusable(#[from] rustls::Error),
-    /// [`NodeNames`](crate::NodeNames) returned neither a DNS name nor an IP address. Connecting to that node fails
+    /// [`NodeNames`](crate::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node fails
     /// with [`Mistrust::WrongName`].
     #[error("invalid TLS name {name:?} for node {node}; `NodeNames` must return a DNS name or IP address")]
     Name {
@@ -46,6 +47,36 @@ pub enum TlsError {
         /// The name.
         name: String,
     },
+    /// The private key is protected by a passphrase.
+    #[error("the private key is encrypted, which is not supported; decrypt it with `openssl pkey`")]
+    EncryptedKey,
+    /// The node's certificate or an intermediate has expired.
+    #[error("a certificate in the chain expired {ago:?} ago; renew it or check the clock")]
+    #[non_exhaustive]
+    Expired {
+        /// The time since it expired.
+        ago: Duration,
+    },
+    /// The node's certificate or an intermediate is not valid yet.
+    #[error("a certificate in the chain is not valid for another {wait:?}; load it later or check the clock")]
+    #[non_exhaustive]
+    NotYetValid {
+        /// The time until it becomes valid.
+        wait: Duration,
+    },
+    /// The extended key usage of the chain does not allow both sides of a connection.
+    #[error(
+        "the certificate's extended key usage lacks {missing}; reissue it with serverAuth and clientAuth, or use \
+         `allow_single_usage` for a node that only dials or only accepts"
+    )]
+    #[non_exhaustive]
+    KeyUsage {
+        /// `clientAuth` or `serverAuth`.
+        missing: &'static str,
+    },
+    /// The first certificate of the chain is marked as a certificate authority.
+    #[error("the node's certificate is a CA certificate; reissue it with basicConstraints=CA:FALSE")]
+    CaCertificate,
 }
 
 impl TlsError {

@@ -3,11 +3,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustls::RootCertStore;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
+use rustls::{CertificateError, RootCertStore};
+use webpki::KeyUsage;
 
+use super::pem::Pem;
 use super::{TlsError, TlsPart};
 
 /// A node's certificate chain, private key and trusted roots.
@@ -38,6 +41,7 @@ pub struct TlsMaterial {
     pub(super) key: Arc<PrivateKeyDer<'static>>,
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
+    allows_single_usage: bool,
 }
 
 impl TlsMaterial {
@@ -46,6 +50,10 @@ impl TlsMaterial {
     /// - `chain`: the node's certificate, followed by any intermediates.
     /// - `key`: its unencrypted private key (PKCS #8, PKCS #1 or SEC1).
     /// - `roots`: the trusted CA certificates.
+    ///
+    /// The text may be UTF-8 or UTF-16, with a byte order mark, indented, quoted, with any or escaped line ends, or
+    /// encoded in Base64 as in a Kubernetes secret. A file may also be a single DER item. A certificate or key is
+    /// skipped as a comment if other text precedes it on its line.
     ///
     /// # Errors
     ///
@@ -62,17 +70,20 @@ impl TlsMaterial {
     ///
     /// # Errors
     ///
-    /// [`TlsError::Pem`] or [`TlsError::Missing`]. A key that does not match the certificate is detected later, by
-    /// [`Tls`](crate::Tls).
+    /// [`TlsError::Pem`], [`TlsError::Missing`] or [`TlsError::EncryptedKey`]. A key that does not match the certificate
+    /// is detected later, by [`Tls`](crate::Tls).
     pub fn from_pem(
         chain: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
         roots: impl AsRef<[u8]>,
     ) -> Result<Self, TlsError> {
-        let chain = certificates(chain.as_ref(), TlsPart::Chain)?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_ref()).map_err(|error| of_pem(TlsPart::Key, error))?;
-        let roots = certificates(roots.as_ref(), TlsPart::Roots)?;
-        Ok(Self { chain, key: Arc::new(key), roots, crls: Vec::new() })
+        let chain = Pem::parse(chain.as_ref(), TlsPart::Chain)?.items(CERTIFICATE)?;
+        let key = Pem::parse(key.as_ref(), TlsPart::Key)?.key()?;
+        let roots = Pem::parse(roots.as_ref(), TlsPart::Roots)?;
+        if roots.has(CRL) {
+            tracing::warn!("revocation lists among the roots are ignored; pass them to `with_revocations`");
+        }
+        Ok(Self::from_der(chain, key, roots.items(CERTIFICATE)?))
     }
 
     /// Like [`from_files`](Self::from_files), from DER values.
@@ -81,7 +92,7 @@ impl TlsMaterial {
         key: PrivateKeyDer<'static>,
         roots: Vec<CertificateDer<'static>>,
     ) -> Self {
-        Self { chain, key: Arc::new(key), roots, crls: Vec::new() }
+        Self { chain, key: Arc::new(key), roots, crls: Vec::new(), allows_single_usage: false }
     }
 
     /// Sets the certificate revocation lists (CRLs) from PEM data, replacing any set before.
@@ -97,10 +108,52 @@ impl TlsMaterial {
     /// [`TlsError::Pem`] or [`TlsError::Missing`].
     #[doc(alias = "CRL")]
     pub fn with_revocations(mut self, lists: impl AsRef<[u8]>) -> Result<Self, TlsError> {
-        let part = TlsPart::Revocations;
-        let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(lists.as_ref()).collect();
-        self.crls = lists.map_err(|error| of_pem(part, error))?;
-        if self.crls.is_empty() { Err(TlsError::Missing { part }) } else { Ok(self) }
+        self.crls = Pem::parse(lists.as_ref(), TlsPart::Revocations)?.items(CRL)?;
+        Ok(self)
+    }
+
+    /// Accepts a certificate whose extended key usage has only one of `clientAuth` and `serverAuth`.
+    ///
+    /// Use it for a [client](crate::Builder::start_client), or for a server that never dials.
+    #[must_use]
+    pub fn allow_single_usage(mut self) -> Self {
+        self.allows_single_usage = true;
+        self
+    }
+
+    /// Finds the faults for which any peer would reject the chain. Its issuer is not among them, because peers may
+    /// trust other roots.
+    pub(super) fn check(&self, provider: &CryptoProvider) -> Result<(), TlsError> {
+        let (leaf, intermediates) =
+            self.chain.split_first().ok_or(TlsError::Missing { part: TlsPart::Chain })?;
+        let leaf = webpki::EndEntityCert::try_from(leaf)
+            .map_err(|_| rustls::Error::from(CertificateError::BadEncoding))?;
+        let (roots, algorithms) = (self.root_store()?.roots, provider.signature_verification_algorithms.all);
+        let between = |early: UnixTime, late: UnixTime| {
+            Duration::from_secs(late.as_secs().saturating_sub(early.as_secs()))
+        };
+        let mut lacking = Vec::new();
+        for (name, usage) in
+            [("clientAuth", KeyUsage::client_auth()), ("serverAuth", KeyUsage::server_auth())]
+        {
+            match leaf.verify_for_usage(algorithms, &roots, intermediates, UnixTime::now(), usage, None, None)
+            {
+                Err(webpki::Error::CertExpired { time, not_after }) => {
+                    return Err(TlsError::Expired { ago: between(not_after, time) });
+                }
+                Err(webpki::Error::CertNotValidYet { time, not_before }) => {
+                    return Err(TlsError::NotYetValid { wait: between(time, not_before) });
+                }
+                Err(webpki::Error::CaUsedAsEndEntity) => return Err(TlsError::CaCertificate),
+                Err(webpki::Error::RequiredEkuNotFoundContext(_)) => lacking.push(name),
+                _ => {}
+            }
+        }
+        match lacking[..] {
+            [_] if self.allows_single_usage => Ok(()),
+            [missing, ..] => Err(TlsError::KeyUsage { missing }),
+            [] => Ok(()),
+        }
     }
 
     pub(super) fn root_store(&self) -> Result<RootCertStore, TlsError> {
@@ -122,21 +175,6 @@ impl fmt::Debug for TlsMaterial {
     }
 }
 
-fn certificates(pem: &[u8], part: TlsPart) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let found = found.map_err(|error| of_pem(part, error))?;
-    if found.is_empty() { Err(TlsError::Missing { part }) } else { Ok(found) }
-}
-
-fn of_pem(part: TlsPart, error: pem::Error) -> TlsError {
-    match error {
-        pem::Error::NoItemsFound => TlsError::Missing { part },
-        // The parser's error can contain key material.
-        _ if part == TlsPart::Key => TlsError::Pem { part, reason: "malformed".to_owned() },
-        other => TlsError::Pem { part, reason: other.to_string() },
-    }
-}
-
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let failed = |source| TlsError::File { path: path.to_owned(), source };
     let file = File::open(path).map_err(failed)?;
@@ -149,4 +187,6 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(bytes)
 }
 
+const CERTIFICATE: &str = "CERTIFICATE";
+const CRL: &str = "X509 CRL";
 const FILE_MAX: u64 = 1 << 20;

@@ -18,12 +18,24 @@ impl Authority {
     }
 
     pub(crate) fn named(name: &str) -> Self {
+        let (params, key) = Self::parts(name);
+        Self { issuer: CertifiedIssuer::self_signed(params, key).expect("the parameters are valid") }
+    }
+
+    pub(crate) fn intermediate(&self, serial: u64) -> Self {
+        let (mut params, key) = Self::parts("an intermediate");
+        params.serial_number = Some(serial.into());
+        Self {
+            issuer: CertifiedIssuer::signed_by(params, key, &self.issuer).expect("the parameters are valid"),
+        }
+    }
+
+    fn parts(name: &str) -> (CertificateParams, KeyPair) {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().expect("ring has random bytes");
-        Self { issuer: CertifiedIssuer::self_signed(params, key).expect("the parameters are valid") }
+        (params, KeyPair::generate().expect("ring has random bytes"))
     }
 
     pub(crate) fn pem(&self) -> String {

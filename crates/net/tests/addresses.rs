@@ -1,0 +1,102 @@
+//! Addresses and settings as operators write them.
+
+use std::time::Duration;
+
+use quorate_net::{EndpointConfig, Names, SystemResolver, Tcp};
+use quorate_transport::{Message, Transport};
+
+use crate::roads::{Echo, ONE, PROTOCOL, TWO, builder, soon};
+use crate::support::Logs;
+
+/// Each with the cause that is reported.
+const MALFORMED: [(&str, &str); 10] = [
+    ("127.0.0.1", "port is missing"),
+    ("localhost:", "port is missing"),
+    ("[::1]", "port is missing"),
+    ("localhost:70000", "port \"70000\""),
+    ("localhost:0", "port 0"),
+    (":7000", "host is missing"),
+    (" \n", "empty"),
+    ("http://localhost:7000", "scheme"),
+    ("localhost:7000,localhost:7001", "one host:port"),
+    ("${HOST}:7000", "contains '$'"),
+];
+
+#[tokio::test]
+async fn addresses_from_files_and_the_environment_are_trimmed() {
+    let two = builder(TWO).bind(" 127.0.0.1:0\r\n").await.expect("loopback is free");
+    let _echoing = Echo::register(&two);
+    for form in ["{}\n", "{}\r\n", "\u{feff}{} ", "\t\"{}\"", "tcp://{}"] {
+        for host in ["127.0.0.1", "LocalHost"] {
+            let address = form.replace("{}", &two.local_addr().replace("127.0.0.1", host));
+            let acceptor = async || Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
+            let one = builder(ONE).peer(TWO, &address);
+            for is_named in [false, true] {
+                let one = match is_named {
+                    false => one.clone().start(Tcp, acceptor().await),
+                    true => one.clone().start(Names::new(Tcp, SystemResolver), acceptor().await),
+                };
+                let answer = soon(one.expect(&address).call(TWO, Message::new(PROTOCOL, "hi"))).await;
+                assert_eq!(answer.expect(&address), "hi");
+            }
+        }
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_socket_path_is_trimmed() {
+    use quorate_net::Unix;
+    let directory = tempfile::TempDir::new_in("/tmp").unwrap();
+    let start = |node, name| {
+        builder(node)
+            .start(Unix, Unix::bind(directory.path().join(name), Default::default()).unwrap())
+            .unwrap()
+    };
+    let (one, two) = (start(ONE, "one"), start(TWO, "two"));
+    let _echoing = Echo::register(&two);
+    one.set_peer(TWO, format!("{}\n", two.local_addr()));
+    assert_eq!(soon(one.call(TWO, Message::new(PROTOCOL, "hi"))).await.expect("two answers"), "hi");
+}
+
+#[tokio::test]
+async fn a_malformed_address_is_reported_with_its_cause() {
+    for (address, cause) in MALFORMED {
+        let logs = Logs::record();
+        let started = builder(ONE).peer(TWO, address).bind("127.0.0.1:0").await;
+        let one = builder(ONE).bind("127.0.0.1:0").await.expect("loopback is free");
+        let mut errors = vec![started.expect_err(address).to_string()];
+        errors.push(one.set_peer_address(TWO, address).expect_err(address).to_string());
+        errors.push(one.dial(address).await.expect_err(address).to_string());
+        for error in errors {
+            assert!(error.contains(cause) && error.contains(&format!("{address:?}")), "{error}");
+        }
+        one.set_peer(TWO, address);
+        logs.assert_has(cause);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_failure_to_connect_is_a_warning() {
+    let (logs, wires) = (Logs::record(), crate::support::Wires::default());
+    let one = wires.start(1, 1, crate::support::config());
+    one.set_peer(TWO, "nowhere");
+    assert!(one.call(TWO, Message::new(PROTOCOL, "")).await.is_err());
+    logs.assert_has("address=\"nowhere\" error=connection refused");
+}
+
+#[test]
+fn a_rejected_setting_is_logged_with_its_value() {
+    let logs = Logs::record();
+    let mut config = EndpointConfig::default();
+    config.silence_max = Duration::from_millis(1500);
+    assert!(config.check().is_err());
+    logs.assert_has("silence_max is 1.5s, but must be at least twice ping_interval");
+    #[cfg(unix)]
+    {
+        let (directory, mut config) = (tempfile::tempdir().unwrap(), quorate_net::UnixConfig::default());
+        config.mode = 0o1777;
+        assert!(quorate_net::Unix::bind(directory.path().join("socket"), config).is_err());
+        logs.assert_has("mode is 0o1777, but must be 0 to 0o777");
+    }
+}
