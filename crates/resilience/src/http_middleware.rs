@@ -1,1 +1,50 @@
 //! Middleware for axum, hyper and tonic (feature `http`).
+//!
+//! | To | Use |
+//! |---|---|
+//! | Limit each client's request rate, answering 429 | [`RateLimitLayer`], with [`TrustedProxies`] behind a proxy |
+//! | Shed load, answering 503 | [`LoadShedLayer`] |
+//! | Report whether dependencies work | [`ReadinessEndpoint`] |
+//! | Retry a client's requests | [`ClientLayer`] |
+//! | Classify responses in your own pipeline | [`ByStatus`] |
+//!
+//! The server layers keep the inner service's error type, so axum needs no `HandleErrorLayer`. They reject a gRPC request
+//! with a gRPC status. A rejection has an empty body and a [`Rejected`](crate::Rejected) in its extensions.
+//!
+//! # Example
+//!
+//! ```
+//! use std::net::SocketAddr;
+//! use axum::{Router, extract::ConnectInfo, routing::get};
+//! use quorate_resilience::Quota;
+//! use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer, ReadinessEndpoint};
+//!
+//! # async fn ping_database() -> std::io::Result<()> { Ok(()) }
+//! let app = Router::new()
+//!     .route("/", get(async || "hello"))
+//!     .layer(LoadShedLayer::new(100)?)
+//!     .layer(RateLimitLayer::per_ip(Quota::per_second(10, 20)?, |peer: &ConnectInfo<SocketAddr>| peer.0))
+//!     // Added after the layers, so that probes are not limited.
+//!     .route_service("/ready", ReadinessEndpoint::new().check("database", ping_database));
+//! let service = app.into_make_service_with_connect_info::<SocketAddr>();
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod client;
+mod load_shed;
+mod proxies;
+mod rate_limit;
+mod readiness;
+mod refusal;
+mod status;
+
+pub use self::client::{ClientLayer, ClientService};
+pub use self::load_shed::{LoadShedLayer, LoadShedService};
+pub use self::proxies::{InvalidNetwork, TrustedProxies};
+pub use self::rate_limit::{RateLimitLayer, RateLimitService};
+pub use self::readiness::ReadinessEndpoint;
+pub use self::status::ByStatus;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/http.md")]
+struct Manual;

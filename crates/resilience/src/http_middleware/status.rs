@@ -1,0 +1,57 @@
+//! Classification of HTTP and gRPC responses.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use http::header::{AsHeaderName, DATE, RETRY_AFTER};
+use http::{HeaderMap, Response};
+use quorate_core::Outcome;
+
+use crate::{Failure, Hint, Judge, Verdict};
+
+/// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::judged`](crate::PipelineLayer::judged).
+///
+/// | HTTP status | gRPC status | Verdict |
+/// |---|---|---|
+/// | 1xx, 2xx, 3xx | `OK` | success |
+/// | 429, 503 | `RESOURCE_EXHAUSTED`, `UNAVAILABLE` | transient failure from overload |
+/// | 408, and 5xx not listed elsewhere | | transient failure |
+/// | | `UNKNOWN`, `DEADLINE_EXCEEDED`, `INTERNAL`, `DATA_LOSS` | permanent failure |
+/// | other 4xx, 501, 505 | others | neither: not retried, and not counted by a circuit breaker |
+///
+/// An `Err` is a transient failure. Each failure has an unknown outcome, because no status proves that a request had no
+/// effect. `Retry-After` and `grpc-retry-pushback-ms` become its [`Hint`]. A date is taken relative to the response's
+/// `Date`, so clock skew does not matter. A gRPC status sent in trailers, after a body, is not seen.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ByStatus;
+
+impl<B, E> Judge<Response<B>, E> for ByStatus {
+    fn judge(&self, result: &Result<Response<B>, E>) -> Verdict {
+        let transient = Failure::new(Outcome::Unknown);
+        let Ok(response) = result else { return Verdict::Failure(transient) };
+        let headers = response.headers();
+        let failure = match (response.status().as_u16(), text(headers, "grpc-status")) {
+            (200, Some("8" | "14")) | (429 | 503, _) => transient.for_load(),
+            (200, Some("2" | "4" | "13" | "15")) => Failure::permanent(Outcome::Unknown),
+            (200, Some(status)) if status != "0" => return Verdict::Neither,
+            (..400, _) => return Verdict::Success,
+            (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::Neither,
+            _ => transient,
+        };
+        Verdict::Failure(match text(headers, "grpc-retry-pushback-ms") {
+            // gRPC proposal A6: a value that does not parse means "do not retry".
+            Some(millis) => failure.with_pushback_millis(millis.parse().unwrap_or(-1)),
+            None => retry_after(headers).map_or(failure, |hint| failure.with_hint(hint)),
+        })
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "without `Date`, an HTTP date is relative to the wall clock")]
+fn retry_after(headers: &HeaderMap) -> Option<Hint> {
+    let value = text(headers, RETRY_AFTER)?;
+    let sent = text(headers, DATE).and_then(|date| httpdate::parse_http_date(date).ok());
+    Hint::from_retry_after(value, sent.unwrap_or_else(SystemTime::now).duration_since(UNIX_EPOCH).ok()?)
+}
+
+fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}

@@ -1,0 +1,133 @@
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use axum::{Router, routing::put};
+use http::{Request, Response, StatusCode};
+use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
+use quorate_resilience::{Breaker, BreakerConfig, Hint, Judge, Outcome, Stages, Verdict};
+use tokio::time::Instant;
+use tower::{Layer, ServiceExt, service_fn};
+
+use super::{hyper_client, serve};
+
+type Headers = &'static [(&'static str, &'static str)];
+
+fn response(status: u16, headers: Headers) -> Response<()> {
+    let builder = Response::builder().status(status);
+    headers
+        .iter()
+        .fold(builder, |builder, (name, value)| builder.header(*name, *value))
+        .body(())
+        .expect("valid")
+}
+
+/// Sends a request to a server that always gives one answer, or none. Returns the attempts and the time taken.
+async fn attempts(request: http::request::Builder, answer: Option<(u16, Headers)>) -> (u32, Duration) {
+    let (count, start) = (&AtomicU32::new(0), Instant::now());
+    let server = service_fn(move |_| async move {
+        count.fetch_add(1, Ordering::Relaxed);
+        let Some((status, headers)) = answer else { return std::future::pending().await };
+        Ok::<_, Infallible>(response(status, headers))
+    });
+    let result = ClientLayer::new().layer(server).oneshot(request.body(()).expect("valid")).await;
+    assert_eq!(result.ok().map(|response| response.status().as_u16()), answer.map(|(status, _)| status));
+    (count.load(Ordering::Relaxed), start.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_transient_statuses_are_retried() {
+    for status in 200..600 {
+        let is_transient = matches!(status, 408 | 429 | 500 | 502..=504 | 506..);
+        let (made, _) = attempts(Request::get("/"), Some((status, &[]))).await;
+        assert_eq!(made, if is_transient { 3 } else { 1 }, "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_idempotent_requests_are_repeated() {
+    for answer in [Some((503, &[][..])), Some((429, &[("retry-after", "1")])), None] {
+        for method in ["GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"] {
+            assert_eq!(attempts(Request::builder().method(method), answer).await.0, 3, "{method}");
+        }
+        for method in ["POST", "PATCH", "CONNECT", "CUSTOM"] {
+            assert_eq!(attempts(Request::builder().method(method), answer).await.0, 1, "{method}");
+        }
+        assert_eq!(attempts(Request::post("/").header("idempotency-key", "7"), answer).await.0, 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_is_obeyed() {
+    let cases: [(Headers, _); 5] = [
+        (&[("retry-after", "4")], (3, 8)),
+        (
+            &[("retry-after", "Sun, 06 Nov 1994 08:49:40 GMT"), ("date", "Sun, 06 Nov 1994 08:49:37 GMT")],
+            (3, 6),
+        ),
+        (&[("retry-after", "Sun, 06 Nov 1994 08:49:40 GMT")], (3, 0)),
+        (&[("retry-after", "soon")], (3, 0)),
+        (&[("retry-after", "3600")], (1, 0)),
+    ];
+    for (headers, expected) in cases {
+        let (made, took) = attempts(Request::get("/"), Some((503, headers))).await;
+        assert_eq!((made, took.as_secs()), expected, "{headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_retry_through_hyper_sends_the_body_again() {
+    let count = Arc::new(AtomicU32::new(0));
+    let handler = move |body: String| async move {
+        let is_first = count.fetch_add(1, Ordering::Relaxed) == 0;
+        (if is_first { StatusCode::BAD_GATEWAY } else { StatusCode::OK }, [("x-body", body)])
+    };
+    let url = serve(Router::new().route("/", put(handler))).await;
+    let request = Request::put(url).body("payload".to_owned()).unwrap();
+    let response =
+        tokio::spawn(ClientLayer::new().layer(hyper_client()).oneshot(request)).await.unwrap().unwrap();
+    assert_eq!(response.status(), 200);
+    assert_eq!(response.headers()["x-body"], "payload");
+}
+
+#[tokio::test]
+async fn a_post_is_retried_if_the_connection_is_refused() {
+    // The port stays reserved, but nothing listens on it.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let request =
+        Request::post(format!("http://{}/", socket.local_addr().unwrap())).body(String::new()).unwrap();
+    let error = ClientLayer::new().layer(hyper_client()).oneshot(request).await.unwrap_err();
+    assert_eq!((error.attempts(), error.outcome()), (3, Outcome::NotDone));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_do_not_open_the_breaker_that_all_methods_share() {
+    let breaker = Arc::new(Breaker::new(BreakerConfig::default()).unwrap());
+    let server =
+        service_fn(async |request: Request<u16>| Ok::<_, Infallible>(response(*request.body(), &[])));
+    let client = ClientLayer::with_stages(Stages::new().breaker(breaker)).unwrap().layer(server);
+    for status in [400, 401, 404, 501].repeat(20).into_iter().chain([500; 20]) {
+        assert!(client.clone().oneshot(Request::post("/").body(status).unwrap()).await.is_ok());
+    }
+    assert!(client.oneshot(Request::new(200)).await.unwrap_err().rejected().is_some());
+}
+
+#[test]
+fn grpc_statuses_are_classified() {
+    let judge = |headers| ByStatus.judge(&Ok::<_, ()>(response(200, headers)));
+    assert_eq!(judge(&[("grpc-status", "0")]), Verdict::Success);
+    assert_eq!(judge(&[("grpc-status", "5")]), Verdict::Neither);
+    assert!(matches!(judge(&[("grpc-status", "13")]), Verdict::Failure(failure) if !failure.is_for_load()));
+    let cases: [(Headers, _); 2] = [
+        (
+            &[("grpc-status", "14"), ("grpc-retry-pushback-ms", "20")],
+            Hint::Exactly(Duration::from_millis(20)),
+        ),
+        (&[("grpc-status", "8"), ("grpc-retry-pushback-ms", "x")], Hint::Stop),
+    ];
+    for (headers, hint) in cases {
+        assert!(matches!(judge(headers), Verdict::Failure(failure) if failure.hint() == Some(hint)));
+    }
+}
