@@ -1,0 +1,105 @@
+//! The command line.
+
+use std::future::pending;
+use std::net::SocketAddr;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::{Parser, Subcommand};
+use tokio::runtime::Builder;
+
+use crate::{BoxError, Config, Gateway, Service, demo};
+
+/// An API gateway in front of three small services.
+///
+/// Without a command, it starts the services and the gateway, shows some requests and keeps serving.
+#[derive(Parser)]
+#[command(name = "gateway")]
+struct Arguments {
+    /// Worker threads [default: one per core].
+    #[arg(long, global = true)]
+    threads: Option<NonZeroUsize>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Start the services and the gateway on free ports, show some requests and exit.
+    Tour,
+    /// Run only the gateway.
+    Serve {
+        /// The TOML configuration file.
+        config: PathBuf,
+    },
+    /// Validate a configuration file and print it with its defaults.
+    Check {
+        /// The TOML configuration file.
+        config: PathBuf,
+    },
+    /// Run one instance of a service.
+    Service {
+        service: Service,
+        /// The address to listen on, such as 127.0.0.1:8101.
+        listen: SocketAddr,
+        /// How long it waits before each response, such as 50ms.
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        delay: Duration,
+    },
+}
+
+/// Runs the program with the process's arguments.
+pub fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    let threads =
+        arguments.threads.or(std::thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get);
+    let runtime = match threads {
+        1 => Builder::new_current_thread().enable_all().build(),
+        _ => Builder::new_multi_thread().worker_threads(threads).enable_all().build(),
+    };
+    match runtime.map_err(BoxError::from).and_then(|runtime| runtime.block_on(run(arguments.command))) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(command: Option<Command>) -> Result<(), BoxError> {
+    match command {
+        None => demo::serve().await,
+        Some(Command::Tour) => demo::tour().await,
+        Some(Command::Check { config }) => load(&config).map(|(config, _)| println!("{config:#?}")),
+        Some(Command::Serve { config }) => {
+            let (config, gateway) = load(&config)?;
+            let server = gateway.serve(config.listen).await?;
+            let admin = match config.admin {
+                Some(address) => Some(gateway.serve_admin(address).await?),
+                None => None,
+            };
+            println!("listening on {}", server.address());
+            if let Some(admin) = &admin {
+                println!("/metrics and /ready on {}", admin.address());
+            }
+            pending().await
+        }
+        Some(Command::Service { service, listen, delay }) => {
+            let server = service.start(listen, delay).await?;
+            println!("listening on {}", server.address());
+            pending().await
+        }
+    }
+}
+
+fn load(path: &Path) -> Result<(Config, Arc<Gateway>), BoxError> {
+    let load = || -> Result<_, BoxError> {
+        let config = std::fs::read_to_string(path)?.parse()?;
+        let gateway = Gateway::new(&config)?;
+        Ok((config, gateway))
+    };
+    load().map_err(|error| format!("{}: {error}", path.display()).into())
+}

@@ -1,0 +1,160 @@
+//! The TOML configuration. `README.md` describes each key.
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+use std::net::SocketAddr;
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::str::FromStr;
+use std::time::Duration;
+
+use quorate_balance::Policy;
+use quorate_resilience::{BreakerConfig, BudgetConfig, CheckConfig, OutlierConfig, Quota};
+use serde::Deserialize;
+use thiserror::Error;
+
+use crate::server::Limits;
+
+/// A gateway's configuration, parsed from TOML. [`Gateway::new`](crate::Gateway::new) validates it.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The address for clients.
+    pub listen: SocketAddr,
+    /// The address for `/metrics` and `/ready`.
+    pub admin: Option<SocketAddr>,
+    pub(crate) max_requests: NonZeroU32,
+    pub(crate) max_connections: NonZeroUsize,
+    #[serde(with = "humantime_serde")]
+    pub(crate) idle_timeout: Duration,
+    pub(crate) trusted_proxies: Vec<String>,
+    pub(crate) upstreams: BTreeMap<String, UpstreamConfig>,
+    pub(crate) routes: Vec<RouteConfig>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct UpstreamConfig {
+    pub(crate) backends: Vec<SocketAddr>,
+    pub(crate) policy: Policy,
+    #[serde(with = "humantime_serde")]
+    pub(crate) slow_start: Duration,
+    #[serde(with = "humantime_serde")]
+    pub(crate) connect_timeout: Duration,
+    #[serde(with = "humantime_serde")]
+    pub(crate) timeout: Duration,
+    pub(crate) attempts: NonZeroU32,
+    pub(crate) retry_budget: BudgetConfig,
+    pub(crate) health_path: Option<String>,
+    pub(crate) checks: CheckConfig,
+    pub(crate) outliers: OutlierConfig,
+    pub(crate) breaker: BreakerConfig,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RouteConfig {
+    pub(crate) name: String,
+    pub(crate) host: Option<String>,
+    pub(crate) path: Option<String>,
+    #[serde(default)]
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) rate_limit: Option<Quota>,
+    pub(crate) upstream: Option<String>,
+    #[serde(default)]
+    pub(crate) compose: BTreeMap<String, PartConfig>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PartConfig {
+    pub(crate) upstream: String,
+    pub(crate) path: String,
+    #[serde(default)]
+    pub(crate) optional: bool,
+}
+
+/// The configuration cannot be used.
+#[derive(Debug, Error)]
+pub enum ConfigError {
+    /// It is not TOML, or a key is unknown, missing or of the wrong type.
+    #[error(transparent)]
+    Parse(#[from] toml::de::Error),
+    /// A value is not allowed.
+    #[error("`{field}`: {problem}")]
+    Invalid {
+        /// The path of the key.
+        field: String,
+        /// The value and what is wrong with it.
+        problem: String,
+    },
+}
+
+impl ConfigError {
+    pub(crate) fn invalid(field: impl Display, problem: impl Display) -> Self {
+        Self::Invalid { field: field.to_string(), problem: problem.to_string() }
+    }
+
+    pub(crate) fn must_be(field: impl Display, allowed: &str, value: impl Debug) -> Self {
+        Self::invalid(field, format!("must be {allowed}, but is {value:?}"))
+    }
+}
+
+impl FromStr for Config {
+    type Err = ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, ConfigError> {
+        Ok(toml::from_str(text)?)
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        let limits = Limits::default();
+        Self {
+            listen: ([127, 0, 0, 1], 8080).into(),
+            admin: None,
+            max_requests: const { NonZeroU32::new(1_024).expect("not zero") },
+            max_connections: limits.connections,
+            idle_timeout: limits.idle_timeout,
+            trusted_proxies: Vec::new(),
+            upstreams: BTreeMap::new(),
+            routes: Vec::new(),
+        }
+    }
+}
+
+impl Default for UpstreamConfig {
+    fn default() -> Self {
+        Self {
+            backends: Vec::new(),
+            policy: Policy::PeakEwma,
+            slow_start: Duration::ZERO,
+            connect_timeout: Duration::from_secs(1),
+            timeout: Duration::from_secs(10),
+            attempts: const { NonZeroU32::new(3).expect("not zero") },
+            retry_budget: BudgetConfig::default(),
+            health_path: None,
+            checks: CheckConfig::default(),
+            outliers: OutlierConfig::default(),
+            breaker: BreakerConfig::default(),
+        }
+    }
+}
+
+pub(crate) fn check_timeout(field: impl Display, timeout: Duration) -> Result<(), ConfigError> {
+    let is_allowed = (Duration::from_millis(1)..=Duration::from_secs(24 * 3600)).contains(&timeout);
+    if is_allowed { Ok(()) } else { Err(ConfigError::must_be(field, "1 ms to a day", timeout)) }
+}
+
+/// Validates a URL path, and returns it without a trailing slash.
+pub(crate) fn check_path(field: impl Display, path: &str) -> Result<String, ConfigError> {
+    let is_plain = path.starts_with('/') && path.is_ascii() && !path.contains('*');
+    if is_plain && path.parse::<http::Uri>().is_ok_and(|uri| uri.path() == path) {
+        return Ok(path.trim_end_matches('/').to_owned());
+    }
+    Err(ConfigError::must_be(
+        field,
+        "a percent-encoded path such as \"/users\", without a query or wildcard",
+        path,
+    ))
+}

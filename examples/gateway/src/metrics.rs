@@ -1,0 +1,70 @@
+//! Prometheus metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use prometheus::core::Collector;
+use prometheus::{
+    HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, Result, TextEncoder,
+    exponential_buckets,
+};
+use quorate_balance::BackendState;
+use quorate_resilience::{Clock, TokioClock};
+
+use crate::upstream::Upstream;
+
+pub(crate) struct Metrics {
+    requests: IntCounterVec,
+    latency: HistogramVec,
+    pub(crate) retries: IntCounterVec,
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Result<Self> {
+        let counter = |name, help, labels| IntCounterVec::new(Opts::new(name, help), labels);
+        let latency = HistogramOpts::new("gateway_request_duration_seconds", "Time to the response head.");
+        Ok(Self {
+            requests: counter("gateway_requests_total", "Responses to clients.", &["route", "status"])?,
+            latency: HistogramVec::new(latency.buckets(exponential_buckets(0.00025, 4.0, 9)?), &["route"])?,
+            retries: counter("gateway_retries_total", "Attempts after a request's first.", &["upstream"])?,
+        })
+    }
+
+    /// `route` comes from the configuration, so clients cannot create label values.
+    pub(crate) fn record(&self, route: &str, status: StatusCode, took: Duration) {
+        self.requests.with_label_values(&[route, status.as_str()]).inc();
+        self.latency.with_label_values(&[route]).observe(took.as_secs_f64());
+    }
+
+    /// Returns the text exposition format. Gauges are read afresh, so removed backends leave no series behind.
+    pub(crate) fn render(&self, upstreams: &BTreeMap<String, Arc<Upstream>>) -> Result<String> {
+        let gauge = |name, help, labels| IntGaugeVec::new(Opts::new(name, help), labels);
+        let healthy =
+            gauge("gateway_backend_healthy", "1 if the backend is in rotation.", &["upstream", "backend"])?;
+        let in_flight = gauge("gateway_backend_in_flight", "Requests in flight.", &["upstream", "backend"])?;
+        let open =
+            gauge("gateway_breaker_open", "1 if the circuit breaker rejects requests.", &["upstream"])?;
+        for (name, upstream) in upstreams {
+            open.with_label_values(&[name])
+                .set((!upstream.breaker.would_admit(TokioClock::new().now())).into());
+            for backend in upstream.balancer.status() {
+                let labels = [name, &backend.name];
+                healthy.with_label_values(&labels).set((backend.state == BackendState::Healthy).into());
+                in_flight.with_label_values(&labels).set(backend.in_flight.into());
+            }
+        }
+        let collectors: [Box<dyn Collector>; 6] = [
+            Box::new(self.requests.clone()),
+            Box::new(self.latency.clone()),
+            Box::new(self.retries.clone()),
+            Box::new(healthy),
+            Box::new(in_flight),
+            Box::new(open),
+        ];
+        let registry = Registry::new();
+        collectors.into_iter().try_for_each(|collector| registry.register(collector))?;
+        TextEncoder::new().encode_to_string(&registry.gather())
+    }
+}

@@ -1,0 +1,145 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering::Relaxed};
+
+use futures_util::{StreamExt, stream};
+use http::{Request, Response};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Frame, Incoming};
+use quorate_example_gateway::{Server, full};
+
+use crate::fixture::{Running, answering, backend, dead, metric, send, until, until_health};
+
+/// Keeps a failing backend in rotation.
+const IN_TURN: &str = "policy = 'round_robin'\noutliers = { ejected_max = '0%' }\n";
+
+async fn echo() -> Server {
+    backend(async |request: Request<Incoming>| {
+        Response::new(full(request.into_body().collect().await.unwrap().to_bytes()))
+    })
+    .await
+}
+
+/// A backend that counts its requests and fails each in the way that its path names.
+async fn faulty(count: Arc<AtomicUsize>) -> Server {
+    backend(move |request| {
+        count.fetch_add(1, Relaxed);
+        async move {
+            match request.uri().path() {
+                "/hang" => std::future::pending().await,
+                "/cut" => {
+                    let cut =
+                        stream::once(tokio::task::yield_now()).map(|()| Err(std::io::Error::other("cut")));
+                    let frames = stream::iter([Ok(Frame::data("ha".into()))]).chain(cut);
+                    let body = BodyExt::boxed(StreamBody::new(frames));
+                    Response::builder().header("content-length", 4).body(body).unwrap()
+                }
+                _ => Response::builder().status(503).body(full("busy")).unwrap(),
+            }
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn only_idempotent_requests_are_repeated_on_another_backend() {
+    let count = Arc::new(AtomicUsize::new(0));
+    let (good, bad) = (echo().await, faulty(count.clone()).await);
+    let keys = format!("{IN_TURN}timeout = '250ms'");
+    let gateway = Running::before(&[good.address(), bad.address()], "", &keys).await;
+    for backend in [&good, &bad] {
+        until_health(gateway.admin.address(), backend.address(), true).await;
+    }
+    for (path, status) in [("/busy", 503), ("/cut", 502), ("/hang", 504)] {
+        for _ in 0..2 {
+            assert_eq!(gateway.send(Request::put(path), "body").await.body(), "body");
+        }
+        assert_eq!(count.swap(0, Relaxed), 1, "{path}");
+        let post = async || gateway.send(Request::post(path), "body").await.status();
+        let mut statuses = [post().await, post().await];
+        statuses.sort();
+        assert_eq!((statuses.map(u16::from), count.swap(0, Relaxed)), ([200, status], 1));
+    }
+}
+
+#[tokio::test]
+async fn any_request_fails_over_if_it_was_not_sent() {
+    let (good, gone) = (echo().await, [echo().await, echo().await, echo().await]);
+    let addresses = Vec::from_iter(gone.iter().chain([&good]).map(Server::address));
+    let keys = format!("{IN_TURN}attempts = 1\nchecks = {{ every = '1h' }}");
+    let gateway = Running::before(&addresses, "", &keys).await;
+    for address in addresses {
+        until_health(gateway.admin.address(), address, true).await;
+    }
+    drop(gone);
+    for body in ["short".to_owned(), "streamed".repeat(10_000)] {
+        for _ in 0..4 {
+            assert!(*gateway.send(Request::post("/"), &body).await.body() == body);
+        }
+    }
+    assert!(metric(gateway.admin.address(), "gateway_retries_total").await >= 6.0);
+}
+
+#[tokio::test]
+async fn attempts_and_the_budget_limit_retries() {
+    for (keys, expected) in
+        [("attempts = 2", 2), ("retry_budget = { percent = 0, reserve_per_second = 0 }", 1)]
+    {
+        let count = Arc::new(AtomicUsize::new(0));
+        let backends =
+            [faulty(count.clone()).await, faulty(count.clone()).await, faulty(count.clone()).await];
+        let gateway = Running::before(&backends.each_ref().map(Server::address), "", keys).await;
+        assert_eq!(gateway.get("/").await.body(), "busy");
+        assert_eq!(count.load(Relaxed), expected);
+    }
+}
+
+#[tokio::test]
+async fn the_breaker_ignores_bad_requests_opens_on_failures_and_closes_again() {
+    let status = Arc::new(AtomicU16::new(404));
+    let current = status.clone();
+    let backend = backend(move |_| {
+        std::future::ready(Response::builder().status(current.load(Relaxed)).body(full("")).unwrap())
+    })
+    .await;
+    let keys = "breaker = { minimum_calls = 3, probes = 1, open_for = '500ms' }";
+    let gateway = Running::before(&[backend.address()], "", keys).await;
+    for (answer, requests) in [(404, 10), (500, 3)] {
+        status.store(answer, Relaxed);
+        for _ in 0..requests {
+            assert_eq!(gateway.get("/").await.status(), answer);
+        }
+    }
+    let rejected = gateway.get("/").await;
+    assert!(rejected.body().contains("circuit breaker") && rejected.headers().contains_key("retry-after"));
+    status.store(200, Relaxed);
+    until(async || gateway.get("/").await.status() == 200).await;
+}
+
+#[tokio::test]
+async fn a_backend_that_fails_its_health_check_is_only_a_last_resort() {
+    let good = answering(200, "good").await;
+    let sick = backend(async |request: Request<Incoming>| {
+        Response::builder()
+            .status(if request.uri() == "/health" { 503 } else { 200 })
+            .body(full("sick"))
+            .unwrap()
+    })
+    .await;
+    let keys = "health_path = '/health'\nchecks = { every = '10ms' }";
+    let gateway = Running::before(&[good.address(), sick.address()], "", keys).await;
+    let ready = async || send(gateway.admin.address(), Request::get("/ready"), "").await;
+    until(async || ready().await.status() == 200).await;
+    for _ in 0..20 {
+        assert_eq!(gateway.get("/").await.body(), "good");
+    }
+    drop(good);
+    until(async || ready().await.body() == "app: failed\n").await;
+    assert_eq!(gateway.get("/").await.body(), "sick");
+}
+
+#[tokio::test]
+async fn a_dead_service_answers_503() {
+    let port = dead();
+    let gateway = Running::before(&[port.local_addr().unwrap()], "", "").await;
+    assert_eq!(gateway.get("/").await.status(), 503);
+}

@@ -1,0 +1,12 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+#![allow(clippy::unwrap_used, reason = "a panic in a test's helper fails the test")]
+
+mod fixture;
+
+mod config;
+mod failures;
+mod proxying;
+mod routing;
+#[cfg(unix)]
+mod servers;
