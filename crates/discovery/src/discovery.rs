@@ -1,0 +1,82 @@
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{Backoff, Jitter, Rng};
+
+use crate::instance::check_name;
+use crate::provider::{Lease, Provider};
+use crate::{Error, Instance, Registration, Watch};
+
+/// Registers instances and watches services through one [`Provider`]. Clones share it.
+///
+/// Each watch and each registration runs on a Tokio task of its own. See the [example](crate).
+#[derive(Clone)]
+pub struct Discovery(Arc<dyn Provider>);
+
+impl Discovery {
+    /// Wraps a provider.
+    pub fn new(provider: impl Provider) -> Self {
+        Self(Arc::new(provider))
+    }
+
+    /// Watches a service, whose name is any text of 1 to 255 bytes. It need not exist yet.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] for a name that the provider cannot look up.
+    ///
+    /// # Panics
+    ///
+    /// If called outside a Tokio runtime.
+    #[doc(alias("subscribe", "resolve"))]
+    pub fn watch(&self, service: &str) -> Result<Watch, Error> {
+        check_name("service", service)?;
+        self.0.check_service(service)?;
+        Ok(Watch::start(Arc::clone(&self.0), service.to_owned()))
+    }
+
+    /// Lists an instance until the returned guard is dropped, or for `ttl` after the process dies.
+    ///
+    /// `ttl` is from 1 s to 24 h, and the lease is renewed at a third of it. A short one removes a dead instance
+    /// sooner, but also a live one that stalls. The instance replaces any other with its ID.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped or fails as unavailable, the instance may be listed until `ttl` has passed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`], [`Error::ReadOnly`] and [`Error::Refused`] at once. [`Error::Unavailable`] after
+    /// retrying for ten seconds.
+    #[doc(alias("announce", "advertise"))]
+    pub async fn register(
+        &self,
+        service: &str,
+        instance: Instance,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        Registration::start(Arc::clone(&self.0), Lease::new(service, instance, ttl)?).await
+    }
+}
+
+impl From<Arc<dyn Provider>> for Discovery {
+    fn from(provider: Arc<dyn Provider>) -> Self {
+        Self(provider)
+    }
+}
+
+impl fmt::Debug for Discovery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Discovery").finish_non_exhaustive()
+    }
+}
+
+/// The delays between attempts. The cap is low so that a recovered source is noticed well within a lease.
+pub(crate) fn backoff() -> Backoff {
+    jittered(Duration::from_millis(25), Duration::from_millis(250))
+}
+
+pub(crate) fn jittered(first: Duration, longest: Duration) -> Backoff {
+    Backoff::new(first, longest, Jitter::Equal, Rng::from_seed(getrandom::u64().unwrap_or_default()))
+}

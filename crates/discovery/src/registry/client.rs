@@ -1,0 +1,136 @@
+use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+
+use async_trait::async_trait;
+use quorate_core::NodeId;
+use quorate_transport::{AddressError, Message, Transport};
+
+use super::message::{Request, Response};
+use super::server::Replica;
+use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL};
+use crate::provider::{Lease, Provider, Publisher, Renewal};
+use crate::{Error, wire};
+
+/// The provider for the embedded registry. Its node need not be a Raft member. See the [example](super).
+///
+/// It stays with one server, and moves to the next when a call fails or takes more than a second.
+pub struct Client(Route);
+
+enum Route {
+    Local(Weak<Replica>),
+    Remote { transport: Arc<dyn Transport>, servers: Vec<NodeId>, current: AtomicUsize },
+}
+
+impl Client {
+    /// Uses the servers with these IDs and addresses. The list need not be complete.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if the list is empty, has a bad address or names the transport's own node.
+    /// On a server, use [`Server::client`](super::Server::client).
+    pub fn new<N: Into<NodeId>, A: ToString>(
+        transport: Arc<dyn Transport>,
+        servers: impl IntoIterator<Item = (N, A)>,
+    ) -> Result<Self, Error> {
+        let (local, mut ids) = (transport.local().node, Vec::new());
+        for (id, address) in servers {
+            let id = id.into();
+            if id == local {
+                let reason = "is this node's ID; give the client its own, or use `Server::client`";
+                return Err(Error::invalid("server", &id.to_string(), reason));
+            }
+            match transport.set_peer_address(id, &address.to_string()) {
+                Ok(()) | Err(AddressError::Unsupported) => {}
+                Err(AddressError::Invalid { address, .. }) => {
+                    return Err(Error::invalid("address", &address, "the transport cannot dial this form"));
+                }
+                Err(error) => return Err(Error::unavailable(error)),
+            }
+            ids.push(id);
+        }
+        if ids.is_empty() {
+            return Err(Error::invalid("servers", "", "must name at least one server"));
+        }
+        // Clients start at different servers.
+        let current = AtomicUsize::new((local.get() % ids.len() as u64) as usize);
+        Ok(Self(Route::Remote { transport, servers: ids, current }))
+    }
+
+    pub(super) fn local(replica: Weak<Replica>) -> Self {
+        Self(Route::Local(replica))
+    }
+
+    async fn request(&self, request: Request) -> Result<Response, Error> {
+        let response = match &self.0 {
+            Route::Local(replica) => Replica::handle(replica, request).await?,
+            Route::Remote { transport, servers, current } => {
+                let at = current.load(Ordering::Relaxed);
+                call(&**transport, servers[at], &request).await.inspect_err(|_| {
+                    // Concurrent calls that fail on one server advance only once.
+                    let next = (at + 1) % servers.len();
+                    let _ = current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+                })?
+            }
+        };
+        match response {
+            Response::Refused(reason) => Err(Error::Refused(reason)),
+            response => Ok(response),
+        }
+    }
+}
+
+#[async_trait]
+impl Provider for Client {
+    async fn follow(&self, service: &str, publisher: &Publisher) -> Result<(), Error> {
+        let mut known = 0;
+        loop {
+            match self.request(Request::List { service: service.to_owned(), known }).await? {
+                Response::Listed { digest, instances } => {
+                    known = digest;
+                    publisher.publish(instances);
+                }
+                Response::Done => {}
+                other => return Err(unexpected(&other)),
+            }
+        }
+    }
+
+    async fn put(&self, lease: &Lease) -> Result<(), Error> {
+        self.request(Request::Put(lease.clone())).await.map(drop)
+    }
+
+    async fn renew(&self, lease: &Lease) -> Result<Renewal, Error> {
+        match self.request(Request::Renew(lease.clone())).await? {
+            Response::Renewed(renewal) => Ok(renewal),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        self.request(Request::Revoke(lease.clone())).await.map(drop)
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").finish_non_exhaustive()
+    }
+}
+
+pub(super) async fn call(
+    transport: &dyn Transport,
+    to: NodeId,
+    request: &Request,
+) -> Result<Response, Error> {
+    let within = match request {
+        Request::List { known: 1.., .. } => POLL_MAX + CALL_MAX,
+        _ => CALL_MAX,
+    };
+    let message = Message::new(REGISTRY_PROTOCOL, wire::encode(request)).within(within);
+    wire::decode(&transport.call(to, message).await.map_err(Error::unavailable)?).map_err(Error::unavailable)
+}
+
+fn unexpected(response: &Response) -> Error {
+    Error::unavailable(format!("unexpected response from the registry: {response:?}"))
+}

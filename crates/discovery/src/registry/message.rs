@@ -1,0 +1,187 @@
+//! The calls between clients and servers, and the commands in the log.
+
+use bytes::Bytes;
+use quorate_core::wire::Error;
+use quorate_raft::CommandError;
+
+use crate::Instance;
+use crate::provider::{Lease, Renewal};
+use crate::wire::{self, Reader, Wire};
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Request {
+    Put(Lease),
+    Revoke(Lease),
+    Renew(Lease),
+    /// A renewal that a follower passed on. It travels no further.
+    Forwarded(Lease),
+    /// A long poll. `known` is the digest of the caller's list, or 0. Unlike a revision, a digest needs no history
+    /// and stays meaningful when the registry is restored from a backup.
+    List {
+        service: String,
+        known: u64,
+    },
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Response {
+    /// The write is committed, or the list is unchanged.
+    Done,
+    Refused(String),
+    Renewed(Renewal),
+    Listed {
+        digest: u64,
+        instances: Vec<Instance>,
+    },
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Command {
+    Put(Lease),
+    Revoke(Lease),
+    /// Removes the entries with these revisions. One that was written again since has another revision.
+    Expire(Vec<u64>),
+}
+
+fn tagged(out: &mut Vec<u8>, tag: u8, value: &impl Wire) {
+    out.push(tag);
+    value.write(out);
+}
+
+impl Wire for Request {
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Put(lease) => tagged(out, 0, lease),
+            Self::Revoke(lease) => tagged(out, 1, lease),
+            Self::Renew(lease) => tagged(out, 2, lease),
+            Self::Forwarded(lease) => tagged(out, 3, lease),
+            Self::List { service, known } => {
+                tagged(out, 4, service);
+                known.write(out);
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
+        Ok(match reader.u8()? {
+            0 => Self::Put(Wire::read(reader)?),
+            1 => Self::Revoke(Wire::read(reader)?),
+            2 => Self::Renew(Wire::read(reader)?),
+            3 => Self::Forwarded(Wire::read(reader)?),
+            4 => Self::List { service: Wire::read(reader)?, known: reader.u64()? },
+            _ => return Err(Error::Field("request")),
+        })
+    }
+}
+
+impl Wire for Response {
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Done => out.push(0),
+            Self::Refused(reason) => tagged(out, 1, reason),
+            Self::Renewed(Renewal::Current) => out.push(2),
+            Self::Renewed(Renewal::Outdated) => out.push(3),
+            Self::Renewed(Renewal::Replaced) => out.push(4),
+            Self::Listed { digest, instances } => {
+                tagged(out, 5, digest);
+                instances.write(out);
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
+        Ok(match reader.u8()? {
+            0 => Self::Done,
+            1 => Self::Refused(Wire::read(reader)?),
+            2 => Self::Renewed(Renewal::Current),
+            3 => Self::Renewed(Renewal::Outdated),
+            4 => Self::Renewed(Renewal::Replaced),
+            5 => Self::Listed { digest: reader.u64()?, instances: Wire::read(reader)? },
+            _ => return Err(Error::Field("response")),
+        })
+    }
+}
+
+impl Wire for Command {
+    fn write(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Put(lease) => tagged(out, 0, lease),
+            Self::Revoke(lease) => tagged(out, 1, lease),
+            Self::Expire(revisions) => tagged(out, 2, revisions),
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
+        Ok(match reader.u8()? {
+            0 => Self::Put(Wire::read(reader)?),
+            1 => Self::Revoke(Wire::read(reader)?),
+            2 => Self::Expire(Wire::read(reader)?),
+            _ => return Err(Error::Field("command")),
+        })
+    }
+}
+
+impl quorate_raft::Command for Command {
+    fn encode(&self) -> Result<Bytes, CommandError> {
+        Ok(wire::encode(self).into())
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+        wire::decode(&bytes).map_err(CommandError)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Debug;
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+
+    use super::*;
+    use crate::Health;
+
+    fn lease(text: &str) -> Lease {
+        let instance =
+            Instance::new(text, "h:1").with_health(Health::Draining).with_weight(2).with_priority(3);
+        let instance = instance.with_zone("z").with_metadata("k", text);
+        Lease { token: 7, service: "s".into(), instance, ttl: Duration::from_secs(1) }
+    }
+
+    #[test]
+    fn version_1_is_frozen() {
+        let put =
+            b"\x01\0\x07\0\0\0\0\0\0\0\x01\0\0\0s\x01\0\0\0a\x03\0\0\0h:1\x01\x02\0\0\0\x03\0\x01\0\0\0z\
+                    \x01\0\0\0\x01\0\0\0k\x01\0\0\0a\xe8\x03\0\0";
+        assert_eq!(wire::encode(&Command::Put(lease("a"))), put);
+        assert_eq!(wire::encode(&Request::Put(lease("a"))), put);
+        assert_eq!(wire::encode(&Command::Expire(vec![9])), b"\x01\x02\x01\0\0\0\x09\0\0\0\0\0\0\0");
+        assert!(wire::decode::<Command>(b"\x02\0").unwrap_err().contains("version 2"));
+    }
+
+    fn check<T: Wire + PartialEq + Debug>(value: T, at: Index, byte: u8) {
+        let mut bytes = wire::encode(&value);
+        let at = at.index(bytes.len());
+        assert_eq!(wire::decode(&bytes), Ok(value));
+        assert!(wire::decode::<T>(&bytes[..at]).is_err());
+        bytes[at] = byte;
+        if let Ok(other) = wire::decode::<T>(&bytes) {
+            assert_eq!(wire::encode(&other), bytes);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn messages_round_trip_and_damage_causes_no_panic(text: String, known: u64, at: Index, byte: u8) {
+            for request in [Request::Put, Request::Revoke, Request::Renew, Request::Forwarded] {
+                check(request(lease(&text)), at, byte);
+            }
+            check(Request::List { service: text.clone(), known }, at, byte);
+            check(Response::Listed { digest: known, instances: vec![lease(&text).instance] }, at, byte);
+            check(Command::Revoke(lease(&text)), at, byte);
+            check(Command::Expire(vec![known]), at, byte);
+            check(Response::Refused(text), at, byte);
+        }
+    }
+}

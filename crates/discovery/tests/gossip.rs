@@ -1,0 +1,155 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_discovery::conformance::{self, Fault, Harness};
+use quorate_discovery::{Discovery, Error, Gossip, Instance, Provider};
+use quorate_membership::{Config, METADATA_MAX, Membership};
+use quorate_transport::MemoryNetwork;
+
+use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// Node `n` is at index `n - 1`. The first watches and is the seed.
+struct Cluster {
+    network: MemoryNetwork,
+    nodes: Vec<(Membership, Gossip)>,
+}
+
+impl Cluster {
+    async fn start(size: u64) -> Self {
+        let mut cluster = Self { network: MemoryNetwork::new(1.into()), nodes: Vec::new() };
+        (1..=size).for_each(|id| cluster.add(id));
+        until(|| cluster.nodes.iter().all(|node| node.0.members().len() as u64 == size)).await;
+        cluster
+    }
+
+    fn add(&mut self, id: u64) {
+        let transport = Arc::new(self.network.join(id.into()));
+        let config =
+            Config::default().with_seeds(["memory:1"]).with_probe_interval(Duration::from_millis(200));
+        let membership = Membership::start(transport.clone(), config).unwrap();
+        self.nodes.push((membership.clone(), Gossip::new(membership, transport)));
+    }
+
+    fn discovery(&self, id: usize) -> Discovery {
+        Discovery::new(self.nodes[id - 1].1.clone())
+    }
+}
+
+#[async_trait]
+impl Harness for Cluster {
+    async fn watcher(&mut self) -> Arc<dyn Provider> {
+        Arc::new(self.nodes[0].1.clone())
+    }
+
+    async fn registrar(&mut self) -> Option<Arc<dyn Provider>> {
+        Some(Arc::new(self.nodes[1].1.clone()))
+    }
+
+    async fn inject(&mut self, fault: Fault) -> bool {
+        match fault {
+            Fault::Disconnect => self.network.isolate(1.into()),
+            Fault::Reconnect => self.network.mend_all(),
+            _ => return false,
+        }
+        true
+    }
+
+    fn delay_max(&self) -> Duration {
+        MINUTE
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conforms() {
+    let skipped = conformance::run(&mut Cluster::start(4).await).await.unwrap();
+    assert_eq!(skipped, ["compacted_watch_resynchronises", "leader_change_expires_no_live_instance"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crashed_nodes_instances_leave_and_so_do_those_of_the_last_peer_to_leave() {
+    let cluster = Cluster::start(3).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let _b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
+    let _c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
+    expect(&mut watch, &["b", "c"]).await;
+    cluster.network.crash(3.into());
+    expect(&mut watch, &["b"]).await;
+    cluster.nodes[1].0.leave().await.unwrap();
+    expect(&mut watch, &[]).await;
+    assert!(watch.error().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_isolated_node_keeps_its_list_and_then_drops_only_the_dead() {
+    let cluster = Cluster::start(6).await;
+    let (mut watch, mut registrations) = (cluster.discovery(1).watch("s").unwrap(), Vec::new());
+    for id in 2..=6 {
+        registrations
+            .push(cluster.discovery(id).register("s", instance(&id.to_string()), TTL).await.unwrap());
+    }
+    expect(&mut watch, &["2", "3", "4", "5", "6"]).await;
+    cluster.network.isolate(1.into());
+    cluster.network.crash(6.into());
+    expect_no_change(&mut watch, MINUTE).await;
+    assert_eq!(cluster.nodes[0].0.members().len(), 1);
+    assert!(watch.error().is_some());
+    cluster.network.mend_all();
+    assert_eq!(ids(&watch.next().await.unwrap()), ["2", "3", "4", "5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_declared_failed_is_listed_again() {
+    let cluster = Cluster::start(3).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let _c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
+    expect(&mut watch, &["c"]).await;
+    cluster.network.isolate(3.into());
+    expect(&mut watch, &[]).await;
+    cluster.network.mend_all();
+    expect(&mut watch, &["c"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_can_move_to_another_node() {
+    let cluster = Cluster::start(5).await;
+    let (mut watch, mut registrations) = (cluster.discovery(1).watch("s").unwrap(), Vec::new());
+    for id in 2..=5 {
+        let moved = Instance::new("same", format!("host-{id}:80"));
+        registrations.push(cluster.discovery(id).register("s", moved.clone(), TTL).await.unwrap());
+        assert!(
+            tokio::time::timeout(TTL, async {
+                while watch.next().await.unwrap().instances() != [moved.clone()] {}
+            })
+            .await
+            .is_ok()
+        );
+        expect_no_change(&mut watch, TTL * 2).await;
+    }
+    assert_eq!(registrations.iter().filter(|registration| registration.error().is_some()).count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_not_joined_lists_nothing() {
+    let mut cluster = Cluster::start(0).await;
+    cluster.add(2);
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    expect_no_change(&mut watch, TTL * 2).await;
+    assert!(watch.error().is_some());
+    cluster.add(1);
+    expect(&mut watch, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn oversized_instances_and_foreign_metadata_affect_no_others() {
+    let cluster = Cluster::start(3).await;
+    cluster.nodes[2].0.set_metadata(&b"\x01\xff\xff\xff\xffzone=a"[..]).unwrap();
+    let (mut watch, discovery) = (cluster.discovery(1).watch("s").unwrap(), cluster.discovery(2));
+    let _small = discovery.register("s", instance("a"), TTL).await.unwrap();
+    let large = instance("a").with_metadata("k", "v".repeat(METADATA_MAX));
+    assert!(matches!(discovery.register("s", large, TTL).await, Err(Error::Refused(_))));
+    expect(&mut watch, &["a"]).await;
+    expect_no_change(&mut watch, TTL * 2).await;
+}

@@ -1,0 +1,11 @@
+//! The crate's integration tests, in one binary.
+#![allow(clippy::unwrap_used)]
+
+mod api;
+#[cfg(feature = "gossip")]
+mod gossip;
+#[cfg(feature = "registry")]
+mod registry;
+#[cfg(any(feature = "dns", feature = "etcd"))]
+mod servers;
+mod support;

@@ -1,0 +1,298 @@
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_core::{NodeId, Rng};
+use quorate_discovery::conformance::{self, Fault, Harness};
+use quorate_discovery::provider::Lease;
+use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
+use quorate_discovery::{Discovery, Error, Provider, Registration, Watch};
+use quorate_raft::RoleKind;
+use quorate_transport::{CallError, MemoryNetwork, Message, Transport};
+use tokio::time::{Instant, sleep};
+
+use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
+
+const SERVERS: [(u64, &str); 3] = [(1, "memory:1"), (2, "memory:2"), (3, "memory:3")];
+const WATCHER: NodeId = NodeId::new(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Cluster {
+    network: MemoryNetwork,
+    disks: BTreeMap<u64, Memory>,
+    servers: BTreeMap<u64, Server>,
+    watcher: Arc<dyn Provider>,
+    registrar: Arc<dyn Provider>,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let network = MemoryNetwork::new(1.into());
+        let client = |id| Arc::new(Client::new(Arc::new(network.join(id)), SERVERS).unwrap());
+        let (watcher, registrar) = (client(WATCHER), client(11.into()));
+        let mut cluster =
+            Self { network, disks: BTreeMap::new(), servers: BTreeMap::new(), watcher, registrar };
+        for id in 1..=3 {
+            cluster.boot(id).await;
+        }
+        cluster.leader().await;
+        cluster
+    }
+
+    async fn boot(&mut self, id: u64) {
+        let mut config = Config::new(id).members(SERVERS);
+        (config.snapshot_after_bytes, config.snapshot_keep_entries) = (256, 0);
+        let disk = self.disks.entry(id).or_insert_with(|| Memory::new(u128::from(id))).clone();
+        let server = Server::start(config, disk, Arc::new(self.network.join(id.into()))).await.unwrap();
+        self.servers.insert(id, server);
+    }
+
+    fn crash(&mut self, id: u64) {
+        self.network.crash(id.into());
+        self.disks.insert(id, self.disks[&id].crash());
+        self.servers.remove(&id);
+    }
+
+    async fn leader(&self) -> u64 {
+        let find = || {
+            let statuses = self.servers.values().map(|server| server.raft().status());
+            statuses.filter(|status| status.role == RoleKind::Leader).max_by_key(|status| status.term)
+        };
+        until(|| find().is_some()).await;
+        find().unwrap().node.get()
+    }
+
+    fn watch(&self) -> Watch {
+        Discovery::from(self.watcher.clone()).watch("s").unwrap()
+    }
+
+    async fn register(&self, id: &str) -> Registration {
+        Discovery::from(self.registrar.clone()).register("s", instance(id), TTL).await.unwrap()
+    }
+
+    /// Registers an instance whose process then dies.
+    async fn abandon(&self, id: &str) {
+        self.registrar.put(&Lease::new("s", instance(id), TTL).unwrap()).await.unwrap();
+    }
+
+    /// Writes until each running server has dropped the log that it has now.
+    async fn compact(&self) {
+        let last = self.servers.values().map(|server| server.raft().status().last.index).max().unwrap();
+        let registrar = Discovery::from(self.registrar.clone());
+        while self.servers.values().any(|server| server.raft().status().first <= last) {
+            registrar.register("filler", instance("x"), TTL).await.unwrap().deregister().await.unwrap();
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+}
+
+#[async_trait]
+impl Harness for Cluster {
+    async fn watcher(&mut self) -> Arc<dyn Provider> {
+        self.watcher.clone()
+    }
+
+    async fn registrar(&mut self) -> Option<Arc<dyn Provider>> {
+        Some(self.registrar.clone())
+    }
+
+    async fn inject(&mut self, fault: Fault) -> bool {
+        match fault {
+            Fault::Disconnect => self.network.isolate(WATCHER),
+            Fault::Reconnect => self.network.mend_all(),
+            Fault::Compact => self.compact().await,
+            Fault::ChangeLeader => self.crash(self.leader().await),
+            _ => return false,
+        }
+        true
+    }
+
+    fn delay_max(&self) -> Duration {
+        TTL + SECOND
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conforms() {
+    assert_eq!(conformance::run(&mut Cluster::start().await).await.unwrap(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_instance_leaves_just_after_its_lease() {
+    let cluster = Cluster::start().await;
+    let mut watch = cluster.watch();
+    cluster.abandon("dead").await;
+    expect(&mut watch, &["dead"]).await;
+    let started = Instant::now();
+    expect(&mut watch, &[]).await;
+    assert!((TTL..TTL + SECOND).contains(&started.elapsed()), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_restart_keeps_the_live_and_expires_the_dead() {
+    let mut cluster = Cluster::start().await;
+    let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
+    cluster.compact().await;
+    cluster.abandon("dead").await;
+    expect(&mut watch, &["dead", "live"]).await;
+    (1..=3).for_each(|id| cluster.crash(id));
+    expect_no_change(&mut watch, TTL * 5).await;
+    assert!(watch.error().is_some());
+    for id in 1..=3 {
+        cluster.boot(id).await;
+    }
+    cluster.leader().await;
+    let started = Instant::now();
+    assert_eq!(ids(&watch.next().await.unwrap()), ["live"]);
+    assert!(started.elapsed() < TTL + SECOND);
+    expect_no_change(&mut watch, TTL * 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_and_watches_recover_from_a_wiped_registry() {
+    let mut cluster = Cluster::start().await;
+    let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
+    cluster.abandon("dead").await;
+    expect(&mut watch, &["dead", "live"]).await;
+    (1..=3).for_each(|id| cluster.crash(id));
+    cluster.disks.clear();
+    for id in 1..=3 {
+        cluster.boot(id).await;
+    }
+    expect(&mut watch, &["live"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_on_a_lagging_replica_resynchronises_from_a_snapshot() {
+    let mut cluster = Cluster::start().await;
+    let id = cluster.leader().await % 3 + 1;
+    let mut watch = Discovery::new(cluster.servers[&id].client()).watch("s").unwrap();
+    let old = cluster.register("old").await;
+    expect(&mut watch, &["old"]).await;
+    cluster.network.isolate(id.into());
+    let _lagging = cluster.servers.remove(&id);
+    old.deregister().await.unwrap();
+    let _new = cluster.register("new").await;
+    cluster.compact().await;
+    until(|| watch.error().is_some()).await;
+    cluster.network.mend_all();
+    assert_eq!(ids(&watch.next().await.unwrap()), ["new"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_failures_at_any_moment_expire_no_live_instance() {
+    let mut cluster = Cluster::start().await;
+    let (mut watch, mut rng) = (cluster.watch(), Rng::from_seed(1));
+    let _live = (cluster.register("a").await, cluster.register("b").await);
+    expect(&mut watch, &["a", "b"]).await;
+    for round in 0..30 {
+        let leader = cluster.leader().await;
+        match round % 3 {
+            0 => cluster.crash(leader),
+            1 => cluster.network.isolate(leader.into()),
+            _ => (1..=3)
+                .filter(|id| *id != leader)
+                .for_each(|id| cluster.network.cut(id.into(), leader.into())),
+        }
+        expect_no_change(&mut watch, rng.duration(Duration::ZERO..TTL * 2)).await;
+        cluster.network.mend_all();
+        if round % 3 == 0 {
+            cluster.boot(leader).await;
+        }
+        expect_no_change(&mut watch, rng.duration(Duration::ZERO..TTL * 2)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_that_has_not_noticed_expires_nothing() {
+    let mut cluster = Cluster::start().await;
+    // Server 1 leads, and does not step down by itself.
+    cluster.crash(1);
+    let mut config = Config::new(1).members(SERVERS);
+    config.check_quorum = false;
+    let transport = Arc::new(cluster.network.join(1.into()));
+    cluster.servers.insert(1, Server::start(config, cluster.disks[&1].clone(), transport).await.unwrap());
+    let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
+    expect(&mut watch, &["live"]).await;
+    expect_no_change(&mut watch, TTL).await;
+    cluster.servers[&1].raft().transfer_leadership(1).await.unwrap();
+    expect_no_change(&mut watch, TTL * 2).await;
+    cluster.network.isolate(1.into());
+    expect_no_change(&mut watch, TTL * 2).await;
+    assert_eq!(cluster.servers[&1].raft().status().role, RoleKind::Leader);
+    cluster.network.mend_all();
+    expect_no_change(&mut watch, TTL * 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paused_leader_does_not_count_the_pause() {
+    let network = MemoryNetwork::new(1.into());
+    let server =
+        Server::start(Config::new(1).bootstrap([1]), Memory::new(1), Arc::new(network.join(1.into())));
+    let server = server.await.unwrap();
+    let mut watch = Discovery::new(server.client()).watch("s").unwrap();
+    server.client().put(&Lease::new("s", instance("a"), TTL).unwrap()).await.unwrap();
+    expect(&mut watch, &["a"]).await;
+    sleep(TTL / 4).await;
+    tokio::time::advance(TTL * 10).await;
+    expect_no_change(&mut watch, TTL / 2).await;
+    expect(&mut watch, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_reaches_only_a_follower_stays_registered() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    cluster.network.cut(11.into(), leader.into());
+    let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
+    expect(&mut watch, &["live"]).await;
+    expect_no_change(&mut watch, TTL * 5).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_service_refuses_more_and_can_still_be_watched() {
+    let cluster = Cluster::start().await;
+    let lease =
+        |n: usize| Lease::new("s", instance(&n.to_string()).with_metadata("k", "v".repeat(4000)), TTL * 99);
+    let mut count = 0;
+    let error = loop {
+        match cluster.registrar.put(&lease(count).unwrap()).await {
+            Ok(()) => count += 1,
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(&error, Error::Refused(why) if why.contains("full")), "{error}");
+    cluster.registrar.put(&lease(0).unwrap()).await.unwrap();
+    assert_eq!(cluster.watch().next().await.unwrap().instances().len(), count);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_requests_and_server_lists_are_refused() {
+    let cluster = Cluster::start().await;
+    let transport: Arc<dyn Transport> = Arc::new(cluster.network.join(12.into()));
+    for body in ["", "\x01", "\x01\x09", "\x02\x04"] {
+        let answer = transport.call(1.into(), Message::new(REGISTRY_PROTOCOL, body)).await;
+        assert!(matches!(answer, Err(CallError::Remote(_))), "{answer:?}");
+    }
+    let mut lease = Lease::new("s", instance("a"), TTL).unwrap();
+    lease.instance.address.clear();
+    assert!(matches!(cluster.registrar.put(&lease).await, Err(Error::Refused(_))));
+    for servers in [&[][..], &[(12, "memory:1")], &[(1, "no-port")]] {
+        assert!(matches!(
+            Client::new(transport.clone(), servers.iter().copied::<(u64, &str)>()),
+            Err(Error::Invalid { .. })
+        ));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropping_a_server_stops_its_raft_node() {
+    let mut cluster = Cluster::start().await;
+    let server = cluster.servers.remove(&cluster.leader().await).unwrap();
+    let (mut status, watch) = (server.raft().watch(), Discovery::new(server.client()).watch("s").unwrap());
+    until(|| watch.current().is_some()).await;
+    drop(server);
+    tokio::time::timeout(TTL, async { while status.changed().await.is_ok() {} }).await.unwrap();
+    until(|| watch.error().is_some()).await;
+}
