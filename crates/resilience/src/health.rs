@@ -55,6 +55,7 @@ use crate::{ConfigError, Rate};
 /// - The first check sets an endpoint's health. Until then it is unusable, except in panic mode.
 /// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`] consecutive
 ///   failures or timeouts.
+/// - Each ejection rests on results that arrived after the previous one ended.
 /// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`].
 /// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`] of the
 ///   checked endpoints are usable, or none has been checked.
@@ -202,10 +203,14 @@ impl Health {
         });
     }
 
-    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls.
+    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls, and report the caller's
+    /// own bad requests as `good`. Results that arrive during an ejection are ignored.
     pub fn record(&mut self, now: Time, node: NodeId, good: bool) {
         let now = self.time.moment(now);
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
+        if endpoint.ejected_until.is_some_and(|until| now < until) {
+            return;
+        }
         endpoint.calls += 1;
         if good {
             endpoint.failures_in_a_row = 0;
@@ -328,11 +333,10 @@ impl Health {
                 failing || floor.is_some_and(|floor| *rate < floor)
             })
             .collect();
-        for endpoint in self.endpoints.values_mut() {
-            (endpoint.calls, endpoint.failures) = (0, 0);
-            if endpoint.ejected_until.is_none() {
-                endpoint.ejections = endpoint.ejections.saturating_sub(1);
-            }
+        for (node, endpoint) in &mut self.endpoints {
+            // `worst` is still sorted by node. Too few calls to judge are healthy only if none failed.
+            let is_outlier = worst.binary_search_by_key(node, |(node, _)| *node).is_ok();
+            endpoint.end_interval(if counted(endpoint) { !is_outlier } else { endpoint.failures == 0 });
         }
         worst.sort_by(|(_, left), (_, right)| left.total_cmp(right));
         for (node, _) in worst {

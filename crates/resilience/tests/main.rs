@@ -11,6 +11,7 @@ mod bulkhead;
 mod clocks;
 #[cfg(feature = "serde")]
 mod config_files;
+mod ejection;
 mod extremes;
 mod health;
 mod health_driver;

@@ -54,8 +54,8 @@ pub struct OutlierConfig {
     pub minimum_calls: u64,
     /// Base ejection time, 1 ms to `eject_max`. Default: 30 s.
     ///
-    /// It is multiplied by a count that rises with each ejection and falls at each evaluation that finds the endpoint
-    /// in service. Rate-based ejections happen at such an evaluation, so repeating them does not lengthen the time.
+    /// Repeated ejections last one, two, three times as long, up to `eject_max`. Each healthy interval (`every`) that
+    /// the endpoint spends wholly in service takes one step back.
     pub eject_for: Duration,
     /// Maximum ejection time, up to 1 day. Default: 5 minutes.
     pub eject_max: Duration,

@@ -18,7 +18,9 @@ pub(super) struct Endpoint {
     pub(super) open: Option<(u64, Time)>,
     pub(super) ejected_until: Option<Time>,
     /// Ejection multiplier.
-    pub(super) ejections: u32,
+    ejections: u32,
+    /// Whether it was ejected at any time in the current interval.
+    was_ejected: bool,
     pub(super) failures_in_a_row: u32,
     pub(super) calls: u64,
     pub(super) failures: u64,
@@ -51,6 +53,7 @@ impl Endpoint {
             open: None,
             ejected_until: None,
             ejections: 0,
+            was_ejected: false,
             failures_in_a_row: 0,
             calls: 0,
             failures: 0,
@@ -88,10 +91,19 @@ impl Endpoint {
     }
 
     pub(super) fn eject(&mut self, now: Time, first: Duration, longest: Duration) {
-        self.ejections = self.ejections.saturating_add(1);
+        // A multiplier that kept growing at the cap would take as long to decay as the fault lasted.
+        self.ejections += u32::from(first.saturating_mul(self.ejections) < longest);
         self.ejected_until = Some(now + first.saturating_mul(self.ejections).min(longest));
-        self.failures_in_a_row = 0;
+        (self.calls, self.failures, self.failures_in_a_row, self.was_ejected) = (0, 0, 0, true);
         self.settle(now);
+    }
+
+    /// Restarts the counts. A healthy interval spent wholly in service lowers the ejection multiplier.
+    pub(super) fn end_interval(&mut self, is_healthy: bool) {
+        if is_healthy && !self.was_ejected {
+            self.ejections = self.ejections.saturating_sub(1);
+        }
+        (self.calls, self.failures, self.was_ejected) = (0, 0, self.ejected_until.is_some());
     }
 
     pub(super) fn readmit(&mut self, now: Time) {

@@ -86,7 +86,7 @@ impl<C: Timer> SharedHealth<C> {
         self.change(|health, _| health.remove(node));
     }
 
-    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls.
+    /// Records a call result for outlier detection. See [`Health::record`].
     pub fn record(&self, node: NodeId, good: bool) {
         self.change(|health, now| health.record(now, node, good));
     }
