@@ -29,6 +29,7 @@
 
 mod blocking;
 mod call;
+mod cause;
 mod error;
 pub(crate) mod fallback;
 mod flow;

@@ -8,6 +8,7 @@ mod breaker_oracle;
 mod budget;
 mod budgets_in_use;
 mod bulkhead;
+mod causes;
 mod clocks;
 #[cfg(feature = "serde")]
 mod config_files;

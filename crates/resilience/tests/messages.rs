@@ -55,3 +55,10 @@ fn a_config_error_gives_the_field_the_range_and_the_value() {
         assert!(message.ends_with(&format!(" {}", error.value())));
     }
 }
+
+#[test]
+fn the_debug_form_that_main_prints_also_says_why() {
+    let pipeline = Pipeline::new("users", ManualClock::new(), retrying()).unwrap();
+    let error = pipeline.call_blocking(|_| Err::<(), _>("connection reset"), |_| {}).unwrap_err();
+    assert!(format!("{error:?}").contains("idempotent()"), "{error:?}");
+}

@@ -1,10 +1,10 @@
-use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Outcome;
 
+use super::cause::LastFailure;
 use super::{Judge, Verdict};
 use crate::{Caller, Deadline, NoRetry, Rejected};
 
@@ -26,11 +26,9 @@ use crate::{Caller, Deadline, NoRetry, Rejected};
 /// assert_eq!(error.to_string(), "limiter: rejected before starting: rate limit exceeded; retry after 500ms");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct CallError<E> {
-    pub(super) kind: CallErrorKind<E>,
-    /// The operation's last error, if it isn't the kind.
-    pub(super) earlier: Option<E>,
+    pub(super) last: LastFailure<E>,
     /// How the call was judged.
     pub(super) verdict: Verdict,
     pub(super) attempts: u32,
@@ -67,8 +65,7 @@ impl<E> CallError<E> {
     #[cfg(feature = "tower")]
     pub(crate) fn failed(error: E, outcome: Outcome) -> Self {
         Self {
-            kind: CallErrorKind::Failed(error),
-            earlier: None,
+            last: LastFailure { kind: CallErrorKind::Failed(error), earlier: None },
             verdict: Verdict::Failure(crate::Failure::new(outcome)),
             attempts: 0,
             not_retried: None,
@@ -78,35 +75,59 @@ impl<E> CallError<E> {
     }
 
     /// Attaches an earlier attempt's error.
-    pub(super) fn after(self, earlier: Option<E>) -> Self {
-        let is_last = matches!(self.kind, CallErrorKind::Failed(_));
-        Self { earlier: earlier.filter(|_| !is_last), ..self }
+    pub(super) fn after(mut self, earlier: Option<E>) -> Self {
+        let is_last = matches!(self.last.kind, CallErrorKind::Failed(_));
+        self.last.earlier = earlier.filter(|_| !is_last);
+        self
     }
 
     /// Returns how the last attempt failed.
     pub fn kind(&self) -> &CallErrorKind<E> {
-        &self.kind
+        &self.last.kind
     }
 
     /// Consumes the error and returns its [`kind`](Self::kind).
     pub fn into_kind(self) -> CallErrorKind<E> {
-        self.kind
+        self.last.kind
     }
 
     /// Returns the operation's most recent error, even if a later attempt was rejected or timed out.
     pub fn inner(&self) -> Option<&E> {
-        match &self.kind {
-            CallErrorKind::Failed(error) => Some(error),
-            _ => self.earlier.as_ref(),
-        }
+        self.last.error()
     }
 
     /// Consumes the error and returns its [`inner`](Self::inner) error.
     pub fn into_inner(self) -> Option<E> {
-        match self.kind {
+        match self.last.kind {
             CallErrorKind::Failed(error) => Some(error),
-            _ => self.earlier,
+            _ => self.last.earlier,
         }
+    }
+
+    /// Boxes the operation's error, so that [`source`](Error::source) returns its real causes, which can be downcast.
+    ///
+    /// ```
+    /// use quorate_resilience::{CallError, Pipeline, Stages, SystemClock};
+    ///
+    /// let disk = Pipeline::new("disk", SystemClock, Stages::new())?;
+    /// let save = |_| Err::<(), _>(anyhow::Error::from(std::fmt::Error).context("saving"));
+    /// let error = disk.call_blocking(save, std::thread::sleep).map_err(CallError::boxed).unwrap_err();
+    /// assert_eq!(anyhow::Error::from(error).root_cause().to_string(), std::fmt::Error.to_string());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn boxed(self) -> CallError<Box<dyn Error + Send + Sync>>
+    where
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        let Self { last, verdict, attempts, not_retried, caller, deadline } = self;
+        let kind = match last.kind {
+            CallErrorKind::Rejected { stage, rejected } => CallErrorKind::Rejected { stage, rejected },
+            CallErrorKind::TimedOut { after } => CallErrorKind::TimedOut { after },
+            CallErrorKind::Failed(error) => CallErrorKind::Failed(error.into()),
+            CallErrorKind::BadAnswer => CallErrorKind::BadAnswer,
+        };
+        let last = LastFailure { kind, earlier: last.earlier.map(Into::into) };
+        CallError { last, verdict, attempts, not_retried, caller, deadline }
     }
 
     /// Returns whether the call took effect, over all attempts. An earlier unknown outcome survives a later rejection.
@@ -142,7 +163,7 @@ impl<E> CallError<E> {
 
     /// Returns the rejection if the last attempt was rejected locally.
     pub fn rejected(&self) -> Option<Rejected> {
-        match &self.kind {
+        match &self.last.kind {
             CallErrorKind::Rejected { rejected, .. } => Some(*rejected),
             _ => None,
         }
@@ -158,13 +179,11 @@ impl<E> CallError<E> {
     }
 
     /// Returns the operation's error or the rejection as a `dyn Error`.
-    ///
-    /// Use it to walk the cause chain, which [`source`](Error::source) exposes only for some error types.
     pub fn cause(&self) -> Option<&(dyn Error + 'static)>
     where
         E: Error + 'static,
     {
-        match &self.kind {
+        match &self.last.kind {
             CallErrorKind::Failed(error) => Some(error),
             CallErrorKind::Rejected { rejected, .. } => Some(rejected),
             CallErrorKind::TimedOut { .. } | CallErrorKind::BadAnswer => None,
@@ -211,15 +230,17 @@ impl<T, E> Judge<T, CallError<E>> for ByCallError {
 
 impl<E: fmt::Display> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.kind {
+        match &self.last.kind {
             CallErrorKind::Rejected { stage, rejected } => write!(f, "{stage}: {rejected}")?,
             CallErrorKind::TimedOut { after } => {
                 write!(f, "timed out after {after:?}; the call may have taken effect")?
             }
+            // With `{:#}`, an anyhow error includes its causes.
+            CallErrorKind::Failed(error) if f.alternate() => write!(f, "{error:#}")?,
             CallErrorKind::Failed(error) => write!(f, "{error}")?,
             CallErrorKind::BadAnswer => write!(f, "the response was classified as a failure")?,
         }
-        if let Some(earlier) = &self.earlier {
+        if let Some(earlier) = &self.last.earlier {
             write!(f, "; earlier error: {earlier}")?;
         }
         if self.rejected().is_some() && self.outcome() == Outcome::Unknown {
@@ -232,24 +253,31 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
     }
 }
 
-/// `E` need not implement `Error`, so boxed errors work. As a result, `source` continues the operation's cause chain
-/// only for `std::io::Error` and boxed `dyn Error`. For other types use [`CallError::cause`] or [`CallError::inner`].
+impl<E: fmt::Debug> fmt::Debug for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallError")
+            .field("kind", &self.last.kind)
+            .field("earlier", &self.last.earlier)
+            .field("verdict", &self.verdict)
+            .field("attempts", &self.attempts)
+            // `main` and `unwrap` print this form, so it gives the reason in words.
+            .field("not_retried", &self.not_retried.map(|reason| reason.to_string()))
+            .field("caller", &self.caller)
+            .field("deadline", &self.deadline)
+            .finish()
+    }
+}
+
+/// `Display` shows the operation's error, and `source` continues with its causes.
+///
+/// `E` need not implement `Error`, so the real causes are reachable only for `std::io::Error` and boxed errors; see
+/// [`CallError::boxed`]. For other types the source describes them as text, taken from the error's `{:#}` form (anyhow)
+/// or else its `Debug` form (hyper, thiserror). For a rejected call, the source is the [`Rejected`].
 impl<E: fmt::Debug + fmt::Display + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match &self.kind {
+        match &self.last.kind {
             CallErrorKind::Rejected { rejected, .. } => Some(rejected),
-            CallErrorKind::TimedOut { .. } | CallErrorKind::BadAnswer => None,
-            // `Display` already shows the operation's error, so continue with its source.
-            CallErrorKind::Failed(error) => {
-                let error: &dyn Any = error;
-                if let Some(boxed) = error.downcast_ref::<Box<dyn Error + Send + Sync>>() {
-                    boxed.source()
-                } else if let Some(boxed) = error.downcast_ref::<Box<dyn Error>>() {
-                    boxed.source()
-                } else {
-                    error.downcast_ref::<std::io::Error>().and_then(Error::source)
-                }
-            }
+            _ => self.last.causes(),
         }
     }
 }

@@ -145,7 +145,7 @@ impl<C: Timer, F> WithFallback<C, F> {
 /// Returns the fallback's result, or the original response if the fallback declined to replace it.
 pub(super) fn or_answer<T, E>(other: Result<T, CallError<E>>, answer: Option<T>) -> Result<T, CallError<E>> {
     match (other, answer) {
-        (Err(error), Some(answer)) if matches!(error.kind, CallErrorKind::BadAnswer) => Ok(answer),
+        (Err(error), Some(answer)) if matches!(error.kind(), CallErrorKind::BadAnswer) => Ok(answer),
         (other, _) => other,
     }
 }

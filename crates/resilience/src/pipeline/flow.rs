@@ -10,6 +10,7 @@ use std::time::Duration;
 use arc_swap::Guard;
 use quorate_core::{Outcome, Time};
 
+use super::cause::LastFailure;
 use super::passage::{Passage, Progress};
 use super::plan::{ATTEMPT, CALL, Plan, RACER};
 use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
@@ -298,7 +299,14 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         not_retried: Option<NoRetry>,
     ) -> CallError<E> {
         let (attempts, caller, deadline) = (self.retry.made, self.caller, self.deadline);
-        CallError { kind, earlier: None, verdict, attempts, not_retried, caller, deadline }
+        CallError {
+            last: LastFailure { kind, earlier: None },
+            verdict,
+            attempts,
+            not_retried,
+            caller,
+            deadline,
+        }
     }
 
     /// A fallback has answered, after however long.

@@ -1,0 +1,81 @@
+//! The causes of an operation's error stay visible when a `CallError` is passed on with `?`.
+
+use std::error::Error;
+use std::future::pending;
+use std::io;
+
+use quorate_resilience::{CallError, Stages};
+
+use crate::fixture::{SECOND, budget, clock, pipeline, retries, run};
+
+fn failed<E>(error: E) -> CallError<E> {
+    let mut error = Some(error);
+    let result =
+        pipeline(&clock(), Stages::new()).call_blocking(|_| error.take().map_or(Ok(()), Err), |_| {});
+    result.expect_err("the operation fails")
+}
+
+/// The messages of the cause chain, after the conversion that `?` makes.
+fn chain(error: impl Error + Send + Sync + 'static) -> Vec<String> {
+    anyhow::Error::from(error).chain().map(ToString::to_string).collect()
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Query {
+    #[error("query failed")]
+    Io(#[source] io::Error),
+    #[error("no such row")]
+    NoRow,
+}
+
+fn disk_full() -> io::Error {
+    io::Error::other("disk full")
+}
+
+#[test]
+fn an_anyhow_error_shows_its_causes() {
+    let error = || anyhow::Error::from(disk_full()).context("writing").context("saving");
+    assert_eq!(chain(failed(error())), ["saving", "writing: disk full"]);
+    assert_eq!(chain(failed(failed(error()))), ["saving", "writing: disk full"]);
+}
+
+#[test]
+fn a_custom_error_shows_its_causes() {
+    let chain = chain(failed(Query::Io(disk_full())));
+    assert!(chain[0] == "query failed" && chain[1].contains("disk full"), "{chain:?}");
+}
+
+#[tokio::test]
+async fn a_hyper_error_shows_its_causes() {
+    use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+
+    // Bound but not listening, so the connection is refused.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let uri = format!("http://{}/", socket.local_addr().unwrap()).parse().unwrap();
+    let client = Client::builder(TokioExecutor::new()).build_http::<String>();
+    let chain = chain(failed(client.get(uri).await.unwrap_err()));
+    assert!(chain[1..].concat().contains("refused"), "{chain:?}");
+}
+
+#[test]
+fn an_error_without_causes_gains_none() {
+    assert_eq!(chain(failed("down")), ["down"]);
+    assert_eq!(chain(failed(String::from("down (again)"))), ["down (again)"]);
+    assert_eq!(chain(failed(404)), ["404"]);
+    assert_eq!(chain(failed(Query::NoRow)), ["no such row"]);
+    assert_eq!(chain(failed(anyhow::anyhow!("down (again)"))), ["down (again)"]);
+    assert_eq!(chain(failed(disk_full())), ["disk full"]);
+}
+
+#[test]
+fn an_error_that_owns_nothing_is_still_reported_after_a_timed_out_retry() {
+    let clock = clock();
+    let policy =
+        pipeline(&clock, Stages::new().idempotent().retry(retries(2, budget(100, 100))).timeout(SECOND));
+    let call = policy.call(|context| async move {
+        if context.attempt == 1 { Err::<(), _>(503) } else { pending().await }
+    });
+    let error = run(&clock, call).unwrap_err();
+    assert_eq!((error.is_timeout(), error.inner()), (true, Some(&503)));
+}
