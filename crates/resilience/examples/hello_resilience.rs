@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, ManualClock, Pipeline, RetryBudget, RetryConfig, RetryPolicy,
-    Stages,
+    Breaker, BreakerConfig, BudgetConfig, Failure, ManualClock, Outcome, Pipeline, RetryBudget, RetryConfig,
+    RetryPolicy, Stages, Verdict,
 };
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -20,8 +20,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let clock = ManualClock::new();
     let users = Pipeline::new("users", clock.clone(), stages)?;
 
-    let ask = |attempt: u32| if attempt < 3 { Err("connection refused") } else { Ok("Ada") };
-    let name = users.call_blocking(|ctx| ask(ctx.attempt), |pause| clock.advance(pause));
+    let ask = |attempt: u32| if attempt < 3 { Err(503) } else { Ok("Ada") };
+    let classify = |result: &Result<&str, u16>| match result {
+        Ok(_) => Verdict::Success,
+        Err(408 | 429 | 500..) => Verdict::Failure(Failure::new(Outcome::Unknown)),
+        Err(_) => Verdict::Neither, // a bad request must not open the circuit breaker
+    };
+    let name = users.call_blocking_with(
+        Default::default(),
+        |ctx| ask(ctx.attempt),
+        classify,
+        |pause| clock.advance(pause),
+    );
     println!("{name:?} at the third attempt");
     Ok(())
 }

@@ -52,11 +52,12 @@ use crate::{ByResult, Call, CallError, Judge, Pipeline, StageError, Timer};
 ///
 /// See the [module documentation](self#example) for an example.
 ///
-/// # Limits
+/// # Inner services that are not ready
 ///
-/// When a retry, hedge or delayed request waits for the inner service's readiness, that wait is part of the attempt. A
-/// timeout there counts as a server failure with unknown outcome, and a deadline header is written before the wait.
-/// Prefer [`Stages::bulkhead_line`](crate::Stages::bulkhead_line) to an inner `ConcurrencyLimit`.
+/// A retry, hedge or delayed request waits for the inner service, such as a `ConcurrencyLimit`, and its context is
+/// written when it is sent. The wait counts towards the attempt's timeout, but is not server latency. An attempt that
+/// times out while it waits is not done, and circuit breakers do not count it. Nor do they count a timeout if the wait
+/// took more than half of the time.
 #[doc(alias("tower", "middleware"))]
 pub struct PipelineLayer<C, J = ByResult, X = ()> {
     pipeline: Arc<Pipeline<C>>,

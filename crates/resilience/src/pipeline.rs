@@ -7,8 +7,9 @@
 //!
 //! ```
 //! use std::{io, sync::Arc, time::Duration};
-//! use quorate_resilience::pipeline::{Pipeline, Stages};
-//! use quorate_resilience::{Breaker, BreakerConfig, BudgetConfig, RetryBudget, RetryConfig, RetryPolicy, TokioClock};
+//! use quorate_resilience::pipeline::{Pipeline, Stages, Verdict};
+//! use quorate_resilience::{Breaker, BreakerConfig, BudgetConfig, RetryBudget, RetryConfig, RetryPolicy};
+//! use quorate_resilience::{Failure, Outcome, TokioClock};
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,7 +23,13 @@
 //! let users = Pipeline::new("users", TokioClock::new(), stages)?;
 //!
 //! let fetch = async |attempt| if attempt > 1 { Ok("Ada") } else { Err(io::Error::other("restarting")) };
-//! assert_eq!(users.call(|ctx| fetch(ctx.attempt)).await?, "Ada");
+//! let call = users.call(|ctx| fetch(ctx.attempt)).judged(|result| match result {
+//!     Ok(_) => Verdict::Success,
+//!     // The caller's own mistake is not retried and does not open the circuit breaker.
+//!     Err(error) if error.kind() == io::ErrorKind::NotFound => Verdict::Neither,
+//!     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
+//! });
+//! assert_eq!(call.await?, "Ada");
 //! # Ok(())
 //! # }
 //! ```
@@ -178,8 +185,18 @@ impl<C: Clock> Pipeline<C> {
     pub fn new(name: &str, clock: C, stages: Stages) -> Result<Self, StageError> {
         let plan = Plan::of(stages)?;
         plan.warn(name);
+        Ok(Self::with_plan(name, clock, plan))
+    }
+
+    /// A pipeline with only a retry stage, which needs no budget.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn retrying(clock: C, policy: crate::RetryPolicy) -> Self {
+        Self::with_plan("retry", clock, Plan::unchecked(Stages::new().retry(policy)))
+    }
+
+    fn with_plan(name: &str, clock: C, plan: Plan) -> Self {
         let plan = ArcSwap::from_pointee(plan);
-        Ok(Self { name: name.into(), clock, plan, seed: AtomicU64::new(crate::seed::or_own(None)) })
+        Self { name: name.into(), clock, plan, seed: AtomicU64::new(crate::seed::or_own(None)) }
     }
 
     /// Seeds the retry jitter, for tests. By default each pipeline has a random seed.

@@ -1,7 +1,10 @@
 //! Retries with exponential backoff and jitter, and retry budgets.
 //!
 //! [`RetryPolicy`] decides whether and when to retry. A budget bounds the extra load: use [`RetryBudget`] (Finagle),
-//! [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS). The example drives one call's [`Attempts`] without a pipeline.
+//! [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS).
+//!
+//! With the `tokio` feature, `retry(|| fetch()).await` retries an async function, and `RetryPolicy::run` does so with
+//! your settings. The example drives one call's [`Attempts`] without a runtime.
 //!
 //! # Example
 //!
@@ -22,6 +25,8 @@ mod after;
 mod budget;
 mod failure;
 mod pauses;
+#[cfg(feature = "tokio")]
+mod run;
 mod smooth;
 
 use std::fmt;
@@ -37,6 +42,8 @@ use self::failure::Cause;
 pub use self::failure::{Failure, Hint};
 pub use self::pauses::Pauses;
 use self::pauses::Pausing;
+#[cfg(feature = "tokio")]
+pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 use crate::ConfigError;
 
@@ -56,10 +63,13 @@ pub struct RetryConfig {
     pub longest_pause: Duration,
     /// Jitter for [`Pauses::Doubling`]. Default: [`Jitter::Full`].
     pub jitter: Jitter,
-    /// Time from the start of the call after which no retry is scheduled, above zero. Default: 30 s.
+    /// Time limit for all attempts and backoff delays together, above zero. Default: 30 s.
     ///
-    /// It does not interrupt a running attempt; use [`Stages::timeout`](crate::Stages::timeout) for that. It also
-    /// applies under a longer timeout, so raise it if slow attempts should be retried.
+    /// A pipeline enforces it like a timeout around the retry stage, and schedules no retry that could not start in
+    /// time. In your own loop, enforce [`Attempts::end`].
+    ///
+    /// A longer timeout stage conflicts with it; see [`StageWarning::TimeoutAboveTotal`](crate::StageWarning). If
+    /// `total` has its default value in such a conflict, it stops retries but lets a running attempt finish.
     pub total: Duration,
 }
 
@@ -97,7 +107,8 @@ impl RetryConfig {
 
 /// A retry policy with exponential backoff, jitter, server hints and an optional retry budget.
 ///
-/// Pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one [`Attempts`] per call.
+/// Call `run` (feature `tokio`), pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one
+/// [`Attempts`] per call.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
@@ -297,7 +308,10 @@ impl RetryState {
         match (failure.outcome(), failure.cause()) {
             (Outcome::Done, _) => return Err(NoRetry::Done),
             (_, Cause::Permanent) => return Err(NoRetry::Permanent),
-            (_, Cause::OwnRejection) if !policy.own_rejections => return Err(NoRetry::OwnRejection),
+            // An attempt that timed out waiting for capacity is retried like any timeout.
+            (_, Cause::OwnRejection) if !policy.own_rejections && !failure.is_timeout() => {
+                return Err(NoRetry::OwnRejection);
+            }
             (Outcome::Unknown, _) if !policy.idempotent => return Err(NoRetry::Unknown),
             (Outcome::NotDone | Outcome::Unknown, _) => {}
         }
@@ -314,7 +328,11 @@ impl RetryState {
                 let pause = least.saturating_add(next_pause());
                 if now + pause < self.end { pause } else { least }
             }
-            Some(Hint::After(pause) | Hint::Exactly(pause)) => pause,
+            Some(Hint::After(pause)) => pause,
+            Some(Hint::Exactly(pause)) => {
+                self.pausing = None;
+                pause
+            }
             None => next_pause(),
         };
         if now + pause >= self.end {

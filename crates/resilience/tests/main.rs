@@ -8,6 +8,8 @@ mod breaker_oracle;
 mod budget;
 mod budgets_in_use;
 mod bulkhead;
+#[cfg(feature = "tokio")]
+mod busy_tasks;
 mod causes;
 mod clocks;
 #[cfg(feature = "serde")]
@@ -27,6 +29,8 @@ mod messages;
 mod metrics;
 mod nested;
 mod overload;
+#[cfg(feature = "tokio")]
+mod pacing;
 mod pipeline;
 mod pipeline_time;
 mod probing;
@@ -34,6 +38,7 @@ mod quantile;
 mod racing;
 mod readiness;
 mod retry;
+mod retry_limits;
 mod serving;
 mod shedding;
 mod sliding;
@@ -47,3 +52,5 @@ mod tower;
 mod tower_context;
 #[cfg(feature = "tower")]
 mod tower_peers;
+#[cfg(feature = "tower")]
+mod tower_readiness;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_core::{Jitter, Time};
 use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Clock, Pipeline, Quota, RateLimiter, RejectedBy, RetryBudget,
-    RetryConfig, RetryPolicy, Stages, SystemClock, TokioClock,
+    Breaker, BreakerConfig, BudgetConfig, Clock, NoRetry, Pipeline, Quota, RateLimiter, RejectedBy,
+    RetryBudget, RetryConfig, RetryPolicy, Stages, SystemClock, TokioClock, Verdict, retry,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -22,11 +22,11 @@ async fn timeouts_and_pauses_are_those_of_the_paused_clock() {
         total: Duration::from_secs(3_000),
         ..RetryConfig::default()
     };
-    let retry = RetryPolicy::new(config).expect("it is right").with_budget(budget).idempotent();
+    let policy = RetryPolicy::new(config).expect("it is right").with_budget(budget).idempotent();
     let stages = Stages::new()
         .idempotent()
         .timeout(Duration::from_secs(3_000))
-        .retry(retry)
+        .retry(policy)
         .timeout(Duration::from_secs(1_000));
     let pipeline = Arc::new(Pipeline::new("test", clock, stages).expect("it makes sense"));
     let begun = clock.now();
@@ -91,4 +91,34 @@ fn the_futures_can_be_sent() {
     fn sent<T: Send>(_: T) {}
     let pipeline = Pipeline::new("test", TokioClock::new(), Stages::new()).expect("it makes sense");
     sent(pipeline.call(|_| std::future::ready(Ok::<_, ()>(()))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_async_function_is_retried_in_one_line() {
+    async fn lookup(name: &str, attempt: u32) -> std::io::Result<usize> {
+        if attempt < 3 { Err(std::io::Error::other("restarting")) } else { Ok(name.len()) }
+    }
+    // It borrows from its task, which can be spawned.
+    let task = tokio::spawn(async {
+        let (name, mut attempts) = (String::from("Ada"), 1..);
+        retry(|| lookup(&name, attempts.next().unwrap())).await
+    });
+    assert_eq!(task.await.unwrap().unwrap(), 3);
+
+    let fails = || ready(Err::<(), _>(404));
+    assert_eq!(retry(fails).await.unwrap_err().not_retried(), Some(NoRetry::Attempts));
+    assert_eq!(retry(fails).judged(|_| Verdict::Neither).await.unwrap_err().attempts(), 1);
+    assert!(retry(pending::<Result<(), ()>>).await.unwrap_err().is_timeout());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_that_is_run_alone_keeps_its_budget_and_idempotency() {
+    let policy = RetryPolicy::new(RetryConfig::default()).unwrap();
+    let reason =
+        async |policy: RetryPolicy| policy.run(|| ready(Err::<(), _>(500))).await.unwrap_err().not_retried();
+    assert_eq!(reason(policy.clone()).await, Some(NoRetry::Unknown));
+    assert_eq!(
+        reason(policy.idempotent().with_budget(crate::fixture::budget(0, 0))).await,
+        Some(NoRetry::Budget)
+    );
 }

@@ -85,7 +85,9 @@ async fn wait<B: Deref<Target = Bulkhead> + Clone + Unpin, C: Timer>(
             if deadline.time().min(bulkhead.lapse(now)) < until {
                 return Poll::Ready(None);
             }
-            sleep.as_mut().poll(context).map(|()| None)
+            // Tokio's timers stay pending while the task has no cooperative budget left.
+            let is_due = sleep.as_mut().poll(context).is_ready() || clock.now() >= until;
+            if is_due { Poll::Ready(None) } else { Poll::Pending }
         });
         match turn.await {
             Some(turn) => return turn,

@@ -21,8 +21,11 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 /// let limiter = Arc::new(CubicLimiter::new(clock.now(), Duration::from_secs(5)));
 /// let users = Pipeline::new("users", clock.clone(), Stages::new().cubic(limiter.clone())).expect("valid stages");
 /// let judge = |result: &Result<(), u16>| match result {
-///     Err(429 | 503) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
-///     _ => Verdict::Success,
+///     Ok(()) => Verdict::Success,
+///     Err(429) => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
+///     Err(503) => Verdict::Failure(Failure::new(Outcome::Unknown).for_load()),
+///     Err(400..=499) => Verdict::Neither,
+///     Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
 /// };
 /// for _ in 0..100 {
 ///     clock.advance(Duration::from_millis(10));

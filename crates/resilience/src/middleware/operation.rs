@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use pin_project_lite::pin_project;
 use quorate_core::Time;
@@ -15,14 +15,22 @@ use crate::{CallContext, Caller, Deadline, Operation};
 #[derive(Debug)]
 pub struct ServiceOperation<S, Req, X> {
     made_of: Option<(S, Req)>,
-    is_ready: bool,
+    capacity: Capacity,
     context: X,
+}
+
+/// How far the service has got with `poll_ready`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Capacity {
+    None,
+    Requested,
+    Reserved,
 }
 
 impl<S, Req, X> ServiceOperation<S, Req, X> {
     /// `service` must be ready.
     pub(super) fn new(service: S, request: Req, context: X) -> Self {
-        Self { made_of: Some((service, request)), is_ready: true, context }
+        Self { made_of: Some((service, request)), capacity: Capacity::Reserved, context }
     }
 
     /// The request's caller and deadline.
@@ -36,27 +44,33 @@ impl<S, Req, X> ServiceOperation<S, Req, X> {
 }
 
 impl<S: Clone, Req, X> ServiceOperation<S, Req, X> {
-    /// Replaces the ready service with a clone, which releases any capacity it reserved.
+    /// Replaces a polled service with a clone, which releases the capacity that it reserved or requested.
     fn unready(&mut self) {
-        if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.is_ready) {
+        if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.capacity != Capacity::None) {
             let clone = service.clone();
             *service = clone;
-            self.is_ready = false;
+            self.capacity = Capacity::None;
         }
     }
 }
 
 impl<S: Service<Req>, Req, X: RequestContext<Req>> ServiceOperation<S, Req, X> {
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        if let Some((service, _)) = self.made_of.as_mut().filter(|_| self.capacity != Capacity::Reserved) {
+            self.capacity = Capacity::Requested;
+            ready!(service.poll_ready(cx))?;
+            self.capacity = Capacity::Reserved;
+        }
+        Poll::Ready(Ok(()))
+    }
+
     fn make(&mut self, made_of: Option<(S, Req)>, context: &CallContext) -> ServiceAttempt<S, Req> {
         let Some((mut service, mut request)) = made_of else {
             unreachable!("no attempt starts after one with `may_repeat` unset")
         };
         self.context.write(context, &mut request);
-        if std::mem::replace(&mut self.is_ready, false) {
-            ServiceAttempt { answer: Some(service.call(request)), waiting: None }
-        } else {
-            ServiceAttempt { answer: None, waiting: Some((service, request)) }
-        }
+        self.capacity = Capacity::None;
+        ServiceAttempt { answer: service.call(request) }
     }
 }
 
@@ -74,6 +88,10 @@ where
         let kept = if context.may_repeat { self.made_of.clone() } else { None };
         let used = std::mem::replace(&mut self.made_of, kept);
         self.make(used, &context)
+    }
+
+    fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.poll_ready(cx)
     }
 
     fn stand_back(&mut self) {
@@ -99,6 +117,10 @@ where
         self.0.make(used, &context)
     }
 
+    fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.0.poll_ready(cx)
+    }
+
     fn stand_back(&mut self) {
         self.0.unready();
     }
@@ -109,11 +131,10 @@ where
 }
 
 pin_project! {
-    /// The future of one attempt: it waits for the service to be ready, then for its response.
+    /// The future of one request to the inner service.
     pub struct ServiceAttempt<S: Service<Req>, Req> {
         #[pin]
-        answer: Option<S::Future>,
-        waiting: Option<(S, Req)>,
+        answer: S::Future,
     }
 }
 
@@ -121,25 +142,7 @@ impl<S: Service<Req>, Req> Future for ServiceAttempt<S, Req> {
     type Output = Result<S::Response, S::Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut this = self.project();
-        if let Some((service, _)) = this.waiting {
-            match service.poll_ready(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Err(error)) => {
-                    *this.waiting = None;
-                    return Poll::Ready(Err(error));
-                }
-                Poll::Ready(Ok(())) => {
-                    if let Some((mut service, request)) = this.waiting.take() {
-                        this.answer.set(Some(service.call(request)));
-                    }
-                }
-            }
-        }
-        match this.answer.as_mut().as_pin_mut() {
-            Some(answer) => answer.poll(cx),
-            None => panic!("`ServiceAttempt` polled after completion"),
-        }
+        self.project().answer.poll(cx)
     }
 }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::flow::{Flow, Next};
+use super::flow::{Flow, Next, release};
 use super::{ByResult, CallContext, CallError, Judge, Pipeline};
 use crate::{Caller, Clock, Deadline};
 
@@ -13,6 +13,9 @@ impl<C: Clock> Pipeline<C> {
     /// The pipeline cannot interrupt `op`, which must enforce [`CallContext::deadline`] itself, for example with socket
     /// timeouts. A late success is still returned. No hedges are sent. A queued call polls, with pauses of up to
     /// 1 ms.
+    ///
+    /// Any `Err` counts as a server failure. If callers can cause errors, classify them with
+    /// [`call_blocking_with`](Self::call_blocking_with).
     ///
     /// ```
     /// use std::sync::Arc;
@@ -74,6 +77,7 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
                 Next::Line => match self.look(&mut Context::from_waker(Waker::noop())) {
                     Ok(next) => next,
                     Err(look_at) => {
+                        release(&mut earlier);
                         let pause = look_at.since(self.now()).clamp(LOOK_EVERY / 1_000, LOOK_EVERY);
                         let turn = self.now() + pause;
                         self.wait_until(turn, &mut wait);
@@ -81,6 +85,7 @@ impl<C: Clock> Flow<&Pipeline<C>, C> {
                     }
                 },
                 Next::Start(at) => {
+                    release(&mut earlier);
                     self.wait_until(at, &mut wait);
                     match self.start() {
                         Err(next) => next,

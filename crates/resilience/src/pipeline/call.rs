@@ -1,13 +1,13 @@
 use std::future::Future;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use pin_project_lite::pin_project;
 use quorate_core::Time;
 
 use super::fallback::or_answer;
-use super::flow::{Flow, Next};
+use super::flow::{Flow, Next, release};
 use super::sleeping::{is_over, set_sleep, wakes_at};
 use super::{CallContext, CallError, Judge, Pipeline, Verdict};
 use crate::{Caller, Deadline, Timer};
@@ -25,8 +25,17 @@ pub trait Operation {
     /// Starts an attempt.
     fn start(&mut self, context: CallContext) -> Self::Future;
 
-    /// Releases capacity reserved for the first attempt when that is delayed or rejected. Only the tower services call
-    /// this.
+    /// Waits for the capacity to start a request, like tower's `poll_ready`. The wait is not server latency.
+    ///
+    /// # Errors
+    ///
+    /// The request cannot be sent.
+    fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        let _ = cx;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Releases capacity that was reserved or requested for a request that does not start now.
     fn stand_back(&mut self) {}
 
     /// Returns whether the operation can start only once. If so, it is not hedged, nor retried after it has started.
@@ -103,6 +112,8 @@ enum Phase {
     Pausing,
     /// Before an attempt that has passed its gates.
     Waiting,
+    /// Waiting for the operation's capacity.
+    Reserving,
     Racing,
     /// It was over before it was first polled.
     #[cfg_attr(
@@ -361,19 +372,14 @@ where
                     if !is_over(&mut this.sleep, *this.sleep_until, this.flow, cx) {
                         return Poll::Pending;
                     }
-                    match this.flow.start() {
-                        Ok(context) => {
-                            this.racer.set(Some(this.op.start(context)));
-                            *this.phase = Phase::Racing;
-                            continue;
-                        }
-                        Err(next) => next,
-                    }
+                    *this.phase = Phase::Reserving;
+                    continue;
                 }
-                Phase::Racing => match self.as_mut().race(cx) {
-                    Poll::Ready(next) => next,
-                    Poll::Pending => return Poll::Pending,
+                Phase::Reserving => match ready!(self.as_mut().start(cx)) {
+                    Some(next) => next,
+                    None => continue,
                 },
+                Phase::Racing => ready!(self.as_mut().race(cx)),
                 Phase::Settled => match this.settled.take() {
                     Some(result) => Next::Over(result),
                     None => panic!("`Call` polled after completion"),
@@ -382,26 +388,60 @@ where
             };
             let mut this = self.as_mut().project();
             match next {
-                Next::Wait(error) => *this.earlier = error.or(this.earlier.take()),
+                Next::Wait(error) => {
+                    *this.earlier = error.or(this.earlier.take());
+                    release(this.earlier);
+                }
                 Next::Line => {
+                    release(this.earlier);
                     *this.phase = Phase::InLine;
                     set_sleep(&mut this.sleep, this.sleep_until, this.flow, Time::ZERO);
                 }
                 Next::Again(at, error) => {
                     *this.earlier = error.or(this.earlier.take());
+                    this.op.stand_back();
                     *this.phase = Phase::Pausing;
                     set_sleep(&mut this.sleep, this.sleep_until, this.flow, at);
                 }
                 Next::Start(at) => {
+                    release(this.earlier);
                     *this.phase = Phase::Waiting;
                     set_sleep(&mut this.sleep, this.sleep_until, this.flow, at);
                 }
                 Next::Over(result) => {
+                    this.op.stand_back();
                     *this.phase = Phase::Over;
                     return Poll::Ready(result.map_err(|error| error.after(this.earlier.take())));
                 }
             }
         }
+    }
+
+    /// Starts the attempt once the operation has capacity. Returns the next step if it did not start.
+    #[inline]
+    fn start(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Next<Op::Output, Op::Error>>> {
+        let mut this = self.project();
+        let Poll::Ready(capacity) = this.op.poll_capacity(cx) else {
+            let end = this.flow.wait_for_capacity();
+            let is_late = wakes_at(&mut this.sleep, this.sleep_until, this.flow, end, cx);
+            return if is_late { Poll::Ready(Some(this.flow.no_capacity())) } else { Poll::Pending };
+        };
+        Poll::Ready(match (this.flow.start(), capacity) {
+            (Ok(context), Ok(())) => {
+                this.racer.set(Some(this.op.start(context)));
+                *this.phase = Phase::Racing;
+                None
+            }
+            (Ok(_), Err(error)) => {
+                let result = Err(error);
+                let verdict = match this.judge.judge(&result) {
+                    Verdict::Failure(failure) => Verdict::Failure(failure.not_sent()),
+                    other => other,
+                };
+                Some(this.flow.settle(None, result, verdict, false))
+            }
+            (Err(next), _) => Some(next),
+        })
     }
 
     /// Polls the request and its hedges until one finishes or all are pending.
@@ -426,18 +466,26 @@ where
             }
             // All requests are pending, so the cached time becomes stale.
             this.flow.let_time_pass();
+            if this.flow.is_hedge_due {
+                if let Poll::Ready(capacity) = this.op.poll_capacity(cx) {
+                    match this.flow.hedge(capacity.is_ok()) {
+                        Some(context) => this.hedges.push(Box::pin(this.op.start(context))),
+                        None => this.op.stand_back(),
+                    }
+                    continue;
+                }
+            } else {
+                // A hedge may have been called off while it waited for capacity.
+                this.op.stand_back();
+            }
             let wake_at = this.flow.wake_at(this.racer.is_some());
             if !wakes_at(&mut this.sleep, this.sleep_until, this.flow, wake_at, cx) {
-                this.flow.let_time_pass();
                 return Poll::Pending;
             }
             if let Some(next) = self.as_mut().cut() {
                 return Poll::Ready(next);
             }
-            let this = self.as_mut().project();
-            if let Some(context) = this.flow.hedge() {
-                this.hedges.push(Box::pin(this.op.start(context)));
-            }
+            self.as_mut().project().flow.check_hedge();
         }
     }
 

@@ -91,7 +91,11 @@ impl<E> CallError<E> {
         self.last.kind
     }
 
-    /// Returns the operation's most recent error, even if a later attempt was rejected or timed out.
+    /// Returns the operation's most recent error, even if its retry was rejected.
+    ///
+    /// An error may own a resource such as a pooled connection. It is therefore dropped when the retry is admitted or
+    /// queued, or at once if a hedge is in flight. If that later request times out, this returns the error only if its
+    /// type has no destructor.
     pub fn inner(&self) -> Option<&E> {
         self.last.error()
     }

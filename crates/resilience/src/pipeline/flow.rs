@@ -38,6 +38,12 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     retry: RetryState,
     hedges_made: u32,
     hedge_at: Time,
+    /// Whether a hedge waits only for the operation's capacity.
+    pub(super) is_hedge_due: bool,
+    /// Whether the attempt had to wait for the operation's capacity.
+    lacked_capacity: bool,
+    /// Whether any request has failed permanently.
+    is_permanent: bool,
     /// Combined retry hints from the attempt's failed requests.
     hint: Option<Hint>,
     /// Whether an attempt may have had an effect that isn't known.
@@ -86,6 +92,14 @@ pub(super) enum Next<T, E> {
     Wait(Option<E>),
 }
 
+/// Drops an earlier attempt's error, which may own a resource that the call now needs, such as a pooled connection.
+/// An error without a destructor owns none and is kept.
+pub(super) fn release<E>(earlier: &mut Option<E>) {
+    if std::mem::needs_drop::<E>() {
+        *earlier = None;
+    }
+}
+
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(super) fn new(pipeline: P) -> Self {
         let plan = pipeline.plan.load();
@@ -105,6 +119,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             retry: RetryState::new(Time::MAX),
             hedges_made: 0,
             hedge_at: Time::MAX,
+            is_hedge_due: false,
+            lacked_capacity: false,
+            is_permanent: false,
             hint: None,
             unknown: false,
             bad_answer: None,
@@ -134,8 +151,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.has_run_on = true;
     }
 
-    /// Frees the arc-swap borrow slot before the call suspends.
+    /// Invalidates the cached time and frees the arc-swap borrow slot before the call suspends.
     pub(super) fn wait(&mut self) {
+        self.is_stale = true;
         if !self.owns_plan {
             self.plan = Guard::from_inner(Arc::clone(&self.plan));
             self.owns_plan = true;
@@ -178,22 +196,27 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.now() >= end
     }
 
-    /// Returns the context for a new hedge if one is due and allowed.
-    pub(super) fn hedge(&mut self) -> Option<CallContext> {
+    /// Marks the next hedge as due if its time has come.
+    pub(super) fn check_hedge(&mut self) {
+        if self.now() >= self.hedge_at {
+            (self.hedge_at, self.is_hedge_due) = (Time::MAX, true);
+        }
+    }
+
+    fn stop_hedging(&mut self) {
+        (self.hedge_at, self.is_hedge_due) = (Time::MAX, false);
+    }
+
+    /// Returns the context for the hedge that is due, if it is allowed.
+    pub(super) fn hedge(&mut self, has_capacity: bool) -> Option<CallContext> {
+        self.stop_hedging();
         let now = self.now();
         let policy = self.plan.hedge.clone()?;
-        if now < self.hedge_at {
-            return None;
-        }
-        self.hedge_at = Time::MAX;
-        if self.hedges_made >= policy.config().hedges {
-            return None;
-        }
         let mut passage = Passage::of_hedge();
         // Check the gates first, so that a rejected hedge is not charged.
         let entered = passage.enter(&self.plan.levels[RACER], &self.caller, now, self.attempt.end);
         let is_free = entered == Ok(Progress::Through) && passage.free_at() <= now;
-        if !is_free || !policy.charge(now) {
+        if !has_capacity || !is_free || now >= passage.end || !policy.charge(now) {
             passage.leave(&self.plan.levels[RACER], now, Ended::NotStarted);
             self.tell(EventKind::HedgeRefused);
             return None;
@@ -245,7 +268,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if let Some(hint) = failure.hint() {
             // The hint applies to the whole attempt, so send no more hedges.
             self.hint = Some(self.hint.map_or(hint, |before| before.and(hint)));
-            self.hedge_at = Time::MAX;
+            self.stop_hedging();
+        }
+        if failure.is_permanent() {
+            // As in gRPC proposal A6, nothing more is sent after a fatal status.
+            self.is_permanent = true;
+            self.stop_hedging();
         }
         if others {
             return Next::Wait(result.err());

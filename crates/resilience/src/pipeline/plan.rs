@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use super::gate::{Gate, GateKind};
 use super::stages::{Limit, Stage, StageError, StageWarning, Stages};
-use crate::{Budget, HedgePolicy, Observer, RetryPolicy, clock};
+use crate::{Budget, HedgePolicy, Observer, RetryConfig, RetryPolicy, clock};
 
 /// An immutable, validated form of the stages.
 pub(super) struct Plan {
@@ -50,6 +50,15 @@ pub(super) const GATES_MAX: usize = 6;
 impl Plan {
     pub(super) fn of(stages: Stages) -> Result<Self, StageError> {
         check(&stages)?;
+        let plan = Self::unchecked(stages);
+        if plan.levels.iter().any(|level| level.gates.len() > GATES_MAX) {
+            return Err(StageError::TooManyGates);
+        }
+        Ok(plan)
+    }
+
+    /// Sorts the stages into levels without validating them.
+    pub(super) fn unchecked(stages: Stages) -> Self {
         let warnings = warnings(&stages);
         let names = stages.stages.iter().map(Stage::name).collect();
         let mut plan = Self {
@@ -86,6 +95,7 @@ impl Plan {
                 }
                 Stage::Retry(policy) => {
                     plan.deposit_into(policy.budget());
+                    plan.enforce_total(policy.config().total);
                     let is_said = !stages.idempotent || policy.is_idempotent();
                     let policy = if is_said { policy } else { Arc::new((*policy).clone().idempotent()) };
                     plan.retry = Some(policy);
@@ -99,11 +109,19 @@ impl Plan {
                 }
             }
         }
-        if plan.levels.iter().any(|level| level.gates.len() > GATES_MAX) {
-            return Err(StageError::TooManyGates);
-        }
         plan.levels.iter_mut().for_each(Level::find_shortest);
-        Ok(plan)
+        plan
+    }
+
+    /// Adds a retry policy's `total` as the innermost timeout of the call.
+    fn enforce_total(&mut self, total: Duration) {
+        // A timeout that the user chose outranks a default that they may not know of.
+        let is_outranked =
+            total == RetryConfig::default().total && self.warnings.contains(&StageWarning::TimeoutAboveTotal);
+        let call = &mut self.levels[CALL];
+        if !is_outranked && call.limits.iter().all(|(_, limit)| limit.bounds().0 > total) {
+            call.limits.push((call.gates.len(), Limit::Fixed(total)));
+        }
     }
 
     /// Whether any stage measures now how long calls take.
@@ -265,10 +283,13 @@ fn warnings(stages: &Stages) -> Vec<StageWarning> {
         stages.iter().any(|stage| matches!(stage, Stage::Gate { gate, .. } if gate.kind() == wanted))
     };
     let timed = |stages: &[Stage]| stages.iter().any(|stage| matches!(stage, Stage::Timeout(_)));
-    let shortest = outside.iter().filter_map(|stage| match stage {
-        Stage::Timeout(limit) => Some(limit.bounds().0),
-        _ => None,
-    });
+    let shortest = |stages: &[Stage]| {
+        let timeouts = stages.iter().filter_map(|stage| match stage {
+            Stage::Timeout(limit) => Some(limit.bounds().0),
+            _ => None,
+        });
+        timeouts.min()
+    };
     let policy = stages.stages.iter().find_map(|stage| match stage {
         Stage::Retry(policy) => Some(policy),
         _ => None,
@@ -277,8 +298,14 @@ fn warnings(stages: &Stages) -> Vec<StageWarning> {
         Stage::Hedge(policy) => policy.budget(),
         _ => None,
     });
-    let long_pause =
-        policy.zip(shortest.min()).is_some_and(|(policy, outer)| policy.config().first_pause >= outer);
+    let config = policy.map(|policy| policy.config());
+    let long_pause = config.is_some_and(|config| {
+        config.first_pause >= shortest(outside).unwrap_or(Duration::MAX).min(config.total)
+    });
+    let above_total = config.is_some_and(|config| match shortest(outside) {
+        Some(timeout) => timeout > config.total,
+        None => shortest(inside).is_some_and(|timeout| timeout >= config.total),
+    });
     let budgets = policy.and_then(|policy| policy.budget()).zip(hedge);
     let mut warnings = Vec::new();
     let mut warn = |holds: bool, warning| {
@@ -292,5 +319,6 @@ fn warnings(stages: &Stages) -> Vec<StageWarning> {
     warn(timed(outside) && !timed(inside), StageWarning::NoAttemptTimeout);
     warn(budgets.is_some_and(|(one, other)| !one.is_same(other)), StageWarning::TwoBudgets);
     warn(long_pause, StageWarning::LongFirstPause);
+    warn(above_total, StageWarning::TimeoutAboveTotal);
     warnings
 }

@@ -52,13 +52,36 @@ where
         let left = wake_at.since(flow.now());
         sleep.set(Some(flow.clock().sleep(left)));
         *until = wake_at;
+        // Only the timer decides now, so that a gate that asks to be polled again at once still yields.
+        return poll_timer(sleep, wake_at, flow, cx);
     }
     is_over(sleep, wake_at, flow, cx)
 }
 
-/// Polls the timer and clears it once it fires.
+/// Returns whether the timer's time has come, and clears it if so.
+///
+/// It also reads the clock, because Tokio's timers stay pending while the task has no cooperative budget left.
 #[inline]
 pub(super) fn is_over<P, C>(
+    sleep: &mut Pin<&mut Option<C::Sleep>>,
+    until: Time,
+    flow: &mut Flow<P, C>,
+    cx: &mut Context<'_>,
+) -> bool
+where
+    P: Deref<Target = Pipeline<C>>,
+    C: Timer,
+{
+    let is_over = poll_timer(sleep, until, flow, cx) || flow.now() >= until;
+    if is_over && sleep.is_some() {
+        sleep.set(None);
+    }
+    is_over
+}
+
+/// Polls the timer and clears it once it fires.
+#[inline]
+fn poll_timer<P, C>(
     sleep: &mut Pin<&mut Option<C::Sleep>>,
     until: Time,
     flow: &mut Flow<P, C>,

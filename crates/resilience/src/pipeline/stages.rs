@@ -66,9 +66,8 @@ impl Stages {
 
     /// Adds a timeout: for the whole call if added before [`retry`](Self::retry), or for each attempt if after.
     ///
-    /// It can cancel only an async operation that yields. On Tokio, it also does not fire while the operation exhausts
-    /// the task's cooperative budget on each poll, as a loop over an always-ready channel does. Such operations must
-    /// check [`CallContext::deadline`](crate::CallContext::deadline).
+    /// It can cancel only an async operation that yields. An operation that blocks its thread must check
+    /// [`CallContext::deadline`](crate::CallContext::deadline).
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with(Stage::Timeout(Limit::Fixed(timeout)))
@@ -96,6 +95,9 @@ impl Stages {
     }
 
     /// Adds a circuit breaker.
+    ///
+    /// By default it counts any `Err`. Classify callers' bad requests with [`Call::judged`](crate::Call::judged), or one
+    /// caller can open the circuit for all.
     #[must_use]
     pub fn breaker(self, breaker: Arc<Breaker>) -> Self {
         self.gate("breaker", breaker)
@@ -107,7 +109,7 @@ impl Stages {
         self.gate("limiter", limiter)
     }
 
-    /// Adds a rate limiter that delays excess calls. See [`PacedLimiter`] for the effect of cancellation.
+    /// Adds a rate limiter that delays excess calls.
     #[must_use]
     pub fn paced(self, limiter: PacedLimiter) -> Self {
         self.gate("paced", Arc::new(limiter))
@@ -247,7 +249,7 @@ pub enum StageWarning {
     /// A rate limiter precedes the retry stage, so retries bypass it.
     #[error("retries bypass a rate limiter; add it after `Stages::retry`")]
     LimiterOutsideRetry,
-    /// There is no timeout, so a call can hang.
+    /// There is no timeout, so a call can hang, with retries until [`RetryConfig::total`](crate::RetryConfig::total).
     #[error("calls have no timeout and may hang; add `Stages::timeout`")]
     NoTimeout,
     /// There is no per-attempt timeout, so one attempt can use the whole call's time.
@@ -259,4 +261,10 @@ pub enum StageWarning {
     /// The first backoff delay may outlast the overall timeout, depending on jitter.
     #[error("the first backoff delay may outlast the overall timeout; lower `RetryConfig::first_pause`")]
     LongFirstPause,
+    /// A timeout allows more time than [`RetryConfig::total`](crate::RetryConfig::total), so slow attempts are not
+    /// retried.
+    #[error(
+        "a timeout allows more time than `RetryConfig::total`, which ends the retries first; raise `total` or lower the timeout"
+    )]
+    TimeoutAboveTotal,
 }

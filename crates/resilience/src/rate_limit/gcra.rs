@@ -5,9 +5,10 @@ use quorate_core::Time;
 
 use super::Quota;
 use super::cell::{Asked, Cell, Taken};
+use super::paced::PacedQueue;
 use super::terms::{Fresh, Newest, Terms};
 use crate::Rejected;
-use crate::sync::Apart;
+use crate::sync::{Apart, Mutex, hold};
 
 /// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
 ///
@@ -35,6 +36,8 @@ pub struct RateLimiter {
 struct State {
     cell: Cell,
     newest: Newest,
+    /// Allocated when a paced call first has to wait.
+    paced: Mutex<Option<Box<PacedQueue>>>,
 }
 
 impl RateLimiter {
@@ -133,6 +136,11 @@ impl RateLimiter {
     #[inline]
     fn asked(&self, now: Time) -> Asked<'_> {
         Asked { terms: &self.terms, newest: &self.state.newest, now }
+    }
+
+    /// Locks the queue of all paced stages on this limiter. They share it because they reserve from the same slots.
+    pub(super) fn with_paced<R>(&self, change: impl FnOnce(&mut PacedQueue) -> R) -> R {
+        change(hold(&self.state.paced).get_or_insert_with(|| Box::new(PacedQueue::new())))
     }
 
     /// Takes one permit. Returns the delay and a ticket for [`give_back_one`](Self::give_back_one).

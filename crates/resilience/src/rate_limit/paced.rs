@@ -1,15 +1,19 @@
+mod queue;
+
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::{Ended, Gate, GateKind, Pass, RateLimiter, Rejected};
+pub(super) use self::queue::PacedQueue;
+use self::queue::Slot;
+use crate::{Caller, Ended, Gate, GateKind, Pass, RateLimiter, Rejected, Turn};
 
 /// A rate-limiting stage that delays calls instead of rejecting them, for [`Stages::paced`](crate::Stages::paced).
 ///
-/// A call cancelled while later calls wait still uses its time slot. If callers give up sooner than `patience`,
-/// sustained overload can reduce throughput to almost zero. Keep `patience` below their timeout, or use
-/// [`SharedThrottle`](crate::SharedThrottle).
+/// Calls start in order of arrival. When a waiting call is cancelled, the calls behind it move up, so callers that give
+/// up cost no throughput. For fairness between tenants, use [`SharedThrottle`](crate::SharedThrottle).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -41,6 +45,18 @@ impl PacedLimiter {
         limiter.allow_reservations(patience);
         Self { limiter, patience }
     }
+
+    /// Changes the queue, then admits the calls that are due and wakes them outside the lock.
+    fn change<R>(&self, now: Time, change: impl FnOnce(&mut PacedQueue, &mut Vec<Waker>) -> R) -> R {
+        let mut woken = Vec::new();
+        let result = self.limiter.with_paced(|queue| {
+            let result = change(queue, &mut woken);
+            queue.admit(now, &mut woken);
+            result
+        });
+        woken.into_iter().for_each(Waker::wake);
+        result
+    }
 }
 
 impl Gate for PacedLimiter {
@@ -49,8 +65,49 @@ impl Gate for PacedLimiter {
         Ok(Pass { ticket, wait })
     }
 
+    fn has_line(&self) -> bool {
+        true
+    }
+
+    fn line_up(&self, now: Time, _caller: &Caller, deadline: Time) -> Result<Turn, Rejected> {
+        if let Ok(pass) = self.limiter.enter(now) {
+            return Ok(Turn::Come(pass));
+        }
+        self.change(now, |queue, _| {
+            let pass = self.enter(now)?;
+            let due = now + pass.wait;
+            // The pipeline rejects and refunds a pass that ends after the deadline.
+            if due == now || due >= deadline {
+                return Ok(Turn::Come(pass));
+            }
+            let waiter = queue.push(Slot { due, reservation: Some((now, pass.ticket)) });
+            Ok(Turn::Waits { ticket: waiter.into(), look_at: due })
+        })
+    }
+
+    fn look(&self, ticket: u64, now: Time, context: &mut Context<'_>) -> Result<Turn, Rejected> {
+        let mut waker = Some(context.waker().clone());
+        // The ticket was widened from this type, so the cast is lossless.
+        let (look_at, _old_waker) =
+            self.change(now, |queue, woken| queue.poll(ticket as u32, now, &mut waker, woken));
+        let admitted = Turn::Come(Pass { ticket: WAITED, wait: Duration::ZERO });
+        Ok(look_at.map_or(admitted, |look_at| Turn::Waits { ticket, look_at }))
+    }
+
+    fn step_out(&self, ticket: u64, now: Time) {
+        let _old_waker = self.change(now, |queue, woken| {
+            let (spare, waker) = queue.cancel(ticket as u32, now, woken);
+            if let Some((began, taken)) = spare.and_then(|slot| slot.reservation) {
+                self.limiter.give_back_one(now, began, taken);
+            }
+            waker
+        });
+    }
+
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
-        self.limiter.leave(ticket, began, now, ended);
+        if ticket != WAITED {
+            self.limiter.leave(ticket, began, now, ended);
+        }
     }
 
     fn dates_successes(&self) -> bool {
@@ -65,3 +122,6 @@ impl Gate for PacedLimiter {
         Arc::as_ptr(&self.limiter).cast()
     }
 }
+
+/// The ticket of a call that waited. Its time slot has passed, so it is not refunded. No reservation has this ticket.
+const WAITED: u64 = 0;

@@ -42,7 +42,7 @@ pub enum Hint {
     ///
     /// If the backoff has jitter, its delay is added when the deadline allows, so that clients do not retry together.
     After(Duration),
-    /// Wait exactly this long, as with gRPC pushback.
+    /// Wait exactly this long, as with gRPC pushback. The backoff then restarts at its first delay.
     Exactly(Duration),
     /// Do not retry, as with a negative gRPC pushback.
     Stop,
@@ -102,6 +102,21 @@ impl Failure {
     pub(crate) const fn for_want_of_time(mut self) -> Self {
         self.is_timeout = true;
         self
+    }
+
+    /// Marks the failure as one that happened before anything was sent.
+    pub(crate) const fn not_sent(mut self) -> Self {
+        self.outcome = Outcome::NotDone;
+        self
+    }
+
+    pub(crate) const fn made_permanent(mut self) -> Self {
+        self.cause = Cause::Permanent;
+        self
+    }
+
+    pub(crate) const fn is_permanent(&self) -> bool {
+        matches!(self.cause, Cause::Permanent)
     }
 
     /// Returns whether the attempt took effect.
@@ -180,7 +195,8 @@ impl Failure {
         self
     }
 
-    /// Attaches a `grpc-retry-pushback-ms` value as the hint. A negative value means "do not retry".
+    /// Attaches a `grpc-retry-pushback-ms` value as the hint. A negative value means "do not retry"; pass one if the
+    /// header cannot be parsed.
     #[must_use]
     pub const fn with_pushback_millis(self, millis: i64) -> Self {
         self.with_hint(if millis < 0 {

@@ -119,6 +119,20 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         Ok(self.context(0, self.racer.end))
     }
 
+    /// Notes that the attempt waits for the operation's capacity, and returns until when it may.
+    pub(in crate::pipeline) fn wait_for_capacity(&mut self) -> Time {
+        self.lacked_capacity = true;
+        self.racer.end
+    }
+
+    /// Handles an attempt that timed out waiting for the operation's capacity.
+    pub(in crate::pipeline) fn no_capacity<T, E>(&mut self) -> Next<T, E> {
+        let (now, (_, rejected)) = (self.now(), too_late());
+        self.leave_racer(None, now, Ended::NotStarted);
+        let failure = Failure::own_rejection(&rejected).for_want_of_time();
+        self.failed_attempt(Tried::Refused("inner service", rejected), failure, [Ended::NotStarted; 3])
+    }
+
     /// Handles an attempt that was rejected or expired before starting.
     fn not_started<T, E>(&mut self, (stage, rejected): Refusal) -> Next<T, E> {
         self.leave_racer(None, self.now, Ended::NotStarted);

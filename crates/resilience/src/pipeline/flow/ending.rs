@@ -23,6 +23,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         let (racer, levels) = (self.racer(hedge), &self.plan.levels);
         let waited = now.since(racer.began);
         self.tell(EventKind::TimedOut { after: waited });
+        if self.lacked_capacity && waited < racer.began.since(racer.entered()) {
+            // Most of the time passed before the request was sent.
+            return [Ended::Abandoned; 3];
+        }
         if racer.has_own_end {
             levels[RACER].record_cut(now, waited);
         } else if others {
@@ -103,11 +107,14 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     ) -> Next<T, E> {
         let now = self.now();
         self.leave_rest(now, Ended::Abandoned);
-        self.hedge_at = Time::MAX;
-        self.is_running = false;
+        self.stop_hedging();
+        (self.is_running, self.lacked_capacity) = (false, false);
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, endings[ATTEMPT]);
         if let Some(hint) = self.hint.take() {
             failure = failure.with_hint(hint);
+        }
+        if self.is_permanent {
+            failure = failure.made_permanent();
         }
         if !matches!(tried, Tried::Refused(..)) {
             self.tell(EventKind::AttemptFailed { attempt: self.retry.made, outcome: failure.outcome() });
