@@ -1,10 +1,11 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use quorate_core::NodeId;
 
 use crate::entry::Membership;
-use crate::error::ConfigError;
+use crate::error::{ConfigError, SettingError};
 use crate::membership::is_valid_address;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
@@ -16,8 +17,8 @@ use crate::membership::is_valid_address;
 /// let mut config = Config::new(1).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
 /// config.election_timeout_min = Duration::from_secs(1);
 /// config.election_timeout_max = Duration::from_secs(2);
-/// config.validate()?;
-/// # Ok::<(), quorate_raft::ConfigError>(())
+/// config.check()?;
+/// # Ok::<(), quorate_raft::SettingError>(())
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -162,8 +163,8 @@ impl Config {
     /// use quorate_raft::Config;
     ///
     /// let config = Config::new(2).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
-    /// config.validate()?;
-    /// # Ok::<(), quorate_raft::ConfigError>(())
+    /// config.check()?;
+    /// # Ok::<(), quorate_raft::SettingError>(())
     /// ```
     #[doc(alias("initial cluster", "peers", "join"))]
     pub fn members<N: Into<NodeId>, A: ToString>(
@@ -195,40 +196,78 @@ impl Config {
         self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
-    /// Checks the settings. Starting a node does this too.
+    /// Like [`check`](Config::check), with an error that leaves out the rejected value.
     ///
     /// # Errors
     ///
     /// [`ConfigError`] names the first invalid field.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let check = |ok: bool, field, reason| if ok { Ok(()) } else { Err(ConfigError { field, reason }) };
+        Ok(self.check()?)
+    }
+
+    /// Checks the settings. Starting a node does this too, and logs the error.
+    ///
+    /// ```
+    /// let mut config = quorate_raft::Config::new(1);
+    /// config.format_version = 3;
+    /// assert_eq!(config.check().unwrap_err().to_string(), "format_version: must be 1 or 2, but is 3");
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`SettingError`] gives the first invalid field, its range and its value.
+    pub fn check(&self) -> Result<(), SettingError> {
+        let check = |ok: bool, field, reason, value: fmt::Arguments| {
+            if ok { Ok(()) } else { Err(SettingError::new(field, reason, value)) }
+        };
         let lists_itself = self.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&self.node));
-        check(lists_itself, "bootstrap", "must include this node")?;
-        let addresses = || self.addresses.values().filter(|address| !address.is_empty());
-        let valid = addresses().all(|address| is_valid_address(address));
-        check(valid, "addresses", "must have at most 512 bytes each and no control characters")?;
-        let distinct = addresses().collect::<BTreeSet<_>>().len() == addresses().count();
-        check(distinct, "addresses", "must give each node a different address")?;
-        check(matches!(self.format_version, 1 | 2), "format_version", "must be 1 or 2")?;
-        check(!self.change_timeout.is_zero(), "change_timeout", "must not be zero")?;
-        check(!self.heartbeat_interval.is_zero(), "heartbeat_interval", "must not be zero")?;
+        let listed: Vec<u64> = self.initial_members().into_iter().map(NodeId::get).collect();
         check(
-            self.heartbeat_interval.saturating_mul(3) <= self.election_timeout_min,
+            lists_itself,
+            "bootstrap",
+            "must include this node",
+            format_args!("{listed:?} on node {}", self.node),
+        )?;
+        let mut seen = BTreeMap::new();
+        for (node, address) in self.addresses.iter().filter(|(_, address)| !address.is_empty()) {
+            let reason = "must have at most 512 bytes each and no control characters";
+            check(
+                is_valid_address(address),
+                "addresses",
+                reason,
+                format_args!("{address:?} for node {node}"),
+            )?;
+            if let Some(other) = seen.insert(address, node) {
+                let value = format!("{address:?} for nodes {other} and {node}");
+                return Err(SettingError::new("addresses", "must give each node a different address", value));
+            }
+        }
+        let version = self.format_version;
+        check(matches!(version, 1 | 2), "format_version", "must be 1 or 2", format_args!("{version}"))?;
+        let nonzero = |ok, field| check(ok, field, "must not be zero", format_args!("0"));
+        nonzero(!self.change_timeout.is_zero(), "change_timeout")?;
+        nonzero(!self.heartbeat_interval.is_zero(), "heartbeat_interval")?;
+        let (min, max) = (self.election_timeout_min, self.election_timeout_max);
+        check(
+            self.heartbeat_interval.saturating_mul(3) <= min,
             "heartbeat_interval",
             "must be at most a third of election_timeout_min",
+            format_args!("{:?} (election_timeout_min is {min:?})", self.heartbeat_interval),
         )?;
         check(
-            self.election_timeout_min < self.election_timeout_max,
+            min < max,
             "election_timeout_max",
             "must be above election_timeout_min",
+            format_args!("{max:?} (election_timeout_min is {min:?})"),
         )?;
         check(
-            self.disk_stall_max >= self.election_timeout_max,
+            self.disk_stall_max >= max,
             "disk_stall_max",
             "must be at least election_timeout_max",
+            format_args!("{:?} (election_timeout_max is {max:?})", self.disk_stall_max),
         )?;
-        check(!self.proposal_timeout.is_zero(), "proposal_timeout", "must not be zero")?;
-        check(!self.read_timeout.is_zero(), "read_timeout", "must not be zero")?;
+        nonzero(!self.proposal_timeout.is_zero(), "proposal_timeout")?;
+        nonzero(!self.read_timeout.is_zero(), "read_timeout")?;
         let limits = [
             (self.command_bytes_max, "command_bytes_max"),
             (self.proposals_max, "proposals_max"),
@@ -241,8 +280,8 @@ impl Config {
             (self.snapshot_chunk_bytes, "snapshot_chunk_bytes"),
         ];
         for (limit, field) in limits {
-            check(limit > 0, field, "must not be zero")?;
+            nonzero(limit > 0, field)?;
         }
-        check(self.snapshot_after_bytes > 0, "snapshot_after_bytes", "must not be zero")
+        nonzero(self.snapshot_after_bytes > 0, "snapshot_after_bytes")
     }
 }

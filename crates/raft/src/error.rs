@@ -115,11 +115,37 @@ pub struct ConfigError {
     pub reason: &'static str,
 }
 
+/// An invalid setting with its value, from [`Config::check`](crate::Config::check).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}, but is {value}")]
+#[non_exhaustive]
+pub struct SettingError {
+    /// The field of [`Config`](crate::Config).
+    pub field: &'static str,
+    /// The rule that the value violates.
+    pub reason: &'static str,
+    /// The rejected value, with any value that the rule compares it to.
+    pub value: String,
+}
+
+impl SettingError {
+    pub(crate) fn new(field: &'static str, reason: &'static str, value: impl ToString) -> Self {
+        Self { field, reason, value: value.to_string() }
+    }
+}
+
+impl From<SettingError> for ConfigError {
+    fn from(SettingError { field, reason, .. }: SettingError) -> Self {
+        Self { field, reason }
+    }
+}
+
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting or the recovered state is invalid.
+    /// A setting or the recovered state is invalid. A rejected value is logged, and
+    /// [`Config::check`](crate::Config::check) returns it.
     #[error("invalid Raft config: {0}")]
     Config(#[from] ConfigError),
     /// The storage cannot be read or written.

@@ -65,7 +65,9 @@ pub use engine::event::{Event, RoleKind};
 pub use engine::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
 pub use engine::status::Status;
 pub use entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
-pub use error::{AdminError, ConfigError, Misconfiguration, ProposeError, ReadError, StartError};
+pub use error::{
+    AdminError, ConfigError, Misconfiguration, ProposeError, ReadError, SettingError, StartError,
+};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use links::{

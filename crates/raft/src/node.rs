@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use crate::config::Config;
 use crate::driver::{self, Gauge, RaftHost, ReadJob, Reply, Request, Running, Stop, StopReason};
 use crate::engine::{Engine, Event, Status};
-use crate::error::{ConfigError, ProposeError, ReadError, StartError};
+use crate::error::{ProposeError, ReadError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::state_machine::{Command, CommandError, StateMachine};
@@ -120,7 +120,8 @@ impl<S: StateMachine> Node<S> {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         if transport.local().node != config.node {
-            return Err(ConfigError { field: "node", reason: "must equal the transport's node ID" }.into());
+            let value = format!("{} (the transport's is {})", config.node, transport.local().node);
+            return Err(rejected(SettingError::new("node", "must equal the transport's node ID", value)));
         }
         let links = TransportGroups::new(transport)?.links(config.group);
         Self::start_with(config, storage, machine, Arc::new(links), Draws::random()?).await
@@ -145,8 +146,8 @@ impl<S: StateMachine> Node<S> {
         links: Arc<dyn Links>,
         draws: Draws,
     ) -> Result<Self, StartError> {
-        config.validate()?;
-        fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max())?;
+        config.check().map_err(rejected)?;
+        fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max()).map_err(rejected)?;
         if !links.supports_envelopes() {
             tracing::warn!("these links keep the cluster in format 1; see `Links::supports_envelopes`");
             config.format_version = 1;
@@ -367,15 +368,23 @@ impl<S: StateMachine> Drop for Shared<S> {
     }
 }
 
+/// Logs the value of an invalid setting, for which [`StartError::Config`] has no room.
+fn rejected(error: SettingError) -> StartError {
+    tracing::error!("the node did not start: invalid Raft config: {error}");
+    StartError::Config(error.into())
+}
+
 /// Lowers the size limits to fit the links and the storage.
-fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) -> Result<(), ConfigError> {
+fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) -> Result<(), SettingError> {
     let room = message_bytes_max.saturating_sub(MESSAGE_OVERHEAD_BYTES);
     let field = "command_bytes_max";
     if room == 0 {
-        return Err(ConfigError { field, reason: "needs a transport message limit above 16 KiB" });
+        let value = format!("{} with a limit of {message_bytes_max}", config.command_bytes_max);
+        return Err(SettingError::new(field, "needs a transport message limit above 16 KiB", value));
     }
     if entry_bytes_max == 0 {
-        return Err(ConfigError { field, reason: "needs a storage entry limit above zero" });
+        let value = format!("{} with a limit of 0", config.command_bytes_max);
+        return Err(SettingError::new(field, "needs a storage entry limit above zero", value));
     }
     config.configuration_bytes_max = config.configuration_bytes_max.min(entry_bytes_max);
     if let Some(first) = &config.bootstrap {
