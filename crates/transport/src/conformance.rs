@@ -21,9 +21,10 @@
 //!
 //! # Limits
 //!
-//! - The kit crashes and restarts nodes, but does not partition the network.
-//! - A queue that is bounded only by message count passes the byte-bound case.
-//! - A transport must detect a crashed peer within 5 s.
+//! - The partition cases run only if the fixture implements [`Cluster::partition`]. Partitions cut both directions.
+//! - A lost peer must be detected within [`Cluster::loss_detection`], which is 5 s by default.
+//! - The kit sees a queue's byte limit from outside. The limit must be under 1 GiB, and low enough that the largest
+//!   bodies reach it before the message limit. A queue of the largest bodies that holds at most 16 MiB always passes.
 
 mod bodies;
 mod calls;
@@ -34,6 +35,7 @@ mod handling;
 mod identity;
 mod life;
 mod members;
+mod partitions;
 mod queues;
 mod report;
 mod steps;
@@ -77,12 +79,33 @@ pub trait Cluster: Send + Sync {
     fn lanes_apart(&self) -> bool {
         true
     }
+
+    /// Returns how long a node may take to notice that a peer has crashed or is cut off. Default: 5 s.
+    ///
+    /// Calls to that peer must end within this time, so leave a margin for a busy machine.
+    fn loss_detection(&self) -> Duration {
+        steps::HANG
+    }
+
+    /// Stops all traffic between two running nodes until [`heal`](Self::heal), and returns `true`.
+    ///
+    /// The default returns `false`, which leaves the partition cases out of the report.
+    async fn partition(&mut self, a: usize, b: usize) -> bool {
+        let _ = (a, b);
+        false
+    }
+
+    /// Ends a [`partition`](Self::partition).
+    async fn heal(&mut self, a: usize, b: usize) {
+        let _ = (a, b);
+    }
 }
 
 /// Runs all cases, each on a new cluster.
 ///
-/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time. The runtime needs its timer
-/// enabled and may be single-threaded. For in-process transports, Tokio's paused clock removes the waits.
+/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if
+/// [`Cluster::loss_detection`] exceeds its default. The runtime needs its timer enabled and may be single-threaded.
+/// For in-process transports, Tokio's paused clock removes the waits.
 pub async fn run<S, F, C>(start: S) -> Report
 where
     S: Fn(usize) -> F,
@@ -120,7 +143,9 @@ where
 {
     let mut report = Report::default();
     for case in all().into_iter().filter(|case| chosen(case)) {
-        report.add(case.run(Box::new(start(NODES).await)).await);
+        if let Some(outcome) = case.run(Box::new(start(NODES).await)).await {
+            report.add(outcome);
+        }
     }
     report
 }
@@ -135,6 +160,8 @@ enum Stop {
     Broken(String),
     /// Why the clause can't be tried on this cluster.
     NotApplicable(String),
+    /// The fixture cannot partition. The case is not reported, because some callers require every outcome to be a pass.
+    NoPartitions,
 }
 
 impl From<String> for Stop {
@@ -156,15 +183,18 @@ struct Case {
 }
 
 impl Case {
-    async fn run(self, mut cluster: Box<dyn Cluster>) -> CaseOutcome {
-        let verdict = tokio::time::timeout(CASE_MAX, (self.body)(&mut *cluster)).await;
-        let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {CASE_MAX:?}").into()));
+    async fn run(self, mut cluster: Box<dyn Cluster>) -> Option<CaseOutcome> {
+        let slower = cluster.loss_detection().saturating_sub(steps::HANG);
+        let limit = CASE_MAX.saturating_add(slower.saturating_mul(LOSSES_MAX));
+        let verdict = tokio::time::timeout(limit, (self.body)(&mut *cluster)).await;
+        let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into()));
         let (breach, not_applicable) = match verdict {
             Ok(()) => (None, None),
             Err(Stop::Broken(how)) => (Some(how), None),
             Err(Stop::NotApplicable(why)) => (None, Some(why)),
+            Err(Stop::NoPartitions) => return None,
         };
-        CaseOutcome { clause: self.clause, name: self.name, breach, not_applicable }
+        Some(CaseOutcome { clause: self.clause, name: self.name, breach, not_applicable })
     }
 }
 
@@ -178,6 +208,7 @@ fn all() -> Vec<Case> {
         handling::cases(),
         ends::cases(),
         life::cases(),
+        partitions::cases(),
     ];
     let mut all: Vec<Case> = parts.into_iter().flatten().collect();
     all.sort_by_key(|case| case.clause);
@@ -210,3 +241,5 @@ impl<T, E: fmt::Debug> During<T> for Result<T, E> {
 /// Nodes per case.
 const NODES: usize = 3;
 const CASE_MAX: Duration = Duration::from_secs(60);
+/// How often one case may wait for a loss to be detected.
+const LOSSES_MAX: u32 = 10;

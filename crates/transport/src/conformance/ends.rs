@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::handlers::{Answerer, Answering, Ask, number, register};
-use super::steps::{HANG, begin, call_once, collect, pair, poll_once, reach, rest};
+use super::steps::{Calling, HANG, after_loss, begin, collect, pair, poll_once, reach, rest};
 use super::{Case, Cluster, During, Verdict, cases, ensure};
 use crate::{CallError, StatusCode};
 
@@ -40,7 +40,7 @@ async fn has_begun(answering: &mut Answering, mark: u64) -> bool {
 }
 
 /// Waits until the handler of a stuck call has been dropped.
-async fn dropped(answering: &mut Answering, mark: u64) -> Verdict {
+pub(super) async fn dropped(answering: &mut Answering, mark: u64, within: Duration) -> Verdict {
     let told = async {
         while let Some(dropped) = answering.dropped.recv().await {
             if dropped == mark {
@@ -49,8 +49,19 @@ async fn dropped(answering: &mut Answering, mark: u64) -> Verdict {
         }
         false
     };
-    let told = timeout(HANG, told).await;
-    ensure(told == Ok(true), || format!("its handler was still running after {HANG:?}"))
+    let told = timeout(within, told).await;
+    ensure(told == Ok(true), || format!("its handler was still running after {within:?}"))
+}
+
+/// Waits for the end of a call whose handler had started when its peer was lost.
+pub(super) async fn ends_unknown(call: Calling<'_>, within: Duration) -> Verdict {
+    match timeout(within, call).await {
+        Ok(Err(error)) if error.outcome() == Outcome::Unknown => Ok(()),
+        Ok(other) => Err(format!("expected an unknown outcome for a started call, got {other:?}").into()),
+        Err(_) => {
+            Err(format!("the call was still pending after {within:?}; see Cluster::loss_detection").into())
+        }
+    }
 }
 
 async fn a_dropped_call_drops_its_handler(cluster: &mut dyn Cluster) -> Verdict {
@@ -59,7 +70,7 @@ async fn a_dropped_call_drops_its_handler(cluster: &mut dyn Cluster) -> Verdict 
     let _registered = register(&*two, answerer)?;
     let call = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     drop(call);
-    dropped(&mut answering, 1).await
+    dropped(&mut answering, 1, HANG).await
 }
 
 async fn a_passed_deadline_drops_the_handler(cluster: &mut dyn Cluster) -> Verdict {
@@ -75,7 +86,7 @@ async fn a_passed_deadline_drops_the_handler(cluster: &mut dyn Cluster) -> Verdi
         let caller = one.clone();
         let call = tokio::spawn(async move { caller.call(to, message).await });
         let begun = has_begun(&mut answering, u64::from(mark)).await;
-        let verdict = if begun { dropped(&mut answering, u64::from(mark)).await } else { Ok(()) };
+        let verdict = if begun { dropped(&mut answering, u64::from(mark), HANG).await } else { Ok(()) };
         call.abort();
         if begun {
             return verdict;
@@ -120,7 +131,7 @@ async fn a_lost_caller_drops_its_handlers(cluster: &mut dyn Cluster) -> Verdict 
     call.abort();
     let _ = call.await;
     cluster.crash(1).await;
-    dropped(&mut answering, 1).await
+    dropped(&mut answering, 1, after_loss(cluster)).await
 }
 
 async fn many_dropped_calls_leave_the_peer_reachable(cluster: &mut dyn Cluster) -> Verdict {
@@ -147,11 +158,7 @@ async fn a_begun_call_to_a_lost_peer_is_indeterminate(cluster: &mut dyn Cluster)
     register(&*cluster.node(1), answerer)?.forever();
     let call = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
     cluster.crash(1).await;
-    match timeout(HANG, call).await {
-        Ok(Err(error)) if error.outcome() == Outcome::Unknown => Ok(()),
-        Ok(other) => Err(format!("expected an unknown outcome for a started call, got {other:?}").into()),
-        Err(_) => Err(format!("the call was still pending after {HANG:?}").into()),
-    }
+    ends_unknown(call, cluster.loss_detection()).await
 }
 
 async fn a_call_to_an_absent_peer_ends(cluster: &mut dyn Cluster) -> Verdict {
@@ -160,7 +167,7 @@ async fn a_call_to_an_absent_peer_ends(cluster: &mut dyn Cluster) -> Verdict {
     reach(&*one, to).await;
     cluster.crash(1).await;
     for attempt in 1..=5 {
-        let ended = call_once(&*one, to, Ask::Echo.message(1, "")).await;
+        let ended = timeout(after_loss(cluster), one.call(to, Ask::Echo.message(1, ""))).await.ok();
         let honest = match &ended {
             Some(Err(CallError::NotSent(_) | CallError::Indeterminate(_))) => true,
             // A peer may reject calls while shutting down, but must eventually disconnect.
@@ -180,8 +187,10 @@ async fn what_was_not_sent_was_not_begun(cluster: &mut dyn Cluster) -> Verdict {
     reach(&*one, to).await;
     let mut calls = JoinSet::new();
     for mark in 1..=100 {
-        let one = one.clone();
-        calls.spawn(async move { (mark, call_once(&*one, to, Ask::Wait.message(mark, "")).await) });
+        let (one, wait) = (one.clone(), after_loss(cluster));
+        calls.spawn(
+            async move { (mark, timeout(wait, one.call(to, Ask::Wait.message(mark, ""))).await.ok()) },
+        );
     }
     let mut begun: BTreeSet<u64> =
         collect(&mut answering.begun, 10).await.iter().map(|(_, call)| number(call)).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::handlers::{Answerer, Ask, Recorder, number, register};
-use super::steps::{HANG, PAUSE, pair, reach};
+use super::steps::{PAUSE, after_loss, pair, reach, reach_again};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
 use crate::{NodeIdentity, PeerEvent, PeerEvents};
 
@@ -41,7 +41,7 @@ async fn reborn_and_met(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
     let (answerer, mut answering) = Answerer::new();
     register(&*two, answerer)?.forever();
     for _ in 0..MEET_TRIES {
-        if !reach(&*one, to).await {
+        if !reach_again(cluster, &*one, to).await {
             break;
         }
         if answering.begun.try_recv().is_ok() {
@@ -72,7 +72,7 @@ async fn a_peer_that_comes_back_gets_messages_again(cluster: &mut dyn Cluster) -
     cluster.restart(1).await;
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
-    for _ in 0..1000 {
+    for _ in 0..after_loss(cluster).as_millis() / PAUSE.as_millis() {
         let _ = one.try_send(to, Ask::Echo.message(1, ""));
         if let Ok(Some(_)) = timeout(PAUSE, recording.messages.recv()).await {
             return Ok(());
@@ -87,7 +87,9 @@ async fn a_peer_that_comes_back_reaches_others(cluster: &mut dyn Cluster) -> Ver
     let _registered = register(&*one, Answerer::new().0)?;
     reach(&*cluster.node(1), to).await;
     reborn(cluster).await?;
-    ensure(reach(&*cluster.node(1), to).await, || "the restarted node cannot reach its peer".to_owned())
+    ensure(reach_again(cluster, &*cluster.node(1), to).await, || {
+        "the restarted node cannot reach its peer".to_owned()
+    })
 }
 
 async fn a_peer_that_was_long_away_is_reached(cluster: &mut dyn Cluster) -> Verdict {
@@ -100,7 +102,7 @@ async fn a_peer_that_was_long_away_is_reached(cluster: &mut dyn Cluster) -> Verd
     }
     cluster.restart(1).await;
     register(&*cluster.node(1), Answerer::new().0)?.forever();
-    ensure(reach(&*one, to).await, || "the restarted peer was unreachable".to_owned())
+    ensure(reach_again(cluster, &*one, to).await, || "the restarted peer was unreachable".to_owned())
 }
 
 async fn a_peer_that_comes_back_has_a_new_boot(cluster: &mut dyn Cluster) -> Verdict {
@@ -121,23 +123,25 @@ async fn a_peer_that_comes_back_has_a_new_boot(cluster: &mut dyn Cluster) -> Ver
 }
 
 /// One node's events about one peer.
-struct Watch {
+pub(super) struct Watch {
     events: PeerEvents,
-    of: NodeIdentity,
+    pub(super) of: NodeIdentity,
+    patience: Duration,
 }
 
 impl Watch {
     /// Not applicable where events aren't told at all.
-    async fn start(cluster: &dyn Cluster) -> Result<Self, Stop> {
+    pub(super) async fn start(cluster: &dyn Cluster) -> Result<Self, Stop> {
         let (one, two, _) = pair(cluster);
         if let Ok(None) = timeout(Duration::ZERO, one.events().next()).await {
             return Err(Stop::NotApplicable("the transport emits no events".to_owned()));
         }
-        Ok(Self { events: one.events(), of: *two.local() })
+        Ok(Self { events: one.events(), of: *two.local(), patience: after_loss(cluster) })
     }
 
     /// Returns the next event about the peer.
-    async fn next(&mut self) -> Result<PeerEvent, Stop> {
+    pub(super) async fn next(&mut self) -> Result<PeerEvent, Stop> {
+        let patience = self.patience;
         let next = async {
             loop {
                 match self.events.next().await {
@@ -147,7 +151,9 @@ impl Watch {
                 }
             }
         };
-        Ok(timeout(HANG, next).await.map_err(|_| format!("no event was emitted within {HANG:?}"))??)
+        Ok(timeout(patience, next)
+            .await
+            .map_err(|_| format!("no event was emitted within {patience:?}"))??)
     }
 }
 

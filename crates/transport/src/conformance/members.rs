@@ -1,8 +1,10 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
 use super::Cluster;
+use super::steps::HANG;
 use crate::Transport;
 
 /// A [`Cluster`] whose nodes are started by a closure and crashed by dropping them.
@@ -11,7 +13,12 @@ pub struct Members<S> {
     nodes: Vec<Option<Arc<dyn Transport>>>,
     calls_max: Option<usize>,
     lanes_apart: bool,
+    loss_detection: Duration,
+    /// How to start and to end a partition.
+    partitions: Option<(Hook, Hook)>,
 }
+
+type Hook = Box<dyn FnMut(usize, usize) + Send + Sync>;
 
 impl<S> Members<S>
 where
@@ -20,7 +27,7 @@ where
     /// Starts `count` nodes. `start` receives a zero-based node index and must use a new boot ID on each invocation.
     pub fn start(count: usize, mut start: S) -> Self {
         let nodes = (0..count).map(|index| Some(start(index))).collect();
-        Self { start, nodes, calls_max: None, lanes_apart: true }
+        Self { start, nodes, calls_max: None, lanes_apart: true, loss_detection: HANG, partitions: None }
     }
 
     /// Declares the limit on concurrent calls per protocol. See [`Cluster::calls_max`].
@@ -34,6 +41,24 @@ where
     #[must_use]
     pub fn with_lanes_together(mut self) -> Self {
         self.lanes_apart = false;
+        self
+    }
+
+    /// Declares how long a node may take to notice a lost peer. See [`Cluster::loss_detection`].
+    #[must_use]
+    pub fn with_loss_detection(mut self, within: Duration) -> Self {
+        self.loss_detection = within;
+        self
+    }
+
+    /// Enables the partition cases. Both closures receive two node indexes. See [`Cluster::partition`].
+    #[must_use]
+    pub fn with_partitions(
+        mut self,
+        partition: impl FnMut(usize, usize) + Send + Sync + 'static,
+        heal: impl FnMut(usize, usize) + Send + Sync + 'static,
+    ) -> Self {
+        self.partitions = Some((Box::new(partition), Box::new(heal)));
         self
     }
 }
@@ -61,5 +86,19 @@ where
 
     fn lanes_apart(&self) -> bool {
         self.lanes_apart
+    }
+
+    fn loss_detection(&self) -> Duration {
+        self.loss_detection
+    }
+
+    async fn partition(&mut self, a: usize, b: usize) -> bool {
+        self.partitions.as_mut().map(|(partition, _)| partition(a, b)).is_some()
+    }
+
+    async fn heal(&mut self, a: usize, b: usize) {
+        if let Some((_, heal)) = &mut self.partitions {
+            heal(a, b);
+        }
     }
 }

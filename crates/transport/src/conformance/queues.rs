@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use tokio::time::Instant;
 
 use super::handlers::{Ask, Holder, Recorder, numbered, numbered_parts, register};
-use super::steps::{Refused, collect, fill, pair, poll_once, reach, rest};
+use super::steps::{HANG, Refused, collect, fill, pair, poll_once, reach, rest};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
 use crate::{CallError, Lane, Message, Reason, SendError, Transport};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![
         7 every_queue_is_bounded_in_bytes,
+        7 no_queue_is_bounded_by_count_alone,
         7 every_queue_is_bounded_in_messages,
         7 a_full_queue_hands_the_message_back,
         7 a_full_queue_takes_messages_again,
@@ -50,6 +52,31 @@ async fn every_queue_is_bounded_in_bytes(cluster: &mut dyn Cluster) -> Verdict {
     for lane in Lane::ALL {
         let (_, _, error) = filled(&one, to, lane, long(&one), MOST)?;
         ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))?;
+    }
+    Ok(())
+}
+
+/// A queue that is full of the largest bodies shows a byte limit in one of two ways: it still accepts a tiny message,
+/// or it accepted far fewer messages than a queue of small ones.
+async fn no_queue_is_bounded_by_count_alone(cluster: &mut dyn Cluster) -> Verdict {
+    let (one, two, to) = pair(cluster);
+    let three = cluster.node(2);
+    let ((first, _first), (second, _second)) = (Holder::new(), Holder::new());
+    let _registered = (register(&*two, first)?, register(&*three, second)?);
+    // An odd length leaves some room under a round limit.
+    let large = Bytes::from(vec![5; one.body_max().clamp(64 << 10, 4 << 20) - 4099]);
+    let (len, most) = (large.len(), QUEUE_BYTES_MAX / large.len() + 1);
+    for lane in Lane::ALL {
+        let (taken, ..) = filled(&one, to, lane, large.clone(), most)?;
+        if taken * len <= QUEUE_BYTES_HARMLESS || one.try_send(to, numbered(0, lane)).is_ok() {
+            continue;
+        }
+        let (small, ..) = filled(&one, three.local().node, lane, large.slice(..16 << 10), 10 * MOST)?;
+        ensure(small >= 2 * taken, || {
+            format!(
+                "the {lane:?} queue accepted {taken} bodies of {len} bytes and {small} of 16 KiB; limit its bytes"
+            )
+        })?;
     }
     Ok(())
 }
@@ -152,7 +179,9 @@ async fn overtakes(
     let _registered = register(&*two, recorder)?;
     reach(&*one, to).await;
     let mut late = 0;
-    for round in 0..ROUNDS {
+    let began = Instant::now();
+    // On a busy machine, the woken receiver can preempt the sender many times in a row.
+    for round in (0..10 * ROUNDS).take_while(|round| *round < ROUNDS || began.elapsed() < HANG) {
         let mut sent = 0;
         for number in 0..count {
             for lane in leisurely {
@@ -195,5 +224,9 @@ async fn long_bulk_does_not_hold_control_up(cluster: &mut dyn Cluster) -> Verdic
 
 /// Messages of 256 KiB: 10 GB.
 const MOST: usize = 40_000;
-/// How often a control message may be sent behind others.
+/// A queue that accepts more has no useful byte limit.
+const QUEUE_BYTES_MAX: usize = 1 << 30;
+/// A queue that stops below this needs no separate byte limit.
+const QUEUE_BYTES_HARMLESS: usize = 16 << 20;
+/// How often, at least, a control message may be sent behind others.
 const ROUNDS: u64 = 6;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::handlers::Recording;
 use super::{Cluster, Stop};
@@ -120,6 +120,25 @@ pub(super) async fn reach(node: &dyn Transport, to: NodeId) -> bool {
         }
     }
     false
+}
+
+/// As [`reach`], for a peer that has returned. The node may have to detect its loss first.
+pub(super) async fn reach_again(cluster: &dyn Cluster, node: &dyn Transport, to: NodeId) -> bool {
+    let began = Instant::now();
+    loop {
+        let is_last = began.elapsed() >= cluster.loss_detection().saturating_sub(HANG).saturating_mul(2);
+        if reach(node, to).await {
+            return true;
+        }
+        if is_last {
+            return false;
+        }
+    }
+}
+
+/// How long to wait for something that follows from a loss, in a case that does not test the detection time.
+pub(super) fn after_loss(cluster: &dyn Cluster) -> Duration {
+    cluster.loss_detection().max(HANG)
 }
 
 /// Sends a message, again and again while its queue is full.

@@ -255,4 +255,13 @@ impl conformance::Cluster for Cluster {
     fn calls_max(&self) -> Option<usize> {
         Some(CALLS_MAX)
     }
+
+    async fn partition(&mut self, a: usize, b: usize) -> bool {
+        self.across.network.cut(NodeId::new(a as u64 + 1), NodeId::new(b as u64 + 1));
+        true
+    }
+
+    async fn heal(&mut self, _a: usize, _b: usize) {
+        self.across.network.mend_all();
+    }
 }

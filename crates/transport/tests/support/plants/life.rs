@@ -17,6 +17,7 @@ pub(crate) fn plants() -> Vec<Plant> {
     vec![
         plant(17, "never calls a lost peer again", |end| Arc::new(NeverCallsAgain(Lost::watch(end)))),
         plant(17, "never sends to a lost peer again", |end| Arc::new(NeverSendsAgain(Lost::watch(end)))),
+        plant(17, "reconnects only to a restarted peer", fresh::<NeedsRestart>),
         plant(18, "tells down before up", fresh::<DownBeforeUp>),
         plant(18, "tells up with another boot", fresh::<WrongBoot>),
         plant(18, "never tells down", fresh::<NeverDown>),
@@ -67,6 +68,26 @@ hooks! {
             return Err(SendError::Disconnected(message));
         }
         end.inner.try_send(to, message)
+    }
+}
+
+/// Remembers the boots that it could not send to, so only a partition exposes it.
+#[derive(Default)]
+struct NeedsRestart(Mutex<BTreeSet<Option<BootId>>>);
+hooks! {
+    NeedsRestart:
+    send(self, end, to, message) {
+        end.inner.try_send(to, message).inspect_err(|error| {
+            if matches!(error, SendError::Disconnected(_)) {
+                locked(&self.0).insert(end.across.boot(to));
+            }
+        })
+    }
+    call(self, end, to, message) {
+        if locked(&self.0).contains(&end.across.boot(to)) {
+            return Err(CallError::NotSent(Reason::Disconnected));
+        }
+        end.inner.call(to, message).await
     }
 }
 

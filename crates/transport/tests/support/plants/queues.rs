@@ -144,13 +144,14 @@ struct OneQueue {
 #[derive(Default)]
 struct Waiting {
     messages: VecDeque<(NodeId, Option<BootId>, Message)>,
-    counts: BTreeMap<(NodeId, Lane), usize>,
+    /// The bytes in each queue, with 8 KiB added per message.
+    loads: BTreeMap<(NodeId, Lane), usize>,
 }
 
 impl Waiting {
     fn pop(&mut self) -> Option<(NodeId, Option<BootId>, Message)> {
         let next = self.messages.pop_front()?;
-        *self.counts.entry((next.0, next.2.lane)).or_default() -= 1;
+        *self.loads.entry((next.0, next.2.lane)).or_default() -= 8192 + next.2.body.len();
         Some(next)
     }
 }
@@ -189,11 +190,11 @@ hooks! {
             return end.inner.try_send(to, message);
         }
         let mut waiting = locked(&self.waiting);
-        let count = waiting.counts.entry((to, message.lane)).or_default();
-        if *count >= 1000 {
+        let load = waiting.loads.entry((to, message.lane)).or_default();
+        if *load >= 8 << 20 {
             return Err(SendError::Full(message));
         }
-        *count += 1;
+        *load += 8192 + message.body.len();
         waiting.messages.push_back((to, end.across.boot(to), message));
         drop(waiting);
         self.filled.notify_one();
