@@ -306,6 +306,16 @@ impl Status {
         Self { code, text }
     }
 
+    /// Turns a response over the limit into the status that the caller gets instead.
+    #[cfg(any(feature = "letter", feature = "channel"))]
+    pub(crate) fn check_response(body: crate::Body, max: usize) -> Result<crate::Body, Self> {
+        if body.len() <= max {
+            return Ok(body);
+        }
+        let text = format!("response of {} bytes exceeds the limit of {max}; split it", body.len());
+        Err(Self::new(StatusCode::Failed, text))
+    }
+
     fn effect(&self) -> &'static str {
         if self.outcome() == Outcome::NotDone { "no effect" } else { "outcome unknown" }
     }

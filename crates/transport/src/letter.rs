@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{CallError, Incoming, Message, NodeIdentity, Reason, Registry, Status, StatusCode};
+use crate::{Body, CallError, Incoming, Message, NodeIdentity, Reason, Registry, Status};
 
 /// An in-process message envelope, for transport implementers.
 ///
@@ -85,7 +85,8 @@ impl Letter {
     /// Dispatches the message to its handler.
     ///
     /// For a request, returns a future that runs the handler; spawn it. Returns `None` after delivering a one-way
-    /// message, and for an expired or cancelled one. A response over `body_max` bytes becomes [`StatusCode::Failed`].
+    /// message, and for an expired or cancelled one. A response over `body_max` bytes becomes
+    /// [`StatusCode::Failed`](crate::StatusCode::Failed).
     ///
     /// # Cancel safety
     ///
@@ -121,15 +122,8 @@ impl Letter {
                 () = pending.cancelled() => return Answered { pending, result: None },
                 answer = answer => answer,
             };
-            let result = match answer {
-                Ok(body) if body.len() > body_max => {
-                    let text =
-                        format!("response of {} bytes exceeds the limit of {body_max}; split it", body.len());
-                    Err(CallError::Remote(Status::new(StatusCode::Failed, text)))
-                }
-                Ok(body) => Ok(body.into_bytes()),
-                Err(status) => Err(CallError::Remote(status)),
-            };
+            let result = answer.and_then(|body| Status::check_response(body, body_max));
+            let result = result.map(Body::into_bytes).map_err(CallError::Remote);
             Answered { pending, result: Some(result) }
         })
     }

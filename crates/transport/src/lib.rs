@@ -8,9 +8,9 @@
 //! cargo add tokio --features macros,rt-multi-thread
 //! ```
 //!
-//! Send a [`Message`] through a [`Transport`] and receive it in a [`Handler`]. Delivery is at most once, and a
-//! [`CallError`] says whether a retry is safe. [`Transport`] documents the full contract. For TCP, TLS and QUIC, use
-//! the `quorate-net` crate.
+//! Send a [`Message`] through a [`Transport`] and receive it in a [`Handler`], or use `Rpc` for calls with serde types.
+//! Delivery is at most once, and a [`CallError`] says whether a retry is safe. [`Transport`] documents the full
+//! contract. For TCP, TLS and QUIC, use the `quorate-net` crate.
 //!
 //! # Example
 //!
@@ -21,8 +21,9 @@
 //! | Feature | Enables |
 //! |---|---|
 //! | `memory` (default) | `MemoryNetwork`, with controllable partitions and restarts |
-//! | `bincode` (default), `postcard` | The serde codecs `Bincode` and `Postcard` |
+//! | `bincode` (default), `postcard` | The serde codecs `Bincode` and `Postcard`; `Rpc` needs the first |
 //! | `codec` | Only the `Codec` trait |
+//! | `channel` | `ChannelTransport`, a transport over a message broker |
 //! | `faulty` | `Faulty`, for fault injection |
 //! | `metrics`, `tracing` | `Metered` and `Traced` |
 //! | `letter` | `Letter`, the envelope for in-process transports |
@@ -115,14 +116,18 @@ mod traced;
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 pub use traced::Traced;
 
+#[cfg(feature = "channel")]
+#[cfg_attr(docsrs, doc(cfg(feature = "channel")))]
+pub mod channel;
+
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
 
-#[cfg(all(doctest, feature = "memory"))]
+#[cfg(all(doctest, feature = "bincode", feature = "memory"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-#[cfg(all(doctest, feature = "conformance"))]
+#[cfg(all(doctest, feature = "channel", feature = "conformance"))]
 #[doc = include_str!("../docs/tutorial.md")]
 struct Tutorial;

@@ -11,10 +11,10 @@ use crate::{
 
 /// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
-/// The quorate protocols take an `Arc<dyn Transport>`. Implement it to run them over an existing message system. For a
-/// new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net` instead. The `conformance` feature
-/// tests an implementation against the contract and reports violations by clause number. A wrapper
-/// must forward the provided methods as well as the required ones.
+/// The quorate protocols take an `Arc<dyn Transport>`. To run them over a message broker, use the `channel` feature. For
+/// a new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net`. The `conformance` feature tests
+/// an implementation against the contract and reports violations by clause number. A wrapper must
+/// forward the provided methods as well as the required ones.
 ///
 /// ```
 /// # #[cfg(not(feature = "memory"))]

@@ -7,6 +7,8 @@ mod support;
 
 #[cfg(feature = "conformance")]
 mod breaches;
+#[cfg(all(feature = "channel", feature = "conformance"))]
+mod channel;
 #[cfg(feature = "conformance")]
 mod conformance;
 #[cfg(all(feature = "conformance", feature = "faulty"))]

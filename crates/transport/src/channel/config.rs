@@ -1,0 +1,115 @@
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use quorate_core::{BootId, ClusterId, NodeId, Outcome};
+use thiserror::Error;
+
+use crate::BODY_MAX_LEAST;
+
+/// The settings of a [`ChannelTransport`](super::ChannelTransport). The limits may differ between nodes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The cluster ID. Frames of other clusters are dropped.
+    pub cluster: ClusterId,
+    /// This node's ID. Two running processes with one ID keep breaking each other's connections.
+    pub node: NodeId,
+    /// The process incarnation, which must be new at each start. Set it in deterministic tests. Default: random.
+    pub boot: Option<BootId>,
+    /// The nodes to connect to. The local node is ignored.
+    pub peers: BTreeSet<NodeId>,
+    /// How many peers a node may have before it ignores unlisted nodes. Default: 1,024.
+    pub peers_max: usize,
+    /// The longest time until a silent peer is reported as lost, from 6 ms to one hour. Keep it well above the round-trip
+    /// time under load. Default: 3 s.
+    pub loss_timeout: Duration,
+    /// The largest frame in bytes, from 256 to 1 MiB. It must fit the channel's message limit. Smaller frames let urgent
+    /// lanes overtake sooner. Default: 64 KiB.
+    pub frame_bytes_max: usize,
+    /// The largest body in bytes, from 1 MiB to 1 GiB. Default: 4 MiB.
+    pub body_max: usize,
+    /// Maximum queued messages per peer and lane, at least 1. Default: 4,096.
+    pub queue_messages: usize,
+    /// Maximum queued body bytes per peer and lane. An empty queue accepts one larger message. Queued responses are
+    /// counted separately, and requests are refused as overloaded while they exceed this limit. Default: 16 MiB.
+    pub queue_bytes: usize,
+    /// Maximum concurrent incoming calls per protocol, at least 1. Outgoing calls are limited to 4,096 per peer.
+    /// Default: 1,024.
+    pub calls_max: usize,
+}
+
+impl Config {
+    /// Returns the default settings for a node without peers.
+    pub fn new(cluster: ClusterId, node: NodeId) -> Self {
+        Self {
+            cluster,
+            node,
+            boot: None,
+            peers: BTreeSet::new(),
+            peers_max: 1024,
+            loss_timeout: Duration::from_secs(3),
+            frame_bytes_max: 64 << 10,
+            body_max: 4 << 20,
+            queue_messages: 4096,
+            queue_bytes: 16 << 20,
+            calls_max: 1024,
+        }
+    }
+
+    /// Adds nodes to connect to.
+    #[must_use]
+    pub fn peers<N: Into<NodeId>>(mut self, peers: impl IntoIterator<Item = N>) -> Self {
+        self.peers.extend(peers.into_iter().map(Into::into));
+        self
+    }
+
+    pub(super) fn validate(&self) -> Result<(), StartError> {
+        check("loss_timeout", self.loss_timeout, Duration::from_millis(6)..=Duration::from_secs(3600))?;
+        check("frame_bytes_max", self.frame_bytes_max, 256..=1 << 20)?;
+        check("body_max", self.body_max, BODY_MAX_LEAST..=1 << 30)?;
+        check("queue_messages", self.queue_messages, 1..=usize::MAX)?;
+        check("calls_max", self.calls_max, 1..=usize::MAX)
+    }
+}
+
+/// Why a [`ChannelTransport`](super::ChannelTransport) did not start.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting is out of range.
+    #[error("invalid channel config: {field} is {value}, but must be {range}")]
+    #[non_exhaustive]
+    Config {
+        /// The field of [`Config`].
+        field: &'static str,
+        /// The rejected value.
+        value: String,
+        /// The bound that it violates.
+        range: String,
+    },
+    /// The operating system's random number generator failed.
+    #[error("cannot generate a boot ID: {0}")]
+    Random(String),
+}
+
+impl StartError {
+    /// Always [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
+fn check<T: PartialOrd + Debug>(
+    field: &'static str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<(), StartError> {
+    let range = match range.into_inner() {
+        (min, _) if value < min => format!("at least {min:?}"),
+        (_, max) if value > max => format!("at most {max:?}"),
+        _ => return Ok(()),
+    };
+    Err(StartError::Config { field, value: format!("{value:?}"), range })
+}

@@ -1,0 +1,256 @@
+//! One connection to a peer: sequence and flow control, reassembly, and the calls in both directions.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+
+use super::Config;
+use super::frame::{Content, End, Fragment, Frame, HEADER_BYTES_MAX, Head, Kind};
+use super::outbox::{Outbox, Packet, expiry};
+use crate::{Body, CallError, Incoming, Lane, Message, Reason, SendError, Status, StatusCode};
+
+pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
+
+#[derive(Default)]
+pub(super) struct Connection {
+    /// The peer's end and its body limit, once the handshake is complete.
+    pub(super) remote: Option<(End, usize)>,
+    outboxes: [Outbox; 3],
+    partial: [Option<(Head, BytesMut)>; 3],
+    calls: BTreeMap<u64, Call>,
+    answers: BTreeMap<u64, Answer>,
+    sent: u64,
+    /// How much of `sent` the peer has acknowledged.
+    acked: u64,
+    received: u64,
+    /// How much of `received` this node has acknowledged.
+    reported: u64,
+}
+
+/// An outgoing call. Its ID is also the ticket of its request.
+struct Call {
+    lane: Lane,
+    is_sent: bool,
+    reply: Reply,
+}
+
+/// An incoming call.
+enum Answer {
+    Running { _handler: Task },
+    Queued { lane: Lane, ticket: u64 },
+}
+
+/// Aborts a task when dropped.
+pub(super) struct Task(pub(super) AbortHandle);
+
+/// What a frame completes for the handlers.
+pub(super) enum Arrival {
+    Message(Incoming),
+    Request(u64, Incoming),
+}
+
+impl Connection {
+    /// Queues a message, or a request if there is a `reply`.
+    pub(super) fn push(
+        &mut self,
+        ticket: u64,
+        message: Message,
+        reply: Option<Reply>,
+        config: &Config,
+    ) -> Result<(), SendError> {
+        let max = self.body_max(config);
+        if message.body.len() > max {
+            return Err(SendError::TooLarge { message, max });
+        }
+        let outbox = &mut self.outboxes[message.lane.index()];
+        if !outbox.has_room(message.body.len(), config) || (reply.is_some() && self.calls.len() >= CALLS_MAX)
+        {
+            return Err(SendError::Full(message));
+        }
+        let Message { protocol, channel, lane, deadline, body } = message;
+        let (kind, call) = if reply.is_some() { (Kind::Request, ticket) } else { (Kind::Message, 0) };
+        let head = Head { kind, call, protocol, channel, deadline: None };
+        outbox.push(ticket, Packet { head, expires: expiry(deadline), body });
+        self.calls.extend(reply.map(|reply| (ticket, Call { lane, is_sent: false, reply })));
+        Ok(())
+    }
+
+    /// Withdraws or cancels a call. Returns whether it was sent, or `None` if it has already ended.
+    pub(super) fn cancel(&mut self, id: u64) -> Option<bool> {
+        let Call { lane, is_sent, .. } = self.calls.remove(&id)?;
+        let outbox = &mut self.outboxes[lane.index()];
+        if is_sent {
+            outbox.push_cancel(id);
+        } else {
+            outbox.remove(id);
+        }
+        Some(is_sent)
+    }
+
+    /// Whether so many response bytes are queued that no handler should start.
+    pub(super) fn is_backlogged(&self, lane: Lane, config: &Config) -> bool {
+        self.outboxes[lane.index()].response_bytes() > config.queue_bytes
+    }
+
+    pub(super) fn answering(&mut self, call: u64, handler: Task) {
+        self.answers.insert(call, Answer::Running { _handler: handler });
+    }
+
+    /// Queues the result of a handler, unless its call was cancelled.
+    pub(super) fn respond(
+        &mut self,
+        call: u64,
+        lane: Lane,
+        ticket: u64,
+        result: Result<Body, Status>,
+        config: &Config,
+    ) {
+        let max = self.body_max(config);
+        let Some(answer) = self.answers.get_mut(&call) else { return };
+        *answer = Answer::Queued { lane, ticket };
+        let result = result.and_then(|body| Status::check_response(body, max));
+        let (kind, body) = match result {
+            Ok(body) => (Kind::Response, body),
+            Err(status) => (Kind::Status, [&[status.code() as u8], status.text().as_bytes()].concat().into()),
+        };
+        self.outboxes[lane.index()]
+            .push(ticket, Packet { head: Head::of_call(kind, call), expires: None, body });
+    }
+
+    /// Takes the most urgent fragment, if the window has room.
+    pub(super) fn next_fragment(&mut self, config: &Config) -> Option<Fragment> {
+        if self.remote.is_none() || self.sent - self.acked >= WINDOW_BYTES {
+            return None;
+        }
+        let max = self.body_max(config);
+        let mut start = |packet: &Packet| {
+            // The peer's limit was unknown while the connection was being made.
+            let (id, len) = (packet.head.call, packet.body.len());
+            match packet.head.kind {
+                Kind::Request if len > max => {
+                    end_call(&mut self.calls, id, Err(CallError::TooLarge { len, max }))
+                }
+                Kind::Request => drop(self.calls.entry(id).and_modify(|call| call.is_sent = true)),
+                Kind::Response | Kind::Status => drop(self.answers.remove(&id)),
+                Kind::Message | Kind::Cancel => {}
+            }
+            len <= max
+        };
+        let len_max = config.frame_bytes_max - HEADER_BYTES_MAX;
+        Lane::ALL.into_iter().find_map(|lane| self.outboxes[lane.index()].next(lane, len_max, &mut start))
+    }
+
+    pub(super) fn owes_ack(&self) -> bool {
+        self.received - self.reported >= ACK_BYTES
+    }
+
+    /// Records that a frame is being sent, and returns its offset and acknowledgement.
+    pub(super) fn stamp(&mut self, content: &Content) -> (u64, u64) {
+        let offset = self.sent;
+        if let Content::Fragment(fragment) = content {
+            self.sent += fragment.cost();
+        }
+        self.reported = self.received;
+        (offset, self.received)
+    }
+
+    /// Processes a frame of this connection. An error ends the connection.
+    pub(super) fn receive(&mut self, frame: Frame, config: &Config) -> Result<Option<Arrival>, Reason> {
+        if frame.ack > self.sent {
+            return Err(Reason::ProtocolViolation);
+        }
+        if frame.offset > self.received {
+            // An earlier frame was lost or overtaken.
+            return Err(Reason::Disconnected);
+        }
+        self.acked = self.acked.max(frame.ack);
+        let fragment = match frame.content {
+            Content::Fragment(fragment) if frame.offset == self.received => fragment,
+            // A heartbeat or a duplicate.
+            _ => return Ok(None),
+        };
+        self.received += fragment.cost();
+        let Fragment { lane, head, is_last, payload } = fragment;
+        let partial = &mut self.partial[lane.index()];
+        let (head, mut body) = match (head, partial.take()) {
+            (Some(head), None) if is_last && payload.len() <= config.body_max => {
+                return self.dispatch(head, lane, payload);
+            }
+            (Some(head), None) => (head, BytesMut::new()),
+            (None, Some(begun)) => begun,
+            _ => return Err(Reason::ProtocolViolation),
+        };
+        if body.len() + payload.len() > config.body_max {
+            return Err(Reason::ProtocolViolation);
+        }
+        body.extend_from_slice(&payload);
+        if is_last {
+            return self.dispatch(head, lane, body.freeze());
+        }
+        *partial = Some((head, body));
+        Ok(None)
+    }
+
+    /// Fails the outgoing calls and drops the handlers of the incoming ones.
+    pub(super) fn close(self, why: Reason) {
+        for Call { is_sent, reply, .. } in self.calls.into_values() {
+            let _ = reply.send(Err(if is_sent {
+                CallError::Indeterminate(why)
+            } else {
+                CallError::NotSent(why)
+            }));
+        }
+    }
+
+    fn dispatch(&mut self, head: Head, lane: Lane, body: Bytes) -> Result<Option<Arrival>, Reason> {
+        let Head { kind, call, protocol, channel, deadline } = head;
+        let incoming = |body| Incoming { protocol, channel, lane, deadline, body };
+        match kind {
+            Kind::Message => return Ok(Some(Arrival::Message(incoming(body)))),
+            // Each lane may still carry the cancellations of a full table of calls.
+            Kind::Request
+                if self.answers.len() >= Lane::ALL.len() * CALLS_MAX || self.answers.contains_key(&call) =>
+            {
+                return Err(Reason::ProtocolViolation);
+            }
+            Kind::Request => return Ok(Some(Arrival::Request(call, incoming(body)))),
+            Kind::Response => end_call(&mut self.calls, call, Ok(body)),
+            Kind::Status => {
+                let (code, text) = body.split_first().ok_or(Reason::ProtocolViolation)?;
+                let status = Status::new(StatusCode::from_wire(*code), String::from_utf8_lossy(text));
+                end_call(&mut self.calls, call, Err(CallError::Remote(status)));
+            }
+            Kind::Cancel => {
+                if let Some(Answer::Queued { lane, ticket }) = self.answers.remove(&call) {
+                    self.outboxes[lane.index()].remove(ticket);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn body_max(&self, config: &Config) -> usize {
+        self.remote.map_or(config.body_max, |(_, theirs)| config.body_max.min(theirs))
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+fn end_call(calls: &mut BTreeMap<u64, Call>, id: u64, result: Result<Bytes, CallError>) {
+    if let Some(call) = calls.remove(&id) {
+        // An error only says that the caller has given up.
+        let _ = call.reply.send(result);
+    }
+}
+
+/// No fragment is sent while this much is unacknowledged, so that a slow receiver does not fill the broker.
+const WINDOW_BYTES: u64 = 1 << 20;
+const ACK_BYTES: u64 = WINDOW_BYTES / 8;
+/// Outgoing calls in flight per peer. The receiver relies on it, so it is part of the protocol.
+const CALLS_MAX: usize = 4096;

@@ -1,0 +1,3 @@
+//! The transport over a real NATS server: `cargo test -p quorate-example-nats -- --ignored servers::`
+
+mod servers;
