@@ -22,7 +22,7 @@
 //!
 //! | To protect | Use |
 //! |---|---|
-//! | A client from its dependencies | [`timeout`], [`retry`], [`circuit_breaker`], [`hedge`], [`fallback`], [`client_throttle`], [`health`] |
+//! | A client from its dependencies | [`timeout`], [`retry`](mod@retry), [`circuit_breaker`], [`hedge`], [`fallback`], [`client_throttle`], [`health`] |
 //! | A server from its clients | [`rate_limit`], [`bulkhead`], [`adaptive_concurrency`], [`load_shed`] |
 //!
 //! All state is local to one process. The crate's `README.md` lists its limits, and `docs/` covers design, overload and
