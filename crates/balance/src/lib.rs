@@ -59,3 +59,15 @@ pub use quorate_ring::KeyHash;
 #[cfg(feature = "tower")]
 pub use service::{Balance, ResponseFuture};
 pub use tried::Tried;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/configuration.md")]
+struct Configuration;
+
+#[cfg(doctest)]
+#[doc = include_str!("../docs/tower.md")]
+struct Tower;

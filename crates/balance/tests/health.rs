@@ -16,8 +16,8 @@ fn checked(config: Config, backends: usize) -> (Balancer<usize>, Arc<AtomicU32>)
         let is_up = seen.load(Relaxed) >> backend & 1 == 0;
         pass(10).map(move |()| is_up)
     };
-    let balancer = Balancer::with_health_check(config, check).unwrap();
-    balancer.update(0..backends).unwrap();
+    let balancer = Balancer::with_health_check(config, check).expect("valid config");
+    balancer.update(0..backends).expect("short list");
     (balancer, down)
 }
 

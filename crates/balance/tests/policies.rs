@@ -81,7 +81,7 @@ fn power_of_two_never_picks_the_busiest() {
 async fn serve<const N: usize>(balancer: &Balancer<usize>, millis: [u64; N], requests: usize) -> [usize; N] {
     let mut counts = [0; N];
     for _ in 0..requests {
-        let mut pick = balancer.pick().unwrap();
+        let mut pick = balancer.pick().expect("a usable backend");
         counts[*pick] += 1;
         advance(Duration::from_millis(millis[*pick])).await;
         if millis[*pick] == 0 { pick.failure() } else { pick.success() }

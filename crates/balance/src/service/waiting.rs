@@ -47,8 +47,8 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         let balancer = &self.service.balancer;
         while self.routes_changed.as_mut().poll(context).is_ready() {
             self.routes_changed.set(balancer.routes_changed());
-            self.candidates.retain(|(pick, _)| balancer.is_usable(pick));
         }
+        self.candidates.retain(|(pick, _)| balancer.is_usable(pick));
         let is_sticky = self.tried.key.is_some() && balancer.policy() == Policy::Affinity;
         let mut at = 0;
         while at < if is_sticky { 1 } else { CANDIDATES_MAX } {
