@@ -10,7 +10,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use cpu_time::ThreadTime;
-use quorate_balance::{Balance, Balancer, Policy};
+use quorate_balance::{Balance, Balancer, Config, Policy};
 use quorate_benches::{medians, selected, versus};
 use tower::balance::p2c;
 use tower::discover::ServiceList;
@@ -46,7 +46,10 @@ where
     let runtime =
         || tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
     let (our_runtime, peer_runtime) = (runtime(), runtime());
-    let balancer = our_runtime.block_on(async { Balancer::new(policy) }).expect("valid config");
+    // Successes are then reported to outlier detection several times in each turn, so no median leaves that cost out.
+    let mut config = Config::from(policy);
+    config.outliers.every = Duration::from_millis(200);
+    let balancer = our_runtime.block_on(async { Balancer::new(config) }).expect("valid config");
     balancer.update_with(0..size, |_: usize| backend.clone()).expect("short list");
     let (mut ours, mut peer) = (Balance::new(balancer), peer());
     let [ours, peer] = medians(

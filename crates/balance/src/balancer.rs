@@ -15,7 +15,7 @@ use crate::pick::Slot;
 use crate::registry::{Registry, id_of};
 use crate::routes::{Random, Routes};
 use crate::tasks::{self, Check, Executor, Task};
-use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Policy, Tried};
+use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Policy, Tried, tried};
 
 /// A load balancer over backends of type `T`. Clones are cheap and share all state.
 ///
@@ -31,7 +31,7 @@ pub struct Balancer<T> {
 }
 
 pub(crate) struct Shared<T> {
-    routes: ArcSwap<Routes<T>>,
+    routes: Arc<ArcSwap<Routes<T>>>,
     random: Random,
     pub(crate) config: Config,
     pub(crate) clock: TokioClock,
@@ -111,7 +111,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
         let shared = Arc::new(Shared {
-            routes: ArcSwap::from_pointee(Routes { tiers: Vec::new(), ring: None, backends: 0 }),
+            routes: Arc::new(ArcSwap::from_pointee(Routes { tiers: Vec::new(), ring: None, backends: 0 })),
             random: Random(seed.into()),
             config,
             clock: TokioClock::new(),
@@ -137,7 +137,7 @@ impl<T> Balancer<T> {
     /// [`NoBackend`] if no backend is usable.
     #[inline]
     pub fn pick(&self) -> Result<Pick<T>, NoBackend> {
-        self.choose(&Tried::new())
+        self.choose(&tried::NONE)
     }
 
     /// Picks the backend for a session key under [`Policy::Affinity`]. Other policies ignore the key.
@@ -256,13 +256,23 @@ impl<T> Balancer<T> {
 
     #[inline]
     pub(crate) fn choose(&self, tried: &Tried) -> Result<Pick<T>, NoBackend> {
-        let Shared { routes, random, config, clock, .. } = &*self.shared;
-        let now = (config.policy == Policy::PeakEwma).then(|| clock.now());
         loop {
-            if let Some(pick) = Pick::start(routes.load().choose(config.policy, tried, random, now)?, now) {
+            if let Some(pick) = self.choose_from(&self.shared.routes.load(), tried)? {
                 return Ok(pick);
             }
         }
+    }
+
+    /// Returns `None` if `routes` is out of date and the chosen backend has been drained.
+    #[inline]
+    pub(crate) fn choose_from(
+        &self,
+        routes: &Routes<T>,
+        tried: &Tried,
+    ) -> Result<Option<Pick<T>>, NoBackend> {
+        let Shared { random, config, clock, .. } = &*self.shared;
+        let now = (config.policy == Policy::PeakEwma).then(|| clock.now());
+        Ok(Pick::start(routes.choose(config.policy, tried, random, now)?, now))
     }
 }
 
@@ -270,6 +280,10 @@ impl<T> Balancer<T> {
 impl<T> Balancer<T> {
     pub(crate) fn policy(&self) -> Policy {
         self.shared.config.policy
+    }
+
+    pub(crate) fn routes(&self) -> Arc<ArcSwap<Routes<T>>> {
+        self.shared.routes.clone()
     }
 
     pub(crate) fn routes_changed(&self) -> tokio::sync::futures::OwnedNotified {

@@ -18,25 +18,35 @@ use crate::in_flight::InFlight;
 #[must_use = "the request counts as in flight only while the guard lives"]
 pub struct Pick<T> {
     pub(crate) slot: Arc<Slot<T>>,
-    /// When the request started, if the policy measures latency.
-    start: Option<Time>,
-    is_recorded: bool,
+    progress: Progress,
+}
+
+#[derive(Clone, Copy)]
+enum Progress {
+    Started,
+    /// The policy measures latency.
+    StartedAt(Time),
+    Recorded,
     /// A success that `drop` counts, which saves an atomic operation.
-    late_success: bool,
+    #[cfg_attr(not(feature = "tower"), expect(dead_code))]
+    Succeeded,
 }
 
 /// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes nothing.
 pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 
 /// A backend's value and the state that survives updates.
+///
+/// The fields that a request writes come first, next to the reference count, so that it touches few cache lines.
+#[repr(C)]
 pub(crate) struct Slot<T> {
     pub(crate) in_flight: InFlight,
     pub(crate) ewma: Ewma,
+    pub(crate) clock: TokioClock,
+    pub(crate) value: T,
     /// The hash of the name.
     pub(crate) id: NodeId,
     pub(crate) name: String,
-    pub(crate) value: T,
-    pub(crate) clock: TokioClock,
     pub(crate) idle: Notify,
     pub(crate) shared: Weak<Shared<T>>,
 }
@@ -45,7 +55,8 @@ impl<T> Pick<T> {
     /// Starts a request. Returns `None` if the backend has been drained since the caller loaded the routes.
     #[inline]
     pub(crate) fn start(slot: &Arc<Slot<T>>, start: Option<Time>) -> Option<Self> {
-        let pick = Self { slot: slot.clone(), start, is_recorded: false, late_success: false };
+        let pick =
+            Self { slot: slot.clone(), progress: start.map_or(Progress::Started, Progress::StartedAt) };
         slot.in_flight.enter().then_some(pick)
     }
 
@@ -81,16 +92,29 @@ impl<T> Pick<T> {
     #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn finish_successfully(mut self) {
-        self.late_success = self.record(Ending::Success);
+        if self.record(Ending::Success) {
+            self.progress = Progress::Succeeded;
+        }
     }
 
     /// Returns whether this is the request's first result.
     #[inline]
     fn record(&mut self, ending: Ending) -> bool {
-        if let Some(start) = self.start.take() {
-            self.slot.ewma.observe(start, self.slot.clock.now(), ending);
+        match self.progress {
+            Progress::Started => {}
+            Progress::StartedAt(start) => self.slot.observe(start, ending),
+            Progress::Recorded | Progress::Succeeded => return false,
         }
-        !std::mem::replace(&mut self.is_recorded, true)
+        self.progress = Progress::Recorded;
+        true
+    }
+}
+
+impl<T> Slot<T> {
+    /// Not inlined, so that the guard's code stays small enough to be.
+    #[inline(never)]
+    fn observe(&self, start: Time, ending: Ending) {
+        self.ewma.observe(start, self.clock.now(), ending);
     }
 }
 
@@ -121,7 +145,7 @@ impl<T> Drop for Pick<T> {
     #[inline]
     fn drop(&mut self) {
         self.record(Ending::Cancelled);
-        if self.slot.in_flight.leave(self.late_success.into()) {
+        if self.slot.in_flight.leave(matches!(self.progress, Progress::Succeeded).into()) {
             self.slot.idle.notify_waiters();
         }
     }

@@ -8,7 +8,7 @@ use quorate_ring::Ring;
 
 use crate::pick::Slot;
 use crate::schedule::{Schedule, below};
-use crate::{NoBackend, Policy, Tried, affinity};
+use crate::{NoBackend, Policy, Tried, affinity, tried};
 
 pub(crate) struct Routes<T> {
     /// The usable backends, in order of preference. No tier is empty.
@@ -122,7 +122,7 @@ impl<T> Tier<T> {
         match policy {
             Policy::RoundRobin | Policy::WeightedRoundRobin => &self.members[self.schedule.next()],
             Policy::LeastRequests => {
-                self.least_loaded(&self.members[self.schedule.next()], &Tried::new(), random)
+                self.least_loaded(&self.members[self.schedule.next()], &tried::NONE, random)
             }
             Policy::PowerOfTwo | Policy::PeakEwma | Policy::Affinity => {
                 let [first, second] = self.schedule.sample(random.next());

@@ -4,20 +4,23 @@ mod waiting;
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 
+use arc_swap::{ArcSwap, Cache};
 use pin_project_lite::pin_project;
 use quorate_ring::KeyHash;
 use tower_service::Service;
 
 use self::waiting::Waiting;
 use crate::balancer::lock;
-use crate::{Balancer, NoBackend, Pick, Tried};
+use crate::routes::Routes;
+use crate::{Balancer, NoBackend, Pick, Tried, tried};
 
 /// A tower service that sends each request to one of a [`Balancer`]'s services, and records the result.
 ///
-/// Clones are cheap and share the balancer, so it needs no `Buffer`. Each request uses a clone of its backend.
+/// Clones are cheap and share the balancer, so it needs no `Buffer`. Each request uses a clone of its backend. A
+/// `Balance` may keep a removed backend's service alive until its next call.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -57,8 +60,12 @@ pub struct Balance<S: Service<R>, R> {
     is_failure: IsFailure<S, R>,
     key: Option<fn(&R) -> Option<KeyHash>>,
     tried: Option<TriedOf<R>>,
+    /// Saves two atomic operations per call. It is filled on the second call, because many clones make only one.
+    routes: Option<RoutesCache<S>>,
+    was_called: bool,
 }
 
+type RoutesCache<S> = Cache<Arc<ArcSwap<Routes<S>>>, Arc<Routes<S>>>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type IsFailure<S, R> = fn(&Result<<S as Service<R>>::Response, <S as Service<R>>::Error>) -> bool;
 type TriedOf<R> = fn(&R) -> Option<&Mutex<Tried>>;
@@ -84,7 +91,7 @@ pin_project! {
 impl<S: Service<R>, R> Balance<S, R> {
     /// Creates a service that counts errors as failures and responses as successes.
     pub fn new(balancer: Balancer<S>) -> Self {
-        Self { balancer, is_failure: Result::is_err, key: None, tried: None }
+        Self { balancer, is_failure: Result::is_err, key: None, tried: None, routes: None, was_called: false }
     }
 
     /// Sets which results count as a failure of the backend, such as errors and HTTP 5xx responses.
@@ -96,7 +103,7 @@ impl<S: Service<R>, R> Balance<S, R> {
     /// Sets how to find a request's session key, for [`Policy::Affinity`](crate::Policy::Affinity).
     #[must_use]
     pub fn key_by(self, key: fn(&R) -> Option<KeyHash>) -> Self {
-        Self { key: Some(key), ..self }
+        Self { key: Some(key), routes: None, ..self }
     }
 
     /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
@@ -105,7 +112,7 @@ impl<S: Service<R>, R> Balance<S, R> {
     /// each usable backend has been tried, the set is cleared for another round.
     #[must_use]
     pub fn tried_in(self, tried: fn(&R) -> Option<&Mutex<Tried>>) -> Self {
-        Self { tried: Some(tried), ..self }
+        Self { tried: Some(tried), routes: None, ..self }
     }
 
     /// The balancer, for updates and status.
@@ -135,8 +142,21 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 
     #[inline]
-    fn pick(&self, request: &R) -> Result<Pick<S>, NoBackend> {
+    fn pick(&mut self, request: &R) -> Result<Pick<S>, NoBackend> {
+        if let Some(routes) = &mut self.routes {
+            if let Some(pick) = self.balancer.choose_from(routes.load(), &tried::NONE)? {
+                return Ok(pick);
+            }
+        }
+        self.pick_uncached(request)
+    }
+
+    #[inline(never)]
+    fn pick_uncached(&mut self, request: &R) -> Result<Pick<S>, NoBackend> {
         if self.key.is_none() && self.tried.is_none() {
+            if std::mem::replace(&mut self.was_called, true) {
+                self.routes = Some(Cache::new(self.balancer.routes()));
+            }
             return self.balancer.pick();
         }
         match (self.balancer.choose(&self.history(request)), self.shared_history(request)) {
@@ -209,7 +229,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Future for ResponseFuture<
 
 impl<S: Service<R>, R> Clone for Balance<S, R> {
     fn clone(&self) -> Self {
-        Self { balancer: self.balancer.clone(), ..*self }
+        Self { balancer: self.balancer.clone(), routes: None, was_called: false, ..*self }
     }
 }
 

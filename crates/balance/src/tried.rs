@@ -12,6 +12,9 @@ pub struct Tried {
     rest: Vec<NodeId>,
 }
 
+/// The set of a first attempt without a key.
+pub(crate) static NONE: Tried = Tried::new();
+
 impl Tried {
     /// Creates an empty set.
     pub const fn new() -> Self {
