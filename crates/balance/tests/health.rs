@@ -56,17 +56,21 @@ async fn cancelled_requests_neither_fail_nor_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backend_that_fails_every_other_call_is_ejected() {
+async fn a_backend_that_fails_every_other_call_is_ejected_for_longer_each_time() {
     let balancer = balancer(config(Policy::RoundRobin), &[1; 5]);
-    for call in 0..2_000 {
-        let mut pick = balancer.pick().unwrap();
-        if *pick == 3 && call % 2 == 0 { pick.failure() } else { pick.success() }
+    let (mut fails, mut ejected) = (false, Vec::new());
+    for _second in 0..230 {
+        for _ in 0..100 {
+            let mut pick = balancer.pick().unwrap();
+            fails ^= *pick == 3;
+            if *pick == 3 && fails { pick.failure() } else { pick.success() }
+        }
+        pass(1_000).await;
+        assert_eq!([0, 1, 2, 4].map(|backend| state(&balancer, backend)), [Healthy; 4]);
+        ejected.push(state(&balancer, 3) == Ejected);
     }
-    pass(10_100).await;
-    assert_eq!(
-        [0, 1, 2, 3, 4].map(|backend| state(&balancer, backend)),
-        [Healthy, Healthy, Healthy, Ejected, Healthy]
-    );
+    let spans: Vec<_> = ejected.chunk_by(bool::eq).filter(|span| span[0]).map(<[_]>::len).collect();
+    [30, 60, 90].into_iter().enumerate().for_each(|(at, seconds)| assert_near(spans[at], seconds, 4));
 }
 
 #[tokio::test(start_paused = true)]
