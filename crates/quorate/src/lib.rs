@@ -3,6 +3,10 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "balance")]
+#[cfg_attr(docsrs, doc(cfg(feature = "balance")))]
+#[doc(alias("load balancing", "load balancer"))]
+pub use quorate_balance as balance;
 #[cfg(feature = "check")]
 #[cfg_attr(docsrs, doc(cfg(feature = "check")))]
 #[doc(alias("linearizability", "Jepsen"))]
@@ -13,6 +17,10 @@ pub use quorate_check as check;
 pub use quorate_clocks as clocks;
 #[doc(alias("sans-IO"))]
 pub use quorate_core as core;
+#[cfg(feature = "discovery")]
+#[cfg_attr(docsrs, doc(cfg(feature = "discovery")))]
+#[doc(alias("service discovery", "service registry"))]
+pub use quorate_discovery as discovery;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 #[doc(alias("event loop"))]
@@ -21,6 +29,10 @@ pub use quorate_driver as driver;
 #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
 #[doc(alias("phi accrual", "failure detection"))]
 pub use quorate_failure_detector as failure_detector;
+#[cfg(feature = "membership")]
+#[cfg_attr(docsrs, doc(cfg(feature = "membership")))]
+#[doc(alias("gossip", "SWIM"))]
+pub use quorate_membership as membership;
 #[cfg(feature = "net")]
 #[cfg_attr(docsrs, doc(cfg(feature = "net")))]
 #[doc(alias("RPC", "mTLS"))]
