@@ -233,7 +233,7 @@ impl Status {
         let is_own =
             |error: &AddressError| matches!(error, AddressError::Refused { refusal: Refusal::Itself, .. });
         if matches!(&error, SeedError::Dial(error) if is_own(error)) {
-            tracing::info!(seed = address, "skipping a seed that has this node's own ID");
+            tracing::warn!(seed = address, "skipping a seed that is this node, or a duplicate of its ID");
             self.pending_seeds.remove(address);
         } else if last.to_string() != error.to_string() {
             tracing::warn!(seed = address, %error, "cannot join through a seed; retrying");

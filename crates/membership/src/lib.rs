@@ -46,3 +46,8 @@ pub use member::{Event, Member, Members};
 pub use membership::Membership;
 pub use network::PROTOCOL;
 pub use quorate_core::{Liveness, NodeId};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/routing.md")]
+struct Pages;

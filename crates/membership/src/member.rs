@@ -1,3 +1,4 @@
+use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -26,6 +27,13 @@ impl Member {
     /// The bytes that the node published, such as its zone or its service ports.
     pub fn metadata(&self) -> &Bytes {
         &self.metadata
+    }
+}
+
+/// `3@10.0.0.3:7946`: ID and address.
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.id, self.address)
     }
 }
 

@@ -3,3 +3,4 @@
 mod handle;
 mod protocol;
 mod simulation;
+mod tcp;
