@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -31,6 +31,8 @@ pub(crate) struct Status {
     /// The members that are suspected, and the nodes that have a tombstone.
     pub(crate) suspected: BTreeSet<NodeId>,
     pub(crate) leave_acknowledged: bool,
+    /// Whether peers refuse this process because a newer one has its ID.
+    superseded: bool,
 }
 
 pub(crate) struct SwimHost {
@@ -42,8 +44,7 @@ pub(crate) struct SwimHost {
     addressed: BTreeSet<NodeId>,
     /// At most one request is in flight to each address.
     requests: BTreeMap<Arc<str>, JoinHandle<()>>,
-    probe_interval: Duration,
-    sync_timeout: Duration,
+    config: Config,
     members: watch::Sender<Members>,
     members_changed: bool,
     status: watch::Sender<Status>,
@@ -56,7 +57,7 @@ impl SwimHost {
     pub(crate) fn start(
         transport: Arc<dyn Transport>,
         core: Swim,
-        config: &Config,
+        config: Config,
     ) -> Result<(Driver<Self>, Published), Error> {
         let builder = Builder::new()
             .name(transport.local().node)
@@ -71,8 +72,7 @@ impl SwimHost {
             receiver,
             addressed: BTreeSet::new(),
             requests: BTreeMap::new(),
-            probe_interval: config.probe_interval,
-            sync_timeout: config.sync_timeout,
+            config,
             members: watch::Sender::new(core.members()),
             members_changed: false,
             status: watch::Sender::new(Status { pending_seeds, ..Status::default() }),
@@ -107,12 +107,24 @@ impl SwimHost {
             self.set_address(to, &address);
         }
         let (transport, inbox, status) = (self.transport.clone(), self.inbox.clone(), self.status.clone());
-        let (key, timeout) = (address.clone(), self.sync_timeout);
+        let (events, key, timeout) = (self.events.clone(), address.clone(), self.config.sync_timeout);
         let task = tokio::spawn(async move {
             let request = tokio::time::timeout(timeout, network::request(&*transport, to, &address, packet));
             match request.await.unwrap_or(Err(SeedError::NoAnswer)) {
-                Ok((from, packet)) => inbox.complete(Input::Response { from, address, packet }),
-                Err(error) => status.send_modify(|status| status.request_failed(&address, error)),
+                Ok((from, packet)) => {
+                    status.send_modify(|status| status.superseded = false);
+                    inbox.complete(Input::Response { from, address, packet });
+                }
+                Err(error) => status.send_modify(|status| {
+                    // The core cannot notice a conflict that the transport has settled.
+                    if error.refusal() == Some(Refusal::OldBoot)
+                        && !mem::replace(&mut status.superseded, true)
+                    {
+                        log_conflict(None);
+                        let _ = events.send(Event::Conflict { address: None });
+                    }
+                    status.request_failed(&address, error);
+                }),
             }
         });
         self.requests.insert(key, task);
@@ -127,10 +139,7 @@ impl SwimHost {
             Event::Suspected(member) => tracing::debug!(node = %member.id, "member suspected"),
             Event::Failed(member) => tracing::info!(node = %member.id, "member failed"),
             Event::Left(member) => tracing::info!(node = %member.id, "member left"),
-            Event::Conflict(other) => tracing::error!(
-                node = %other.id, address = other.address(),
-                "another process uses this node ID; this one is passive until the other stops"
-            ),
+            Event::Conflict { address } => log_conflict(address.as_deref()),
             Event::Recovered(_) | Event::Lagged { .. } => {}
         }
         self.members_changed |= !matches!(event, Event::Suspected(_) | Event::Recovered(_));
@@ -158,7 +167,7 @@ impl Host for SwimHost {
         match output {
             Output::Send { to, address, packet } => {
                 self.set_address(to, &address);
-                let sent = network::send(&*self.transport, to, &packet, self.probe_interval);
+                let sent = network::send(&*self.transport, to, &packet, self.config.probe_interval);
                 if let Err(SendError::Closed(_)) = sent {
                     cx.stop(StopReason::Shutdown);
                 }
@@ -175,7 +184,10 @@ impl Host for SwimHost {
 
     /// Forgets the nodes whose tombstones have expired.
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
-        let core = cx.core();
+        let (core, members_max) = (cx.core(), self.config.members_max);
+        if self.members.borrow().len() > members_max as usize {
+            tracing::warn!(members_max, "the member table is full, so new members are ignored");
+        }
         self.addressed.iter().filter(|node| !core.knows(**node)).for_each(|node| {
             self.transport.remove_peer_address(*node);
         });
@@ -187,7 +199,7 @@ impl Host for SwimHost {
         if !self.members_changed && self.pending_events.is_empty() {
             return;
         }
-        if std::mem::take(&mut self.members_changed) {
+        if mem::take(&mut self.members_changed) {
             let members = cx.core().members();
             if *self.members.borrow() != members {
                 self.members.send_replace(members);
@@ -222,7 +234,7 @@ impl Status {
             Event::Suspected(member) | Event::Failed(member) | Event::Left(member) => {
                 self.suspected.insert(member.id);
             }
-            Event::Updated(_) | Event::Conflict(_) | Event::Lagged { .. } => {}
+            Event::Updated(_) | Event::Conflict { .. } | Event::Lagged { .. } => {}
         }
     }
 
@@ -230,9 +242,7 @@ impl Status {
         let Some(last) = self.pending_seeds.get_mut(address) else {
             return tracing::debug!(address, %error, "membership sync failed");
         };
-        let is_own =
-            |error: &AddressError| matches!(error, AddressError::Refused { refusal: Refusal::Itself, .. });
-        if matches!(&error, SeedError::Dial(error) if is_own(error)) {
+        if error.refusal() == Some(Refusal::Itself) {
             tracing::warn!(seed = address, "skipping a seed that is this node, or a duplicate of its ID");
             self.pending_seeds.remove(address);
         } else if last.to_string() != error.to_string() {
@@ -240,6 +250,13 @@ impl Status {
             *last = error;
         }
     }
+}
+
+fn log_conflict(other: Option<&str>) {
+    tracing::error!(
+        other,
+        "another process uses this node's ID; this one is not a member until the other stops"
+    );
 }
 
 /// How many events a subscriber may lag by.

@@ -103,9 +103,13 @@ pub enum Event {
     Failed(Member),
     /// A member left gracefully, and was removed.
     Left(Member),
-    /// This other process uses the local node's ID. The local node stays passive until the other fails or leaves.
+    /// Another process uses the local node's ID. The cluster ignores this one until the other fails or leaves.
     #[doc(alias = "duplicate")]
-    Conflict(Member),
+    #[non_exhaustive]
+    Conflict {
+        /// The other process's address. It is not known if the transport refused this process.
+        address: Option<String>,
+    },
     /// The subscriber fell behind and lost events. Read [`Membership::members`](crate::Membership::members) again.
     #[non_exhaustive]
     Lagged {

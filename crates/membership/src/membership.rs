@@ -48,7 +48,7 @@ impl Membership {
         (transport.local(), &address).hash(&mut seed);
         let id = transport.local().node;
         let core = Swim::new(id, &address, config.clone(), Time::ZERO, Rng::from_seed(seed.finish()))?;
-        let (driver, published) = SwimHost::start(transport, core, &config)?;
+        let (driver, published) = SwimHost::start(transport, core, config)?;
         Ok(Self(Arc::new(Inner { id, driver, published })))
     }
 

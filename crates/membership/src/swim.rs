@@ -213,7 +213,8 @@ impl Swim {
             Reaction::Yield(other) => {
                 self.prober.cancel();
                 self.schedule.hurry(self.now);
-                self.outputs.push_back(Output::Event(Event::Conflict(other)));
+                let address = Some(other.address().to_owned());
+                self.outputs.push_back(Output::Event(Event::Conflict { address }));
             }
         }
         self.broadcasts.push(self.local.update());

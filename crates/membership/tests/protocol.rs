@@ -168,6 +168,25 @@ fn paused_node_reads_its_messages_before_it_judges() {
 }
 
 #[test]
+fn node_yields_to_a_running_duplicate_until_it_leaves() {
+    let mut bench = Bench::new(Config::default(), 3);
+    let other = |generation: u8, claim: &[u8]| [&[1, generation, 7, 0, 0, 0, 0][..], claim].concat();
+    let is_probing = |bench: &mut Bench| {
+        bench.sent.clear();
+        bench.run(20);
+        !bench.sent.is_empty()
+    };
+    // The record of a previous process is superseded, however often it is repeated.
+    bench.gossip(&[other(5, ALIVE), other(5, ALIVE)]);
+    assert!(is_probing(&mut bench) && bench.events.is_empty());
+    bench.gossip(&[other(7, ALIVE), other(7, ALIVE)]);
+    assert!(!is_probing(&mut bench));
+    assert!(matches!(&bench.events[..], [(_, Event::Conflict { address: Some(other), .. })] if other == "a"));
+    bench.gossip(&[other(7, LEFT)]);
+    assert!(is_probing(&mut bench));
+}
+
+#[test]
 fn table_is_bounded_and_tombstones_give_way() {
     let mut config = Config::default();
     config.members_max = 3;

@@ -51,6 +51,13 @@ async fn seed_of_another_cluster_is_reported_and_not_joined() {
 }
 
 #[tokio::test]
+async fn node_without_an_address_is_refused() {
+    let client = Endpoint::builder(ClusterId::new(1), 1.into()).start_client(quorate_net::Tcp).unwrap();
+    let error = Membership::start(Arc::new(client), Config::default()).unwrap_err();
+    assert!(matches!(error, Error::Config { field: "advertised_address", .. }), "{error}");
+}
+
+#[tokio::test]
 async fn own_address_under_another_name_starts_a_cluster() {
     let endpoint = endpoint(1, 1).await;
     let alias = endpoint.local_addr().replace("127.0.0.1", "localhost");
@@ -65,7 +72,7 @@ async fn duplicate_id_is_reported_and_the_survivor_keeps_it() {
 
     let second = start(&duplicate, one.local_addr());
     let mut events = futures_util::stream::select(first.events(), second.events());
-    let conflict = async { while !matches!(events.next().await, Some(Event::Conflict(_)) | None) {} };
+    let conflict = async { while !matches!(events.next().await, Some(Event::Conflict { .. }) | None) {} };
     timeout(PATIENCE, conflict).await.expect("one of the two reports the conflict");
 
     duplicate.shutdown().await;

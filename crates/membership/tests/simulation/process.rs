@@ -126,7 +126,7 @@ impl Process {
             }
             Change::Failed(_) if self.bug == Some(Bug::LosesFailedEvents) => true,
             Change::Failed(member) | Change::Left(member) => self.view.remove(&member.id()).is_some(),
-            Change::Conflict(other) => other.id() == self.id,
+            Change::Conflict { address, .. } => address.is_some(),
             _ => false,
         }
     }
