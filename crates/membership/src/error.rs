@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_transport::{AddressError, CallError, Reason, Refusal, RegisterError};
+use quorate_transport::{AddressError, CallError, RegisterError};
 
 use crate::METADATA_MAX;
 use crate::swim::DecodeError;
@@ -64,19 +64,6 @@ pub enum SeedError {
     /// The response was invalid.
     #[error(transparent)]
     Response(DecodeError),
-}
-
-impl SeedError {
-    pub(crate) fn refusal(&self) -> Option<Refusal> {
-        match self {
-            Self::Call(CallError::NotSent(Reason::Refused(refusal))) => Some(*refusal),
-            Self::Dial(error) => match **error {
-                AddressError::Refused { refusal, .. } => Some(refusal),
-                _ => None,
-            },
-            _ => None,
-        }
-    }
 }
 
 fn list(seeds: &[(String, SeedError)]) -> String {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::{Builder, Context, Driver, Host, Inbox, StopReason};
-use quorate_transport::{AddressError, Refusal, Registration, SendError, Transport};
+use quorate_transport::{AddressError, PeerEvent, PeerEvents, Refusal, Registration, SendError, Transport};
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
@@ -31,8 +31,6 @@ pub(crate) struct Status {
     /// The members that are suspected, and the nodes that have a tombstone.
     pub(crate) suspected: BTreeSet<NodeId>,
     pub(crate) leave_acknowledged: bool,
-    /// Whether peers refuse this process because a newer one has its ID.
-    superseded: bool,
 }
 
 pub(crate) struct SwimHost {
@@ -42,8 +40,9 @@ pub(crate) struct SwimHost {
     _registration: Registration,
     /// The nodes whose addresses this host gave to the transport.
     addressed: BTreeSet<NodeId>,
-    /// At most one request is in flight to each address.
-    requests: BTreeMap<Arc<str>, JoinHandle<()>>,
+    /// At most one request is in flight to each node or seed.
+    requests: BTreeMap<(Option<NodeId>, Arc<str>), JoinHandle<()>>,
+    refusals: JoinHandle<()>,
     config: Config,
     members: watch::Sender<Members>,
     members_changed: bool,
@@ -65,8 +64,10 @@ impl SwimHost {
             .tick_interval(config.sync_interval);
         let receiver = Arc::new(Receiver::new(builder.inbox().clone()));
         let pending_seeds = core.seeds().map(|seed| (seed.clone(), SeedError::NoAnswer)).collect();
+        let events = broadcast::Sender::new(EVENTS_MAX);
         let host = Self {
             _registration: transport.register(PROTOCOL, receiver.clone()).map_err(Error::Register)?,
+            refusals: tokio::spawn(report_refusals(transport.events(), events.clone())),
             transport,
             inbox: builder.inbox().clone(),
             receiver,
@@ -76,7 +77,7 @@ impl SwimHost {
             members: watch::Sender::new(core.members()),
             members_changed: false,
             status: watch::Sender::new(Status { pending_seeds, ..Status::default() }),
-            events: broadcast::Sender::new(EVENTS_MAX),
+            events,
             pending_events: Vec::new(),
         };
         let published = Published {
@@ -100,31 +101,20 @@ impl SwimHost {
 
     fn start_request(&mut self, to: Option<NodeId>, address: Arc<str>, packet: Packet) {
         self.requests.retain(|_, task| !task.is_finished());
-        if self.requests.len() >= REQUESTS_MAX || self.requests.contains_key(&address) {
+        let key = (to, address.clone());
+        if self.requests.len() >= REQUESTS_MAX || self.requests.contains_key(&key) {
             return;
         }
         if let Some(to) = to {
             self.set_address(to, &address);
         }
         let (transport, inbox, status) = (self.transport.clone(), self.inbox.clone(), self.status.clone());
-        let (events, key, timeout) = (self.events.clone(), address.clone(), self.config.sync_timeout);
+        let timeout = self.config.sync_timeout;
         let task = tokio::spawn(async move {
             let request = tokio::time::timeout(timeout, network::request(&*transport, to, &address, packet));
             match request.await.unwrap_or(Err(SeedError::NoAnswer)) {
-                Ok((from, packet)) => {
-                    status.send_modify(|status| status.superseded = false);
-                    inbox.complete(Input::Response { from, address, packet });
-                }
-                Err(error) => status.send_modify(|status| {
-                    // The core cannot notice a conflict that the transport has settled.
-                    if error.refusal() == Some(Refusal::OldBoot)
-                        && !mem::replace(&mut status.superseded, true)
-                    {
-                        log_conflict(None);
-                        let _ = events.send(Event::Conflict { address: None });
-                    }
-                    status.request_failed(&address, error);
-                }),
+                Ok((from, packet)) => inbox.complete(Input::Response { from, address, packet }),
+                Err(error) => status.send_modify(|status| status.request_failed(&address, error)),
             }
         });
         self.requests.insert(key, task);
@@ -219,7 +209,7 @@ impl Host for SwimHost {
 
 impl Drop for SwimHost {
     fn drop(&mut self) {
-        self.requests.values().for_each(JoinHandle::abort);
+        self.requests.values().chain([&self.refusals]).for_each(JoinHandle::abort);
         self.receiver.close();
     }
 }
@@ -242,12 +232,30 @@ impl Status {
         let Some(last) = self.pending_seeds.get_mut(address) else {
             return tracing::debug!(address, %error, "membership sync failed");
         };
-        if error.refusal() == Some(Refusal::Itself) {
+        let is_own =
+            |error: &AddressError| matches!(error, AddressError::Refused { refusal: Refusal::Itself, .. });
+        if matches!(&error, SeedError::Dial(error) if is_own(error)) {
             tracing::warn!(seed = address, "skipping a seed that is this node, or a duplicate of its ID");
             self.pending_seeds.remove(address);
         } else if last.to_string() != error.to_string() {
             tracing::warn!(seed = address, %error, "cannot join through a seed; retrying");
             *last = error;
+        }
+    }
+}
+
+/// Reports a duplicate ID that the core cannot see, because peers refuse this process in favour of a newer one.
+async fn report_refusals(mut peers: PeerEvents, events: broadcast::Sender<Event>) {
+    let mut is_reported = false;
+    while let Some(event) = peers.next().await {
+        match event {
+            PeerEvent::Refused { why: Refusal::OldBoot, .. } if !is_reported => {
+                is_reported = true;
+                log_conflict(None);
+                let _ = events.send(Event::Conflict { address: None });
+            }
+            PeerEvent::Up { .. } => is_reported = false,
+            _ => {}
         }
     }
 }

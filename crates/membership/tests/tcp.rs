@@ -12,7 +12,7 @@ use quorate_net::{ClusterId, Endpoint};
 use quorate_transport::{AddressError, Refusal};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn endpoint(cluster: u64, id: u64) -> Arc<Endpoint> {
     let builder = Endpoint::builder(ClusterId::new(cluster), id.into());
