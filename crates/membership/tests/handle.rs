@@ -110,7 +110,7 @@ async fn seed_that_is_replaced_under_a_new_id_is_found() {
     let network = network();
     let mut nodes = cluster(&network, 2).await;
     network.crash(1.into());
-    nodes.remove(0);
+    drop(nodes.remove(0));
     converge(&nodes, 20 * SECOND).await;
     nodes.push(Membership::start(Arc::new(network.join_at(3.into(), "1")), seeded()).unwrap());
     converge(&nodes, 5 * SECOND).await;
