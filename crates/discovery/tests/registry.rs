@@ -205,7 +205,7 @@ async fn leader_failures_at_any_moment_expire_no_live_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deposed_leader_that_has_not_noticed_expires_nothing() {
+async fn a_leader_that_has_not_noticed_its_isolation_expires_nothing() {
     let mut cluster = Cluster::start().await;
     // Server 1 leads, and does not step down by itself.
     cluster.crash(1);
@@ -216,13 +216,20 @@ async fn a_deposed_leader_that_has_not_noticed_expires_nothing() {
     let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
     expect(&mut watch, &["live"]).await;
     expect_no_change(&mut watch, TTL).await;
-    cluster.servers[&1].raft().transfer_leadership(1).await.unwrap();
-    expect_no_change(&mut watch, TTL * 2).await;
-    cluster.network.isolate(1.into());
-    expect_no_change(&mut watch, TTL * 2).await;
-    assert_eq!(cluster.servers[&1].raft().status().role, RoleKind::Leader);
-    cluster.network.mend_all();
-    expect_no_change(&mut watch, TTL * 2).await;
+    // The others elect a new leader, or cannot.
+    for isolated in [&[1][..], &[1, 2, 11]] {
+        cluster.servers[&1].raft().transfer_leadership(1).await.unwrap();
+        expect_no_change(&mut watch, TTL * 2).await;
+        isolated.iter().for_each(|id| cluster.network.isolate(NodeId::new(*id)));
+        expect_no_change(&mut watch, TTL * 2).await;
+        assert_eq!(cluster.servers[&1].raft().status().role, RoleKind::Leader);
+        // The servers meet again before the registrar reaches one.
+        (2..=3).for_each(|id| cluster.network.mend(1.into(), id.into()));
+        cluster.network.mend(WATCHER, 1.into());
+        expect_no_change(&mut watch, TTL / 4).await;
+        cluster.network.mend_all();
+        expect_no_change(&mut watch, TTL * 2).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ pub(super) async fn run(raft: Node<Machine>, table: watch::Sender<Table>) {
     }
 }
 
-/// Expires leases during one term. It returns `None` when it cannot confirm that this node leads.
+/// Expires leases during one term. It returns `None` when it cannot promptly confirm that this node leads.
 async fn lead(raft: &Node<Machine>, table: &watch::Sender<Table>, term: Term) -> Option<()> {
     let confirm = async || (raft.read(|_| ()).await.is_ok() && leads(&raft.status(), term)).then_some(());
     let postpone = |deadline: &dyn Fn(Instant, Duration) -> Instant| {
@@ -55,8 +55,11 @@ async fn lead(raft: &Node<Machine>, table: &watch::Sender<Table>, term: Term) ->
             postpone(&|deadline, ttl| deadline.max((deadline + gap).min(now + ttl)));
         }
         if !expired(now).is_empty() {
-            // A deposed leader hears no renewals, and Raft would forward its proposal to the new one.
+            // A leader that is cut off hears no renewals, and its proposal could be committed later.
             confirm().await?;
+            if now.elapsed() > STALL_MIN {
+                return None;
+            }
             let revisions = expired(now);
             tracing::info!(instances = revisions.len(), "removing instances whose leases have ended");
             if let Err(error) = raft.propose(Command::Expire(revisions)).await {
