@@ -8,8 +8,8 @@ use crate::seldom::Seldom;
 
 /// Tracks superseded incarnations of each peer, so that a stale process cannot displace its successor.
 ///
-/// Incarnations are ordered by wall-clock start time, then by first connection. An older one is admitted while the other
-/// is disconnected, because a clock may be wrong or the newer one may have been started by mistake.
+/// Incarnations are ordered by wall-clock start time, then by first connection. An older one is admitted while the
+/// other is disconnected, because a clock may be wrong or the newer one may have been started by mistake.
 pub(crate) struct Boots {
     known: Mutex<BTreeMap<NodeId, Known>>,
     nodes_max: usize,

@@ -135,8 +135,8 @@ impl DnsResolver {
     }
 }
 
-/// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future cancels
-/// the queries.
+/// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future
+/// cancels the queries.
 async fn gathered<T: 'static>(
     mut questions: JoinSet<io::Result<T>>,
     mut until: Instant,

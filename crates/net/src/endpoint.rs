@@ -59,7 +59,8 @@ use crate::{Connector, EndpointConfig, Stream};
 ///
 /// A node that is connected to this one can be sent messages, calls and streams without an address: on the first send,
 /// it is asked to open another connection for them. This reaches clients without a listener and nodes behind NAT. Such
-/// a node is forgotten when it disconnects, so [`connections_max`](EndpointConfig::connections_max) bounds their number.
+/// a node is forgotten when it disconnects, so [`connections_max`](EndpointConfig::connections_max) bounds their
+/// number.
 ///
 /// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move, unless the
 /// address came from `set_peer` or [`Builder::peer`]. Nodes of release 0.1.0 do not open reverse connections.
@@ -310,7 +311,8 @@ impl Transport for Endpoint {
     /// certificate for the ID that it claims.
     ///
     /// A known peer keeps its address, and a working connection to it is not disturbed. The call takes at most four
-    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout). If it is cancelled, the peer may have been added.
+    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout). If it is cancelled, the peer may have been
+    /// added.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.dial_seed(address).await
     }

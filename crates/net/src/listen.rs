@@ -92,7 +92,9 @@ impl Listener {
                     }
                     Err(error) => failing.note(&error),
                 },
-                Some((node, invitation)) = invited.recv() => self.welcome(|arriving| arriving.reverse(node, invitation)),
+                Some((node, invitation)) = invited.recv() => {
+                    self.welcome(|arriving| arriving.reverse(node, invitation));
+                }
             }
         }
         drop(acceptor);

@@ -54,8 +54,8 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// - A node that restarts at the same address with the same private key resets its old connections at their next
 ///   packet. With a new key, peers wait for [`QuicConfig::idle_max`], unless the node connects to them first.
 /// - Give each node its own private key, because the key also authenticates those resets.
-/// - The endpoint's `shutdown` frees the port, and takes about 50 ms longer for it. If the endpoint is only dropped, the
-///   port stays bound until its connections have drained.
+/// - The endpoint's `shutdown` frees the port, and takes about 50 ms longer for it. If the endpoint is only dropped,
+///   the port stays bound until its connections have drained.
 #[derive(Clone, Copy, Debug)]
 pub struct Quic;
 

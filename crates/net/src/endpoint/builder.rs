@@ -127,8 +127,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio runtime, or system
-    /// randomness is unavailable.
+    /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio
+    /// runtime, or system randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
         let Self { cluster, node, boot, config, peers, advertised } = self;
         config.check()?;

@@ -337,8 +337,9 @@ proptest! {
         let (continues, started) = (max % 2 == 1, cluster ^ boot);
         let class = Class::Main;
         let versions = (min, max);
-        let hello =
-            Hello { versions, class, identity, expected, body_max, objection, continues, integrity: Integrity::Checksum, started, is_invitable: started & 1 == 1, is_reverse: started & 2 == 2 };
+        let (is_invitable, is_reverse) = (node & 1 == 1, node & 2 == 2);
+        let plain = Hello::new(identity, expected, class, body_max as usize);
+        let hello = Hello { versions, objection, continues, started, is_invitable, is_reverse, ..plain };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         // A later version may append fields; a shorter hello is none.
