@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
@@ -73,9 +72,10 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
     match command {
         None => demo::serve().await,
         Some(Command::Tour) => demo::tour().await,
-        Some(Command::Check { config }) => load(&config).map(|(config, _)| println!("{config:#?}")),
+        Some(Command::Check { config }) => load(&config).map(|config| println!("{config:#?}")),
         Some(Command::Serve { config }) => {
-            let (config, gateway) = load(&config)?;
+            let config = load(&config)?;
+            let gateway = Gateway::new(&config)?;
             let server = gateway.serve(config.listen).await?;
             let admin = match config.admin {
                 Some(address) => Some(gateway.serve_admin(address).await?),
@@ -95,11 +95,12 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
     }
 }
 
-fn load(path: &Path) -> Result<(Config, Arc<Gateway>), BoxError> {
+/// Reads and validates a file, without contacting its backends.
+fn load(path: &Path) -> Result<Config, BoxError> {
     let load = || -> Result<_, BoxError> {
-        let config = std::fs::read_to_string(path)?.parse()?;
-        let gateway = Gateway::new(&config)?;
-        Ok((config, gateway))
+        let config: Config = std::fs::read_to_string(path)?.parse()?;
+        Gateway::new(&config.without_backends())?;
+        Ok(config)
     };
     load().map_err(|error| format!("{}: {error}", path.display()).into())
 }

@@ -99,6 +99,14 @@ impl ConfigError {
     }
 }
 
+impl Config {
+    pub(crate) fn without_backends(&self) -> Self {
+        let mut config = self.clone();
+        config.upstreams.values_mut().for_each(|upstream| upstream.backends.clear());
+        config
+    }
+}
+
 impl FromStr for Config {
     type Err = ConfigError;
 

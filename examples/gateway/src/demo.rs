@@ -67,10 +67,8 @@ pub(crate) async fn tour() -> Result<(), BoxError> {
 
 impl Demo {
     async fn start(front: SocketAddr, admin: SocketAddr) -> Result<Self, BoxError> {
-        let mut config: Config = CONFIG.parse()?;
         // The services get free ports instead of those in the file.
-        config.upstreams.values_mut().for_each(|upstream| upstream.backends.clear());
-        let gateway = Gateway::new(&config)?;
+        let gateway = Gateway::new(&CONFIG.parse::<Config>()?.without_backends())?;
         let mut backends = BTreeMap::new();
         for (name, service, count) in INSTANCES {
             let mut instances = Vec::new();
@@ -87,7 +85,7 @@ impl Demo {
     async fn show(&self, request: Builder) -> Result<(), BoxError> {
         let path = request.uri_ref().ok_or("invalid request")?.to_string();
         let headers = request.headers_ref().filter(|headers| !headers.is_empty());
-        println!("  GET {path} {}", headers.map(|headers| format!("{headers:?}")).unwrap_or_default());
+        println!("  GET {path}{}", headers.map(|headers| format!(" {headers:?}")).unwrap_or_default());
         let (head, body) = send(self.front.address(), request).await?;
         let from = head.headers.get("x-served-by").map_or(Ok("the gateway"), |name| name.to_str())?;
         let body = if body.len() > 200 { format!("{} bytes, streamed", body.len()) } else { body };

@@ -50,4 +50,5 @@ async fn the_tour_runs_the_sample_configuration() {
     ] {
         assert!(text.contains(expected), "{expected}\n{text}");
     }
+    assert!(!text.contains(r#"gateway_retries_total{upstream="users"} 0"#), "{text}");
 }
