@@ -11,13 +11,14 @@ use http::{Request, Response, StatusCode, Uri, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus::IntCounter;
-use quorate_balance::{Backend, Balancer, NoBackend, Pick, Rate, Tried};
+use quorate_balance::{Backend, Balancer, NoBackend, Pick, Rate};
 use quorate_resilience::{Breaker, Clock, RetryBudget, Time, TokioClock};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::body::{Body, BoxError, Relay, full, is_short, text};
 use crate::config::{ConfigError, UpstreamConfig, check_path, check_timeout};
+use crate::failover::Failover;
 use crate::headers::{has_unknown_coding, remove_hop_by_hop};
 use crate::pool::{Connection, Pool, connect, fetch};
 
@@ -138,37 +139,35 @@ impl Upstream {
         let is_repeatable = head.method.is_idempotent() && matches!(payload, Payload::Buffered(_));
         let end = start + self.config.timeout.saturating_mul(self.config.attempts.get());
         self.budget.deposit(start);
-        let mut tried = Tried::new();
-        let mut pick = self.pick(&mut tried).map_err(Failed::NoBackend)?;
-        let (mut sent, mut last_sent) = (0, None);
+        let mut failover = Failover::new([&self.balancer, &self.last_resort]);
+        let mut pick = failover.pick().map_err(Failed::NoBackend)?;
+        let (mut sent, mut result) = (0, Failed::Unsent);
         loop {
+            let address = pick.address;
             let failed = match self.attempt(pick, head, &mut payload).await {
                 Ok(response) => return Ok(response),
                 Err(failed) => failed,
             };
-            let now = TokioClock::new().now();
-            let mut next = self.pick(&mut tried).ok().filter(|_| now < end);
-            if next.is_none() && now < end && matches!(failed, Failed::Broken) {
-                // The backend may only have closed an idle connection.
-                tried.clear();
-                next = self.pick(&mut tried).ok();
-            }
             // An unsent request put no load on the service, so it costs neither an attempt nor budget.
-            if !matches!(failed, Failed::Unsent) {
+            let is_free = matches!(failed, Failed::Unsent);
+            if !is_free {
                 sent += 1;
-                next = next.filter(|_| {
-                    is_repeatable && sent < self.config.attempts.get() && self.budget.withdraw(now)
-                });
-                last_sent = Some(failed);
+                if !is_repeatable || sent >= self.config.attempts.get() {
+                    return Err(failed);
+                }
+                match failed {
+                    Failed::Broken => failover.broke(address),
+                    _ => failover.failed(address),
+                }
+                result = failed;
             }
-            let Some(next) = next else { return Err(last_sent.unwrap_or(Failed::Unsent)) };
-            pick = next;
+            let now = TokioClock::new().now();
+            match failover.pick() {
+                Ok(next) if now < end && (is_free || self.budget.withdraw(now)) => pick = next,
+                _ => return Err(result),
+            }
             self.retries.inc();
         }
-    }
-
-    fn pick(&self, tried: &mut Tried) -> Result<Pick<Pool>, NoBackend> {
-        self.balancer.pick_untried(tried).or_else(|_| self.last_resort.pick_untried(tried))
     }
 
     /// Sends the request to one backend and records the result.

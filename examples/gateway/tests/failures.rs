@@ -1,13 +1,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use quorate_example_gateway::{Server, full};
+use quorate_example_gateway::{Server, Service, full};
+use tokio::sync::Notify;
 
-use crate::fixture::{Running, answering, backend, dead, metric, send, until, until_health};
+use crate::fixture::{Running, answering, backend, dead, metric, send, soon, until, until_health};
 
 /// Keeps a failing backend in rotation.
 const IN_TURN: &str = "policy = 'round_robin'\noutliers = { ejected_max = '0%' }\n";
@@ -77,6 +79,38 @@ async fn any_request_fails_over_if_it_was_not_sent() {
         }
     }
     assert!(metric(gateway.admin.address(), "gateway_retries_total").await >= 6.0);
+}
+
+#[tokio::test]
+async fn a_backend_that_refused_is_tried_again_after_another_has_failed() {
+    let (arrived, answer) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let signals = (arrived.clone(), answer.clone());
+    let failing = backend(move |request| {
+        let (arrived, answer) = signals.clone();
+        async move {
+            if request.uri() != "/health" {
+                arrived.notify_one();
+                answer.notified().await;
+            }
+            Response::builder().status(503).body(full("")).unwrap()
+        }
+    })
+    .await;
+    // Only this one passes its health check, so the request tries it first.
+    let restarting = echo().await;
+    let address = restarting.address();
+    let keys = "health_path = '/health'\nchecks = { every = '1h' }";
+    let gateway = Running::before(&[address, failing.address()], "", keys).await;
+    until_health(gateway.admin.address(), address, true).await;
+    drop(restarting);
+    let restart = async {
+        soon(arrived.notified()).await;
+        let restarted = Service::Users.start(address, Duration::ZERO).await.unwrap();
+        answer.notify_one();
+        restarted
+    };
+    let (response, _restarted) = tokio::join!(gateway.get("/users/1"), restart);
+    assert_eq!(response.status(), 200);
 }
 
 #[tokio::test]

@@ -101,7 +101,7 @@ async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
 
     signal(&wrk, "INT").await;
     let report = String::from_utf8(soon(wrk.wait_with_output()).await.unwrap().stdout).unwrap();
-    println!("{report}{} retries", metric(admin, "gateway_retries_total").await);
+    println!("{report}{}", send(admin, Request::get("/metrics"), "").await.body());
     assert!(
         report.contains("requests in") && !report.contains("Non-2xx") && !report.contains("Socket errors")
     );
