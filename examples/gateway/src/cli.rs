@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use tokio::runtime::Builder;
 
+use crate::discovery::{self, Registry, Source};
 use crate::{BoxError, Config, Gateway, Service, demo};
 
 /// An API gateway in front of three small services.
@@ -33,6 +34,8 @@ enum Command {
     Serve {
         /// The TOML configuration file.
         config: PathBuf,
+        #[command(flatten)]
+        source: Source,
     },
     /// Validate a configuration file and print it with its defaults.
     Check {
@@ -47,7 +50,14 @@ enum Command {
         /// How long it waits before each response, such as 50ms.
         #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
         delay: Duration,
+        #[command(flatten)]
+        source: Source,
+        /// How long it stays registered after it dies.
+        #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
+        lease: Duration,
     },
+    /// Run one server of the embedded service registry.
+    Registry(Registry),
 }
 
 /// Runs the program with the process's arguments.
@@ -73,9 +83,12 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
         None => demo::serve().await,
         Some(Command::Tour) => demo::tour().await,
         Some(Command::Check { config }) => load(&config).map(|config| println!("{config:#?}")),
-        Some(Command::Serve { config }) => {
+        Some(Command::Serve { config, source }) => {
             let config = load(&config)?;
             let gateway = Gateway::new(&config)?;
+            if let Some(discovery) = source.connect().await? {
+                discovery::follow(&discovery, &gateway, &config)?;
+            }
             let server = gateway.serve(config.listen).await?;
             let admin = match config.admin {
                 Some(address) => Some(gateway.serve_admin(address).await?),
@@ -87,11 +100,17 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
             }
             pending().await
         }
-        Some(Command::Service { service, listen, delay }) => {
+        Some(Command::Service { service, listen, delay, source, lease }) => {
             let server = service.start(listen, delay).await?;
             println!("listening on {}", server.address());
-            pending().await
+            match source.connect().await? {
+                Some(discovery) => {
+                    discovery::stay_registered(&discovery, service, server.address(), lease).await
+                }
+                None => pending().await,
+            }
         }
+        Some(Command::Registry(registry)) => registry.run().await,
     }
 }
 

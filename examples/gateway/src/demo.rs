@@ -4,19 +4,22 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::stream;
 use http::Request;
 use http::request::Builder;
 use http_body_util::BodyExt;
+use quorate_discovery::{Discovery, Instance, Registration, registry};
 use tokio::time::timeout;
 
-use crate::{Body, BoxError, Config, Gateway, Server, Service, fetch};
+use crate::{Body, BoxError, Config, Gateway, Server, Service, discovery, fetch};
 
 struct Demo {
     front: Server,
     admin: Server,
     /// The instances of each upstream.
     backends: BTreeMap<&'static str, Vec<Server>>,
+    /// They outlive the backends that the tour stops, as leases do after a crash.
+    _registrations: Vec<Registration>,
+    _registry: registry::Server,
 }
 
 /// Shows the tour, and then serves until the process is stopped.
@@ -67,19 +70,31 @@ pub(crate) async fn tour() -> Result<(), BoxError> {
 
 impl Demo {
     async fn start(front: SocketAddr, admin: SocketAddr) -> Result<Self, BoxError> {
-        // The services get free ports instead of those in the file.
-        let gateway = Gateway::new(&CONFIG.parse::<Config>()?.without_backends())?;
-        let mut backends = BTreeMap::new();
+        // The services register with free ports instead of using those in the file.
+        let config = CONFIG.parse::<Config>()?.without_backends();
+        let gateway = Gateway::new(&config)?;
+        let registry = discovery::local_registry().await?;
+        let discovery = Discovery::new(registry.client());
+        let (mut backends, mut registrations) = (BTreeMap::new(), Vec::new());
         for (name, service, count) in INSTANCES {
             let mut instances = Vec::new();
             for _ in 0..count {
-                instances.push(service.start(ANY_PORT, Duration::ZERO).await?);
+                let server = service.start(ANY_PORT, Duration::ZERO).await?;
+                let instance = Instance::new(server.address().to_string(), server.address());
+                registrations.push(discovery.register(name, instance, Duration::from_secs(5)).await?);
+                instances.push(server);
             }
-            gateway.follow(name, stream::iter([Vec::from_iter(instances.iter().map(Server::address))]))?;
             backends.insert(name, instances);
         }
+        discovery::follow(&discovery, &gateway, &config)?;
         timeout(PATIENCE, gateway.ready()).await?;
-        Ok(Self { front: gateway.serve(front).await?, admin: gateway.serve_admin(admin).await?, backends })
+        Ok(Self {
+            front: gateway.serve(front).await?,
+            admin: gateway.serve_admin(admin).await?,
+            backends,
+            _registrations: registrations,
+            _registry: registry,
+        })
     }
 
     async fn show(&self, request: Builder) -> Result<(), BoxError> {

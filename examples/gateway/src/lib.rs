@@ -8,6 +8,7 @@ mod cli;
 mod compose;
 mod config;
 mod demo;
+mod discovery;
 mod failover;
 mod gateway;
 mod headers;

@@ -5,6 +5,7 @@
 mod fixture;
 
 mod config;
+mod discovery;
 mod failures;
 mod proxying;
 mod routing;
