@@ -39,6 +39,8 @@ pub(crate) struct UpstreamConfig {
     #[serde(with = "humantime_serde")]
     pub(crate) slow_start: Duration,
     #[serde(with = "humantime_serde")]
+    pub(crate) ewma_decay: Duration,
+    #[serde(with = "humantime_serde")]
     pub(crate) connect_timeout: Duration,
     #[serde(with = "humantime_serde")]
     pub(crate) timeout: Duration,
@@ -137,6 +139,8 @@ impl Default for UpstreamConfig {
             backends: Vec::new(),
             policy: Policy::PeakEwma,
             slow_start: Duration::ZERO,
+            // A stall of the gateway itself makes all backends look slow, so peaks must fade quickly.
+            ewma_decay: Duration::from_millis(500),
             connect_timeout: Duration::from_secs(1),
             timeout: Duration::from_secs(10),
             attempts: const { NonZeroU32::new(3).expect("not zero") },

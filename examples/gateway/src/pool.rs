@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::header::HOST;
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::http1::{Builder, SendRequest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -61,7 +61,11 @@ pub(crate) async fn connect(
     idle_timeout: Duration,
 ) -> io::Result<Connection> {
     let stream = timeout(limit, TcpStream::connect(address)).await??;
-    let (connection, driver) = handshake(transport(stream, idle_timeout)).await.map_err(io::Error::other)?;
+    let (connection, driver) = Builder::new()
+        .writev(false)
+        .handshake(transport(stream, idle_timeout))
+        .await
+        .map_err(io::Error::other)?;
     tokio::spawn(driver);
     Ok(connection)
 }

@@ -88,6 +88,8 @@ where
 {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(limits.idle_timeout);
+    // Copying a short message into one buffer is cheaper than a vectored write.
+    http.writev(false);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {

@@ -79,6 +79,7 @@ impl Upstream {
         let mut balance = quorate_balance::Config::from(config.policy);
         (balance.slow_start, balance.checks, balance.outliers) =
             (config.slow_start, config.checks, config.outliers);
+        balance.ewma_decay = config.ewma_decay;
         let mut blind = quorate_balance::Config::default();
         blind.outliers.ejected_max = Rate::ZERO;
         let build = || {
