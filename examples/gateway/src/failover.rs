@@ -6,8 +6,8 @@ use quorate_balance::{Balancer, NoBackend, Pick, Tried};
 
 use crate::pool::Pool;
 
-/// Picks untried backends first. Then come those that refused a connection before the latest attempt, since they may
-/// have restarted during it. Last, after a broken connection, come all backends again.
+/// Picks untried backends first. Then come those that refused a connection, since they may have restarted meanwhile:
+/// once, and once more after each failed attempt. Last, after a broken connection, come all backends again.
 pub(crate) struct Failover<'a> {
     /// In order of preference.
     balancers: [&'a Balancer<Pool>; 2],
@@ -24,7 +24,7 @@ impl<'a> Failover<'a> {
             balancers,
             tried: Tried::new(),
             failed: Vec::new(),
-            may_revisit_refused: false,
+            may_revisit_refused: true,
             may_revisit_failed: false,
         }
     }
