@@ -54,8 +54,8 @@ use crate::Stream;
 ///
 /// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
 /// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
-/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs both
-/// `serverAuth` and `clientAuth`, unless it is loaded with [`TlsMaterial::allow_single_usage`].
+/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs
+/// `clientAuth` to dial and `serverAuth` to accept.
 ///
 /// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each
 /// connection is fully verified. The process-wide rustls provider is neither used nor installed.
@@ -64,6 +64,8 @@ use crate::Stream;
 pub struct Tls(Arc<Inner>);
 
 struct Inner {
+    /// The key usage that the first certificate lacked. Its successors may lack it too.
+    missing_usage: Option<&'static str>,
     names: Box<dyn NodeNames>,
     config: TlsConfig,
     current: watch::Sender<Current>,
@@ -118,20 +120,23 @@ impl Tls {
     /// Creates a TLS context.
     ///
     /// A certificate that is expired, not yet valid or a CA's is logged as an error but accepted, so that the node can
-    /// start and be repaired with [`reload`](Self::reload). Only peers check the certificate's name and issuer.
+    /// start and be repaired with [`reload`](Self::reload). So is one that lacks a key usage, which still serves a
+    /// node that only dials or only accepts. Only peers check the certificate's name and issuer.
     ///
     /// # Errors
     ///
-    /// A [`TlsError`] if the material is malformed, the key does not match the certificate, or the certificate lacks a
-    /// key usage.
+    /// A [`TlsError`] if the material is malformed, or the key does not match the certificate.
     pub fn new(names: impl NodeNames, material: TlsMaterial, config: TlsConfig) -> Result<Self, TlsError> {
         let current = watch::Sender::new(build(&material, config)?);
-        match material.check(&provider(config.provider)) {
-            Ok(()) => {}
-            Err(error @ TlsError::KeyUsage { .. }) => return Err(error),
-            Err(error) => tracing::error!(%error, "peers will reject this node's certificate"),
+        let checked = material.check(&provider(config.provider));
+        if let Err(error) = &checked {
+            tracing::error!(%error, "peers will reject this node's certificate");
         }
-        Ok(Self(Arc::new(Inner { names: Box::new(names), config, current })))
+        let missing_usage = match checked {
+            Err(TlsError::KeyUsage { missing }) => Some(missing),
+            _ => None,
+        };
+        Ok(Self(Arc::new(Inner { names: Box::new(names), config, current, missing_usage })))
     }
 
     /// Rotates certificates without a restart.
@@ -141,12 +146,15 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid or a CA's. The previous material
-    /// stays in use.
+    /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid, a CA's, or lacks a key usage
+    /// that the first one had. The previous material stays in use.
     #[doc(alias = "rotate")]
     pub fn reload(&self, material: TlsMaterial) -> Result<(), TlsError> {
         let built = build(&material, self.0.config)?;
-        material.check(&provider(self.0.config.provider))?;
+        match material.check(&provider(self.0.config.provider)) {
+            Err(TlsError::KeyUsage { missing }) if Some(missing) == self.0.missing_usage => {}
+            checked => checked?,
+        }
         self.0.current.send_modify(|current| {
             let generation = current.generation + 1;
             *current = Current { generation, ..built };

@@ -116,16 +116,19 @@ fn starting_with_an_expired_certificate_is_logged() {
 }
 
 #[tokio::test]
-async fn a_certificate_for_one_side_is_rejected_unless_that_is_allowed() {
+async fn a_certificate_for_one_side_is_logged_and_serves_that_side() {
+    let logs = Logs::record();
     let authority = Authority::new();
     let only = |usage| authority.material_with(&[1, 2], |params| params.extended_key_usages = vec![usage]);
     let (client, server) =
         (only(ExtendedKeyUsagePurpose::ClientAuth), only(ExtendedKeyUsagePurpose::ServerAuth));
-    assert!(load(server.clone()).unwrap_err().contains("lacks clientAuth"));
-    assert!(load(client.clone()).unwrap_err().contains("lacks serverAuth"));
-    let (client, server) = (client.allow_single_usage(), server.allow_single_usage());
-    assert!(load(only(ExtendedKeyUsagePurpose::CodeSigning).allow_single_usage()).is_err());
-    assert_verdict(&tls(client), &tls(server), Ok(()), "one usage each").await;
+    let (dialling, accepting) = (tls(client.clone()), tls(server.clone()));
+    logs.assert_has("lacks clientAuth");
+    logs.assert_has("lacks serverAuth");
+    assert_verdict(&dialling, &accepting, Ok(()), "one usage each").await;
+    accepting.reload(server).expect("the same usage");
+    assert!(accepting.reload(client).is_err());
+    assert!(dialling.reload(only(ExtendedKeyUsagePurpose::CodeSigning)).is_err());
 }
 
 #[test]

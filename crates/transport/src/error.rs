@@ -195,13 +195,11 @@ pub enum Refusal {
         max: u16,
     },
     /// The peer has seen a newer incarnation of this node: this process was replaced, or two processes share a node ID.
-    #[error(
-        "a newer process has used the connecting node's ID; stop the duplicate, then restart the intended one"
-    )]
+    #[error("a newer process has used the connecting node's ID; stop the duplicate process")]
     OldBoot,
     /// The address leads to a superseded incarnation of the peer that is still running.
     #[error(
-        "peer process (boot {theirs}) was superseded by a newer one; update the address or restart the peer"
+        "peer process (boot {theirs}) was superseded by a newer one; update the address or stop the duplicate process"
     )]
     Replaced {
         /// The boot ID of the superseded process.

@@ -66,12 +66,12 @@ pub enum TlsError {
     },
     /// The extended key usage of the chain does not allow both sides of a connection.
     #[error(
-        "the certificate's extended key usage lacks {missing}; reissue it with serverAuth and clientAuth, or use \
-         `allow_single_usage` for a node that only dials or only accepts"
+        "the certificate's extended key usage lacks {missing}; a node needs clientAuth to dial and serverAuth to \
+         accept, so reissue it with both"
     )]
     #[non_exhaustive]
     KeyUsage {
-        /// `clientAuth` or `serverAuth`.
+        /// `clientAuth`, `serverAuth` or both.
         missing: &'static str,
     },
     /// The first certificate of the chain is marked as a certificate authority.

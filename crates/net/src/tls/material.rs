@@ -41,7 +41,6 @@ pub struct TlsMaterial {
     pub(super) key: Arc<PrivateKeyDer<'static>>,
     pub(super) roots: Vec<CertificateDer<'static>>,
     pub(super) crls: Vec<CertificateRevocationListDer<'static>>,
-    allows_single_usage: bool,
 }
 
 impl TlsMaterial {
@@ -92,7 +91,7 @@ impl TlsMaterial {
         key: PrivateKeyDer<'static>,
         roots: Vec<CertificateDer<'static>>,
     ) -> Self {
-        Self { chain, key: Arc::new(key), roots, crls: Vec::new(), allows_single_usage: false }
+        Self { chain, key: Arc::new(key), roots, crls: Vec::new() }
     }
 
     /// Sets the certificate revocation lists (CRLs) from PEM data, replacing any set before.
@@ -110,15 +109,6 @@ impl TlsMaterial {
     pub fn with_revocations(mut self, lists: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         self.crls = Pem::parse(lists.as_ref(), TlsPart::Revocations)?.items(CRL)?;
         Ok(self)
-    }
-
-    /// Accepts a certificate whose extended key usage has only one of `clientAuth` and `serverAuth`.
-    ///
-    /// Use it for a [client](crate::Builder::start_client), or for a server that never dials.
-    #[must_use]
-    pub fn allow_single_usage(mut self) -> Self {
-        self.allows_single_usage = true;
-        self
     }
 
     /// Finds the faults for which any peer would reject the chain. Its issuer is not among them, because peers may
@@ -150,9 +140,9 @@ impl TlsMaterial {
             }
         }
         match lacking[..] {
-            [_] if self.allows_single_usage => Ok(()),
-            [missing, ..] => Err(TlsError::KeyUsage { missing }),
             [] => Ok(()),
+            [missing] => Err(TlsError::KeyUsage { missing }),
+            _ => Err(TlsError::KeyUsage { missing: "clientAuth and serverAuth" }),
         }
     }
 
