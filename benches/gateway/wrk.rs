@@ -30,9 +30,7 @@ pub(crate) fn run(proxy: &Proxy) -> Report {
     let text = String::from_utf8_lossy(&output.stdout);
     let figures =
         Vec::from_iter(text.lines().last().unwrap_or_default().split(' ').flat_map(str::parse::<f64>));
-    let [requests, micros, p99_micros, 0.0] = figures[..] else {
-        panic!("requests failed: {output:?}")
-    };
+    let [requests, micros, p99_micros, 0.0] = figures[..] else { panic!("requests failed: {output:?}") };
     assert!(requests > 0.0, "no request finished");
     Report {
         per_second: requests * 1e6 / micros,
