@@ -134,6 +134,7 @@ impl From<Policy> for Config {
 /// Readers whose errors name the field, which formats such as JSON do not do.
 #[cfg(feature = "serde")]
 mod fields {
+    use quorate_resilience::deserialize_duration;
     use serde::de::{Deserialize, Deserializer, Error};
 
     use super::{Duration, Policy, Rate};
@@ -152,16 +153,10 @@ mod fields {
         policy: Policy = Deserialize::deserialize;
         zone: Option<String> = Deserialize::deserialize;
         zone_failover_below: Rate = Deserialize::deserialize;
-        slow_start: Duration = duration;
-        ewma_decay: Duration = duration;
+        slow_start: Duration = deserialize_duration;
+        ewma_decay: Duration = deserialize_duration;
         panic_below: Rate = Deserialize::deserialize;
         seed: Option<u64> = Deserialize::deserialize;
-    }
-
-    fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        humantime::parse_duration(&text)
-            .map_err(|_| Error::custom(format_args!("{text:?} is not a duration such as \"250ms\"")))
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
+pub use self::value::deserialize_duration;
 use self::value::{Field, FieldName, FieldValue};
 use crate::{
     AdmissionConfig, AdmissionRule, AimdConfig, BreakerConfig, BudgetConfig, BulkheadConfig, CheckConfig,

@@ -76,6 +76,8 @@ mod sync;
 mod turns;
 
 pub use caller::{Caller, Priority};
+#[cfg(feature = "serde")]
+pub use deserialize::deserialize_duration;
 pub use error::{ConfigError, Rejected, RejectedBy};
 pub use quantile::Quantile;
 pub use quorate_core::{Backoff, Jitter, Liveness, NodeId, Outcome, Rng, Time};

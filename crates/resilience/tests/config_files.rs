@@ -95,6 +95,11 @@ fn a_malformed_value_names_its_field_and_itself() {
         ("open_for", "\"250\""),
         ("open_for", "\"-1s\""),
         ("open_for", "\"5 fortnights\""),
+        ("open_for", "\"\""),
+        ("open_for", "\"1m 30\""),
+        ("open_for", "\"18446744073709551615s 1000000000ns\""),
+        ("open_for", "\"0.5s 18446744073709551615.5s\""),
+        ("open_for", "\"18446744073709551615s1000ms\""),
         ("probes", "-1"),
         ("probes", "2.5"),
         ("probes", "4294967296"),
@@ -130,6 +135,12 @@ fn an_error_in_a_nested_table_points_at_its_line() {
 }
 
 proptest! {
+    #[test]
+    fn a_duration_is_the_sum_of_its_terms(text in "( ?[0-9]{1,4}(\\.[0-9])? ?(ns|µs|ms|s|min|h|x)){0,4} ?") {
+        let read = deserialize_duration(serde_json::Value::from(text.as_str()));
+        prop_assert_eq!(read.ok(), humantime::parse_duration(&text).ok());
+    }
+
     #[test]
     fn any_text_loads_as_a_valid_config_or_names_its_field(
         field in "open_for|failure_rate|probes|window",

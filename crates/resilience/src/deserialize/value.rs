@@ -66,8 +66,8 @@ macro_rules! field_values {
 }
 
 field_values!(u32, u64, usize, Rate, Vec<u32>, Option<u8>, Option<u32>, Option<u64>, Option<Rate> => Self::deserialize);
-field_values!(Duration => duration);
-field_values!(Option<Duration> => |deserializer| duration(deserializer).map(Some));
+field_values!(Duration => deserialize_duration);
+field_values!(Option<Duration> => |deserializer| deserialize_duration(deserializer).map(Some));
 field_values!(Jitter => JitterName::deserialize);
 
 #[derive(Deserialize)]
@@ -79,7 +79,24 @@ enum JitterName {
     Decorrelated,
 }
 
-fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+/// Reads a duration such as `"250ms"` or `"1m 30s"`, for fields of your own settings.
+///
+/// ```
+/// #[derive(serde::Deserialize)]
+/// struct Settings {
+///     #[serde(deserialize_with = "quorate_resilience::deserialize_duration")]
+///     timeout: std::time::Duration,
+/// }
+///
+/// let settings: Settings = toml::from_str("timeout = '250ms'")?;
+/// assert_eq!(settings.timeout.as_millis(), 250);
+/// # Ok::<(), toml::de::Error>(())
+/// ```
+///
+/// # Errors
+///
+/// The value is not text, lacks a unit, or does not fit in a [`Duration`].
+pub fn deserialize_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
     struct WithUnit;
 
     impl Visitor<'_> for WithUnit {
@@ -90,11 +107,25 @@ fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::E
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Duration, E> {
-            humantime::parse_duration(text).map_err(|_| E::invalid_value(Unexpected::Str(text), &self))
+            parse_duration(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
         }
     }
 
     deserializer.deserialize_str(WithUnit)
+}
+
+/// Adds the terms one by one, because `humantime` panics if their sum reaches exactly 2^64 seconds.
+fn parse_duration(mut text: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let end = text[unit..].find(|c: char| c.is_ascii_digit()).map_or(text.len(), |next| unit + next);
+        sum = sum.checked_add(humantime::parse_duration(&text[..end]).ok()?)?;
+        text = &text[end..];
+        if text.is_empty() {
+            return Some(sum);
+        }
+    }
 }
 
 /// Reads a percentage such as `"12.5%"`, or a fraction such as `0.125`. The integer `1` is ambiguous and is rejected.
