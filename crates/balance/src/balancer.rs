@@ -84,8 +84,9 @@ impl<T: Send + Sync + 'static> Balancer<T> {
 
     /// Applies each snapshot of a stream as [`update`](Self::update) does, in a background task.
     ///
-    /// It replaces any stream that was followed before. When the stream ends, the last list stays in use. A snapshot
-    /// that is too long is logged and skipped. Use [`ready`](Self::ready) to wait for the first backend.
+    /// It replaces any stream that was followed before. When the stream ends or panics, the last list stays in use. An
+    /// empty snapshot removes all backends, so skip a failed lookup instead. A snapshot that is too long is logged and
+    /// skipped. Use [`ready`](Self::ready) to wait for the first backend.
     #[doc(alias("discover", "watch"))]
     pub fn follow<S>(&self, snapshots: S)
     where
@@ -95,6 +96,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     }
 
     /// Like [`follow`](Self::follow), but creates values as [`update_with`](Self::update_with) does.
+    ///
+    /// If `connect` panics, no later snapshot is applied. Filter out invalid addresses in the stream.
     pub fn follow_with<A: 'static, S>(&self, snapshots: S, connect: impl FnMut(A) -> T + Send + 'static)
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,

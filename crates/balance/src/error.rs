@@ -43,8 +43,8 @@ pub enum NoBackend {
     /// The backend list is empty.
     #[error("no usable backend: the backend list is empty")]
     Empty,
-    /// Each backend is unhealthy, ejected or draining.
-    #[error("no usable backend: each one is unhealthy, ejected or draining")]
+    /// Each backend is unhealthy, ejected, draining or of weight 0.
+    #[error("no usable backend: each one is unhealthy, ejected, draining or of weight 0")]
     Unavailable,
     /// This request has already tried each usable backend.
     #[error("no usable backend: this request has already tried each one")]

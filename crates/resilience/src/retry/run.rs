@@ -27,6 +27,10 @@ type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 ///
 /// The call fails with a [`CallError`](crate::CallError), which has the last error and the reason that retries stopped.
 ///
+/// # Panics
+///
+/// The call panics if it waits outside a Tokio runtime with time enabled.
+///
 /// # Cancel safety
 ///
 /// Dropping the call drops the running attempt and starts no other.
