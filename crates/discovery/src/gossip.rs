@@ -87,6 +87,14 @@ impl Node {
             .max_by_key(|(generation, lease)| (*generation, lease.token))
     }
 
+    fn is_advertised(&self, claim: &Claim) -> bool {
+        let members = self.membership.members();
+        let own = members.iter().find(|member| member.id() == self.membership.id());
+        own.is_none_or(|own| {
+            claims(own, &claim.1.service).iter().any(|(_, lease)| lease.token == claim.1.token)
+        })
+    }
+
     /// Gossips the local claims, with the one under `key` replaced or left out.
     fn advertise(
         &self,
@@ -120,11 +128,13 @@ impl Node {
 impl Provider for Gossip {
     async fn follow(&self, service: &str, publisher: &Publisher) -> Result<(), Error> {
         // Until then the node knows only itself, and its list would be wrongly empty.
-        self.0.membership.joined(Duration::from_secs(2)).await.map_err(Error::unavailable)?;
+        self.0.membership.joined(JOIN_WAIT).await.map_err(Error::unavailable)?;
         view::follow(&self.0, service, publisher).await
     }
 
     async fn put(&self, lease: &Lease) -> Result<(), Error> {
+        // The generation must exceed those of the other members. Without a reachable seed, register anyway.
+        let _ = self.0.membership.joined(JOIN_WAIT).await;
         let (mut local, key) = (self.0.local(), key(lease));
         let generation = match local.get(&key) {
             Some(own) if own.claim.1.token == lease.token => own.claim.0,
@@ -139,6 +149,12 @@ impl Provider for Gossip {
     async fn renew(&self, lease: &Lease) -> Result<Renewal, Error> {
         let mut local = self.0.local();
         let own = local.get_mut(&key(lease));
+        if own.as_ref().is_some_and(|own| !self.0.is_advertised(&own.claim)) {
+            tracing::warn!(
+                "this node's gossip metadata was overwritten; `Gossip` owns it, so do not call `set_metadata`"
+            );
+            return Ok(Renewal::Outdated);
+        }
         let winner = self.0.winner(lease, own.as_deref());
         let renewal = lease.compare(winner.as_ref().map(|(_, winner)| (winner.token, &winner.instance)));
         if let Some(own) = own.filter(|_| renewal != Renewal::Replaced) {
@@ -167,6 +183,8 @@ impl Drop for Local {
 fn key(lease: &Lease) -> (String, String) {
     (lease.service.clone(), lease.instance.id.clone())
 }
+
+const JOIN_WAIT: Duration = Duration::from_secs(2);
 
 /// A member's claims in one service. A member may use its metadata for something else.
 fn claims(member: &Member, service: &str) -> Vec<Claim> {

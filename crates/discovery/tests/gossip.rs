@@ -153,3 +153,29 @@ async fn oversized_instances_and_foreign_metadata_affect_no_others() {
     expect(&mut watch, &["a"]).await;
     expect_no_change(&mut watch, TTL * 2).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
+    let mut cluster = Cluster::start(2).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let mut registrations = vec![cluster.discovery(2).register("s", instance("a"), TTL).await.unwrap()];
+    for id in 3..=10 {
+        cluster.add(id);
+        let moved = Instance::new("a", format!("10.0.0.{id}:80"));
+        registrations.push(cluster.discovery(id as usize).register("s", moved.clone(), TTL).await.unwrap());
+        let listed = async { while !watch.next().await.unwrap().instances().iter().eq([&moved]) {} };
+        tokio::time::timeout(MINUTE, listed).await.expect("the later registration is listed");
+        tokio::time::sleep(TTL).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn overwritten_metadata_is_advertised_again() {
+    let cluster = Cluster::start(3).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let _b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
+    expect(&mut watch, &["b"]).await;
+    cluster.nodes[1].0.set_metadata("mine").unwrap();
+    expect(&mut watch, &[]).await;
+    expect(&mut watch, &["b"]).await;
+}

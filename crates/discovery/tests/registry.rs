@@ -5,11 +5,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::{NodeId, Rng};
 use quorate_discovery::conformance::{self, Fault, Harness};
-use quorate_discovery::provider::Lease;
+use quorate_discovery::provider::{Lease, Renewal};
 use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
 use quorate_discovery::{Discovery, Error, Provider, Registration, Watch};
 use quorate_raft::RoleKind;
-use quorate_transport::{CallError, MemoryNetwork, Message, Transport};
+use quorate_transport::{
+    Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, Status, Transport,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
@@ -302,4 +304,26 @@ async fn dropping_a_server_stops_its_raft_node() {
     drop(server);
     tokio::time::timeout(TTL, async { while status.changed().await.is_ok() {} }).await.unwrap();
     until(|| watch.error().is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_server_leaves_time_to_renew_a_short_lease_at_another() {
+    struct Silent;
+    #[async_trait]
+    impl Handler for Silent {
+        async fn on_call(&self, _: NodeIdentity, _: Incoming) -> Result<Body, Status> {
+            std::future::pending().await
+        }
+    }
+    let cluster = Cluster::start().await;
+    let frozen = cluster.network.join(4.into());
+    let _handler = frozen.register(REGISTRY_PROTOCOL, Arc::new(Silent)).unwrap();
+    let transport = Arc::new(cluster.network.join(12.into()));
+    let client = Client::new(transport, [(4, "memory:4"), SERVERS[0]]).unwrap();
+    let lease = Lease::new("s", instance("a"), SECOND).unwrap();
+    cluster.registrar.put(&lease).await.unwrap();
+    sleep(SECOND / 3).await;
+    let error = client.renew(&lease).await.unwrap_err().to_string();
+    assert!(error.contains("registry server 4"), "{error}");
+    assert_eq!(client.renew(&lease).await.unwrap(), Renewal::Current);
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, Message, Transport};
+use quorate_transport::{AddressError, CallError, Message, Transport};
 
 use super::message::{Request, Response};
 use super::server::Replica;
@@ -14,7 +14,8 @@ use crate::{Error, wire};
 
 /// The provider for the embedded registry. Its node need not be a Raft member. See the [example](super).
 ///
-/// It stays with one server, and moves to the next when a call fails or takes more than a second.
+/// It stays with one server, and moves to the next when a call fails or takes more than a second. A renewal waits at
+/// most a quarter of its TTL.
 pub struct Client(Route);
 
 enum Route {
@@ -125,10 +126,25 @@ pub(super) async fn call(
 ) -> Result<Response, Error> {
     let within = match request {
         Request::List { known: 1.., .. } => POLL_MAX + CALL_MAX,
+        // A silent server must leave time to renew at another.
+        Request::Renew(lease) => CALL_MAX.min(lease.ttl / 4),
         _ => CALL_MAX,
     };
     let message = Message::new(REGISTRY_PROTOCOL, wire::encode(request)).within(within);
-    wire::decode(&transport.call(to, message).await.map_err(Error::unavailable)?).map_err(Error::unavailable)
+    let response = transport.call(to, message).await;
+    wire::decode(&response.map_err(|cause| Error::unavailable(Unanswered { to, cause }))?)
+        .map_err(Error::unavailable)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "no answer from registry server {to} ({cause}); if it is running, check both node IDs and the cluster ID, and see \
+     the transport's log"
+)]
+struct Unanswered {
+    to: NodeId,
+    #[source]
+    cause: CallError,
 }
 
 fn unexpected(response: &Response) -> Error {

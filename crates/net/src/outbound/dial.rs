@@ -96,7 +96,10 @@ impl Route {
 }
 
 fn no_address() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the peer has no address and is not connected to this node")
+    io::Error::new(
+        io::ErrorKind::NotConnected,
+        "the peer is not connected to this node and has no usable address",
+    )
 }
 
 /// How long a peer's address is waited for when a reverse connection is possible.
