@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use tokio::runtime::Builder;
 
+use crate::config::parse_duration;
 use crate::discovery::{self, Registry, Source};
 use crate::{BoxError, Config, Gateway, Service, demo};
 
@@ -48,12 +49,12 @@ enum Command {
         /// The address to listen on, such as 127.0.0.1:8101.
         listen: SocketAddr,
         /// How long it waits before each response, such as 50ms.
-        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "0s", value_parser = parse_duration)]
         delay: Duration,
         #[command(flatten)]
         source: Source,
         /// How long it stays registered after it dies.
-        #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "5s", value_parser = parse_duration)]
         lease: Duration,
     },
     /// Run one server of the embedded service registry.

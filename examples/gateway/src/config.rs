@@ -8,8 +8,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_balance::Policy;
-use quorate_resilience::{BreakerConfig, BudgetConfig, CheckConfig, OutlierConfig, Quota};
+use quorate_resilience::{
+    BreakerConfig, BudgetConfig, CheckConfig, OutlierConfig, Quota, deserialize_duration,
+};
 use serde::Deserialize;
+use serde::de::value::{self, StrDeserializer};
 use thiserror::Error;
 
 use crate::server::Limits;
@@ -24,7 +27,7 @@ pub struct Config {
     pub admin: Option<SocketAddr>,
     pub(crate) max_requests: NonZeroU32,
     pub(crate) max_connections: NonZeroUsize,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) idle_timeout: Duration,
     pub(crate) trusted_proxies: Vec<String>,
     pub(crate) upstreams: BTreeMap<String, UpstreamConfig>,
@@ -36,13 +39,13 @@ pub struct Config {
 pub(crate) struct UpstreamConfig {
     pub(crate) backends: Vec<SocketAddr>,
     pub(crate) policy: Policy,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) slow_start: Duration,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) ewma_decay: Duration,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) connect_timeout: Duration,
-    #[serde(with = "humantime_serde")]
+    #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) timeout: Duration,
     pub(crate) attempts: NonZeroU32,
     pub(crate) retry_budget: BudgetConfig,
@@ -151,6 +154,11 @@ impl Default for UpstreamConfig {
             breaker: BreakerConfig::default(),
         }
     }
+}
+
+/// Reads a duration as the configuration file does.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, value::Error> {
+    deserialize_duration(StrDeserializer::new(text))
 }
 
 pub(crate) fn check_timeout(field: impl Display, timeout: Duration) -> Result<(), ConfigError> {

@@ -41,6 +41,9 @@ impl Gateway {
     /// Validates `config` and starts the health checks. Call it in a Tokio runtime.
     pub fn new(config: &Config) -> Result<Arc<Self>, ConfigError> {
         check_timeout("idle_timeout", config.idle_timeout)?;
+        if config.admin == Some(config.listen) && config.listen.port() != 0 {
+            return Err(ConfigError::must_be("admin", "another address than `listen`", config.listen));
+        }
         let proxies = TrustedProxies::new(&config.trusted_proxies)
             .map_err(|error| ConfigError::invalid("trusted_proxies", error))?;
         let load_shed = LoadShedLayer::new(config.max_requests.get())

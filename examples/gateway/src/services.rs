@@ -13,6 +13,7 @@ use hyper::body::{Frame, Incoming};
 use serde_json::json;
 
 use crate::body::{Body, text, typed};
+use crate::config::parse_duration;
 use crate::server::{Limits, Server};
 
 /// A service. Each also answers `GET /health`, and `PUT /delay/50ms` changes its delay.
@@ -54,7 +55,7 @@ impl Service {
         match (collection, &head.method) {
             ("health", _) => return text(StatusCode::OK, "ok"),
             ("delay", &Method::PUT) => {
-                return match humantime::parse_duration(item) {
+                return match parse_duration(item) {
                     Ok(new) => {
                         *delay() = new;
                         text(StatusCode::OK, "ok")
@@ -72,7 +73,7 @@ impl Service {
         let method = if head.method == Method::HEAD { Method::GET } else { head.method };
         match (self, method, collection, item.parse::<u32>()) {
             (Self::Users, Method::GET, "users", Ok(id @ 1..=3)) => {
-                json(json!({ "id": id, "name": NAMES[id as usize - 1] }))
+                json(json!({ "id": id, "name": format!("user-{id}") }))
             }
             (Self::Orders, Method::GET, "orders", Ok(user)) => {
                 json(json!([{ "user": user, "item": "teapot" }]))
@@ -91,5 +92,3 @@ impl Service {
         }
     }
 }
-
-const NAMES: [&str; 3] = ["Ada", "Grace", "Barbara"];

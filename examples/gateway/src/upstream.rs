@@ -11,7 +11,7 @@ use http::{Request, Response, StatusCode, Uri, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use prometheus::IntCounter;
-use quorate_balance::{Backend, Balancer, NoBackend, Pick, Rate};
+use quorate_balance::{Backend, Balancer, NoBackend, Pick, Policy, Rate};
 use quorate_resilience::{Breaker, Clock, RetryBudget, Time, TokioClock};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -72,6 +72,13 @@ impl Upstream {
         let invalid = |error: BoxError| ConfigError::invalid(format!("upstreams.{name}"), error);
         check_timeout(field("timeout"), config.timeout)?;
         check_timeout(field("connect_timeout"), config.connect_timeout)?;
+        if matches!(config.policy, Policy::Affinity) {
+            return Err(ConfigError::must_be(
+                field("policy"),
+                "a policy that needs no session key",
+                "affinity",
+            ));
+        }
         let health_uri = match &config.health_path {
             Some(path) => check_path(field("health_path"), path).map(|_| path.parse::<Uri>().ok())?,
             None => None,

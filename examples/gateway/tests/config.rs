@@ -16,6 +16,9 @@ async fn a_bad_value_is_named_with_its_key() {
         (upstream("backends = ['nowhere']"), "backends", "nowhere"),
         (upstream("timeout = 5"), "timeout", "5"),
         (upstream("timeout = '2d'"), "upstreams.u.timeout", "172800s"),
+        (upstream("timeout = '18446744073709551615s 1000000000ns'"), "timeout", "1000000000ns"),
+        (upstream("policy = 'affinity'"), "upstreams.u.policy", "affinity"),
+        ("admin = '127.0.0.1:8080'".into(), "admin", "8080"),
         (upstream("slow_start = '2h'"), "slow_start", "7200s"),
         (upstream("health_path = 'health'"), "upstreams.u.health_path", "\"health\""),
         (upstream("breaker = { probes = 0 }"), "probes", "0"),
@@ -42,7 +45,7 @@ async fn the_tour_runs_the_sample_configuration() {
     let text = String::from_utf8(output.stdout).unwrap();
     for expected in [
         "4194304 bytes",
-        r#""user":{"id":2,"name":"Grace"}"#,
+        r#""user":{"id":2,"name":"user-2"}"#,
         "x 429 Too Many Requests",
         "100 x 200 OK",
         r#"gateway_requests_total{route="canary",status="200"} 1"#,

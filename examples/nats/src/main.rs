@@ -24,6 +24,6 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 
     let client = start(2).await?;
     let peer = client.dial("channel:1").await?;
-    println!("{}", GREET.call(&client, peer, &"Ada".to_owned()).await?);
+    println!("{}", GREET.call(&client, peer, &"world".to_owned()).await?);
     Ok(())
 }
