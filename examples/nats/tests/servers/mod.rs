@@ -129,5 +129,5 @@ async fn the_example_makes_a_call() {
     let (_server, address) = nats_server().await;
     let output =
         Command::new(env!("CARGO_BIN_EXE_quorate-example-nats")).arg(address).output().await.unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "hello, Ada on node 2\n", "{output:?}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "hello, world on node 2\n", "{output:?}");
 }
