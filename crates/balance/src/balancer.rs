@@ -25,7 +25,7 @@ use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Polic
 /// A background task runs health checks and ends ejections. It runs on the Tokio runtime in which the balancer is
 /// created, which must have timers enabled and outlive the balancer. Outside a runtime, it gets its own thread. It stops
 /// when the last clone is dropped.
-#[doc(alias("load balancer", "upstream", "cluster"))]
+#[doc(alias("load balancer", "load balancing", "upstream", "cluster"))]
 pub struct Balancer<T> {
     shared: Arc<Shared<T>>,
 }

@@ -12,6 +12,7 @@ use crate::{Error, Instance, Registration, Watch};
 ///
 /// Each watch and each registration runs on a Tokio task of its own. See the [example](crate).
 #[derive(Clone)]
+#[doc(alias("service discovery"))]
 pub struct Discovery(Arc<dyn Provider>);
 
 impl Discovery {

@@ -301,7 +301,9 @@ impl Register {
     }
 }
 
-/// A handle to linearizable registers with compare-and-set (CASPaxos). Cloning is cheap.
+/// A handle to linearizable registers with compare-and-set (CASPaxos). For a replicated log, use `quorate-raft`.
+///
+/// Cloning is cheap.
 ///
 /// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
 /// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
