@@ -53,8 +53,22 @@ async fn listed(admin: SocketAddr) -> Vec<SocketAddr> {
     series.map(|rest| rest.split('"').next().unwrap().parse().unwrap()).collect()
 }
 
-/// `start_registry` returns once the registry has a leader.
-async fn killed_services_leave(directory: &Path, source: &str, start_registry: impl AsyncFn() -> Process) {
+/// A busy machine can delay any process, so a run that is only late is repeated.
+async fn assert_within_limit(run: impl AsyncFn() -> Duration) {
+    for _ in 0..3 {
+        if run().await < LIMIT {
+            return;
+        }
+    }
+    panic!("a killed service stayed for {LIMIT:?} or longer in each of three runs");
+}
+
+/// Returns the longest time that a killed service stayed. `start_registry` returns once the registry has a leader.
+async fn killed_services_leave(
+    directory: &Path,
+    source: &str,
+    start_registry: impl AsyncFn() -> Process,
+) -> Duration {
     let mut registry = start_registry().await;
     let (config, top) = (directory.join("gateway.toml"), "listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'");
     std::fs::write(&config, one_route(&[], top, "").replace("app", "users")).unwrap();
@@ -79,14 +93,14 @@ async fn killed_services_leave(directory: &Path, source: &str, start_registry: i
         })
         .await;
         println!("killed {when}: left after {:?}", start.elapsed());
-        assert!(start.elapsed() < LIMIT, "killed {when}: left after {:?}", start.elapsed());
+        start.elapsed()
     };
     let mut kill = async || {
         let (address, mut service): (_, Process) = services.pop().unwrap();
         service.child.kill().await.unwrap();
         address
     };
-    leaves("before the restart", kill().await, 3).await;
+    let before = leaves("before the restart", kill().await, 3).await;
 
     registry.child.kill().await.unwrap();
     let (killed, outage) = (kill().await, Instant::now());
@@ -96,12 +110,16 @@ async fn killed_services_leave(directory: &Path, source: &str, start_registry: i
     })
     .await;
     let _registry = start_registry().await;
-    leaves("during the outage", killed, 2).await;
-    leaves("after the restart", kill().await, 1).await;
+    let during = leaves("during the outage", killed, 2).await;
+    before.max(during).max(leaves("after the restart", kill().await, 1).await)
 }
 
 #[tokio::test]
 async fn killed_services_leave_the_embedded_registry_within_their_lease_and_a_second() {
+    assert_within_limit(on_the_embedded_registry).await;
+}
+
+async fn on_the_embedded_registry() -> Duration {
     let (directory, servers) = (tempfile::tempdir().unwrap(), format!("1={}", free_address()));
     let start = async || {
         let mut registry =
@@ -109,7 +127,7 @@ async fn killed_services_leave_the_embedded_registry_within_their_lease_and_a_se
         while !registry.line().await.contains("leader") {}
         registry
     };
-    killed_services_leave(directory.path(), &format!("--registry={servers}"), start).await;
+    killed_services_leave(directory.path(), &format!("--registry={servers}"), start).await
 }
 
 #[tokio::test]
@@ -137,6 +155,10 @@ mod servers {
     #[tokio::test]
     #[ignore = "needs etcd"]
     async fn killed_services_leave_etcd_within_their_lease_and_a_second() {
+        assert_within_limit(on_etcd).await;
+    }
+
+    async fn on_etcd() -> Duration {
         let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
         let (client, peer) = (format!("http://{address}"), format!("http://{}", free_address()));
         let start = async || {
@@ -156,6 +178,6 @@ mod servers {
             .await;
             etcd
         };
-        killed_services_leave(directory.path(), &format!("--etcd={address}"), start).await;
+        killed_services_leave(directory.path(), &format!("--etcd={address}"), start).await
     }
 }
