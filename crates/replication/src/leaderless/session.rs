@@ -43,7 +43,7 @@ use crate::wire::{Reader, WireError};
 ///
 /// - A version can vanish: its key is deleted and the tombstone purged, or the only replica that held it loses its
 ///   disk. Reads fail with `Behind` until the version is older than [`HintLimits::life`](crate::HintLimits::life). After
-///   that, they succeed if it must have been purged, and otherwise fail once with
+///   that, they succeed if a quorum was known to hold it, and otherwise fail once with
 ///   [`Error::SessionExpired`](crate::Error::SessionExpired).
 /// - Register and consensus values carry no dependencies. A client that learns from one of a write to another key needs
 ///   intersecting levels to be sure of reading it.

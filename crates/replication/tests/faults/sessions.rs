@@ -1,6 +1,6 @@
 //! Sessions whose versions were purged or lost.
 
-use quorate_replication::{Context, Error};
+use quorate_replication::{Context, Error, Key, Write};
 
 use super::*;
 use crate::leaders_driver::Warnings;
@@ -18,8 +18,16 @@ async fn a_session_writes_and_reads_a_key_again_after_its_tombstone_is_purged() 
         assert!(carts(2, &reader).get("cart").await.unwrap().values.is_empty());
         settle().await;
         assert!(disks[0].scan(CARTS, &[], 1).unwrap().records.is_empty(), "the tombstone is purged");
+        if level == Level::ONE {
+            // No quorum is known to have held the deletion, so the session cannot tell its purge from a loss.
+            let first = carts(1, &writer).put("cart", "new", &Context::default()).await;
+            assert_eq!(first, Err(Error::SessionExpired.into()));
+        }
         carts(1, &writer).put("cart", "new", &Context::default()).await.unwrap();
         reader.follow(&writer.token());
+        if level == Level::ONE {
+            assert_eq!(carts(0, &reader).get("cart").await.unwrap_err(), Error::SessionExpired.into());
+        }
         for (at, session) in [(0, &reader), (1, &writer), (2, &writer)] {
             assert_eq!(carts(at, session).get("cart").await.unwrap().values, ["new"], "{level:?}");
         }
@@ -79,4 +87,23 @@ async fn a_session_says_when_it_has_more_unreplicated_writes_than_it_can_track()
             .await
             .expect("a quorum holds it");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_says_that_the_only_copy_of_its_write_was_corrupt() {
+    let (network, mut disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    let session = stores[0].session();
+    let names = names(&stores[0]).at(Level::ONE).in_session(&session);
+    network.links.isolate(NodeId::new(1));
+    names.put("key", "value").await.unwrap();
+    disks[0].write(&[Write::Record { key: Key::new(NAMES, "key"), record: Some("garbage".into()) }]).unwrap();
+    // The hints expire.
+    tokio::time::sleep(GRACE / 2).await;
+    network.links.mend_all();
+    settle().await;
+    let _starts_the_repair = stores[0].last_writer(NAMES).unwrap().at(Level::ALL).get("key").await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(names.get("key").await, Err(Error::SessionExpired.into()));
+    assert_eq!(names.get("key").await, Ok(None));
 }

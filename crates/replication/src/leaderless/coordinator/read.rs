@@ -13,7 +13,7 @@ use crate::leaderless::record::{Record, Takeover, digest};
 use crate::leaderless::session::Settled;
 use crate::leaderless::tally::Tally;
 use crate::manner::merge_all;
-use crate::{Action, Answer, Ask, AskFirst, Context, Done, Epoch, Error, Event, Key, Level, Manner, Owners};
+use crate::{Action, Answer, Ask, AskFirst, Context, Done, Error, Event, Key, Level, Manner, Owners};
 
 /// The merged result of a read.
 pub(super) struct Found {
@@ -130,19 +130,18 @@ impl Coordinator {
                 return self.look_further(cx, pending);
             }
             if let Some(seen) = token.dependencies.seen(&pending.key).filter(|seen| !found.record.has(seen)) {
-                // A version that a quorum held can only be missing from another quorum if it was purged.
+                // A version that a quorum held can only be missing from another quorum if it was purged. Any other
+                // may have been lost, with a disk or a corrupt record.
                 let was_safe = token.dependencies.is_settled(&pending.key);
                 let needed = if was_safe { Settled::Quorum } else { Settled::Everywhere };
                 if !pending.has_old_session_entry(cx) || answered < needed {
                     return self.look_further(cx, pending);
                 }
-                // Otherwise it may have been lost with a disk or a former replica, which changes the epoch.
-                let is_purged = was_safe || cx.epoch == Epoch { view: 1, roster: 0 };
                 let is_older = matches!(seen, Seen::Stamp(_)) && !found.record.values().is_empty();
                 if let Some(token) = &mut pending.session {
                     token.dependencies.forget(&pending.key);
                 }
-                if !is_purged || is_older {
+                if !was_safe || is_older {
                     return self.finish(cx, pending, Err(Error::SessionExpired));
                 }
             }
