@@ -159,6 +159,7 @@ async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
     let mut cluster = Cluster::start(2).await;
     let mut watch = cluster.discovery(1).watch("s").unwrap();
     let mut registrations = vec![cluster.discovery(2).register("s", instance("a"), TTL).await.unwrap()];
+    expect(&mut watch, &["a"]).await;
     for id in 3..=10 {
         cluster.add(id);
         let moved = Instance::new("a", format!("10.0.0.{id}:80"));

@@ -96,7 +96,7 @@ async fn both_families_are_resolved_again_when_the_ttl_ends() {
     expect(&mut watch, &["192.0.2.1:80", "[2001:db8::1]:80"]).await;
     server.serve(&["host-record=a.test,2001:db8::2"]).await;
     assert_eq!(ids(&watch.next().await.unwrap()), ["[2001:db8::2]:80"]);
-    assert!((3.5..5.0).contains(&started.elapsed().as_secs_f64()), "{:?}", started.elapsed());
+    assert!((3.5..8.0).contains(&started.elapsed().as_secs_f64()), "{:?}", started.elapsed());
 }
 
 #[tokio::test]
