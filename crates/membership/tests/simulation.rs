@@ -67,7 +67,7 @@ fn scenario(run: &mut Run, bug: Option<Bug>) -> Result<(), Violation> {
     }
     settle(&mut world, "views converge after the faults", 600, views_agree)?;
 
-    // The seed may be among those that go for good.
+    // The seed may be among those that never return.
     world.crash(hosts[rng.index(hosts.len())])?;
     world.task(hosts[rng.index(hosts.len())], Duration::ZERO, Input::Leave);
     settle(&mut world, "crashed and departed members are dropped", 400, views_agree)

@@ -100,7 +100,7 @@ pub trait Sender: Send + Sync + 'static {
 /// The receiving half of a message channel.
 #[async_trait]
 pub trait Receiver: Send + 'static {
-    /// Waits for the next frame for this node. `None` closes the transport for good, so wait through a temporary outage.
+    /// Waits for the next frame for this node. `None` closes the transport permanently, so wait through a temporary outage.
     /// The future is dropped only when the transport is.
     async fn receive(&mut self) -> Option<Bytes>;
 }
