@@ -1,0 +1,3 @@
+//! Benchmarks of `quorate-partition`.
+
+fn main() {}

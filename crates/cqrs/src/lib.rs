@@ -1,0 +1,1 @@
+//! CQRS and event sourcing: aggregates, event stores, projections, an outbox and an inbox.

@@ -1,0 +1,3 @@
+//! The orders example.
+
+fn main() {}

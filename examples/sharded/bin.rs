@@ -1,0 +1,3 @@
+//! The sharded example.
+
+fn main() {}
