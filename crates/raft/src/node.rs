@@ -1,7 +1,8 @@
 mod admin;
+mod reads;
 
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use quorate_core::{BootId, NodeId, Time};
@@ -11,9 +12,9 @@ use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
 
 use crate::config::Config;
-use crate::driver::{self, Gauge, RaftHost, ReadJob, Reply, Request, Running, Stop, StopReason};
+use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
 use crate::engine::{Engine, Event, Status};
-use crate::error::{ProposeError, ReadError, SettingError, StartError};
+use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::state_machine::{Command, CommandError, StateMachine};
@@ -211,76 +212,6 @@ impl<S: StateMachine> Node<S> {
             _ => ProposeError::NotRunning,
         })?;
         answer.await.unwrap_or(Err(ProposeError::Stopped))
-    }
-
-    /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.
-    ///
-    /// It costs one round of heartbeats, shared with concurrent reads, and no disk write. The closure runs on
-    /// the state machine's task, so keep it short. A panic in it resumes in the caller. See the
-    /// [example](Node).
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the closure may still run.
-    ///
-    /// # Errors
-    ///
-    /// [`ReadError`]. Retrying is safe.
-    #[doc(alias("linearizable read", "ReadIndex"))]
-    pub async fn read<R: Send + 'static>(
-        &self,
-        read: impl FnOnce(&S) -> R + Send + 'static,
-    ) -> Result<R, ReadError> {
-        self.look(Request::Read, read).await
-    }
-
-    /// Reads this node's state, which may be arbitrarily stale. It sends no message and needs no leader.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`read`](Node::read).
-    ///
-    /// # Errors
-    ///
-    /// [`ReadError::Overloaded`] or [`ReadError::Stopped`].
-    #[doc(alias = "stale read")]
-    pub async fn local<R: Send + 'static>(
-        &self,
-        read: impl FnOnce(&S) -> R + Send + 'static,
-    ) -> Result<R, ReadError> {
-        self.look(Request::Local, read).await
-    }
-
-    async fn look<R: Send + 'static>(
-        &self,
-        request: impl FnOnce(ReadJob<S>) -> Request<S>,
-        read: impl FnOnce(&S) -> R + Send + 'static,
-    ) -> Result<R, ReadError> {
-        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
-        let (sender, answer) = oneshot::channel();
-        let job: ReadJob<S> = Box::new(move |state| {
-            let seen = match state {
-                Ok(state) => Ok(catch_unwind(AssertUnwindSafe(|| read(state)))),
-                Err(error) => {
-                    let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
-                    Err(error)
-                }
-            };
-            drop(permit);
-            // If the caller is gone, the result is dropped here. A panic in its destructor must not stop the
-            // node.
-            let _ = catch_unwind(AssertUnwindSafe(|| sender.send(seen)));
-        });
-        self.0.driver.send(request(job)).map_err(|error| match error {
-            DriverError::Full { .. } => ReadError::Overloaded,
-            _ => ReadError::Stopped,
-        })?;
-        match answer.await {
-            Ok(Ok(Ok(seen))) => Ok(seen),
-            Ok(Ok(Err(panic))) => resume_unwind(panic),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(ReadError::Stopped),
-        }
     }
 
     /// This node's ID.
