@@ -69,13 +69,23 @@ pub struct Config {
     /// leadership transfer. Without it, a partitioned leader keeps its role. On by default.
     pub check_quorum: bool,
 
+    /// Turns on leader leases for `Node::lease_read`, and states the most that this node's monotonic clock runs
+    /// fast or slow, in parts per million. At most 250,000. Default `None`: the node neither holds nor grants
+    /// a lease.
+    ///
+    /// A lease needs this on the leader and on a majority of the voters. If a clock breaks its bound, lease
+    /// reads can be stale; nothing else is affected. A larger bound shortens the lease and delays an election
+    /// by that share of `election_timeout_min`. 50,000 (5%) leaves a wide margin for hardware clocks.
+    #[doc(alias("leader lease", "clock drift"))]
+    pub lease_drift_ppm: Option<u32>,
+
     /// With [`check_quorum`](Config::check_quorum), a leader steps down when none of its pending writes
     /// becomes durable for this long. Default 3 s.
     pub disk_stall_max: Duration,
 
     /// How long a proposal waits to be committed. Default 5 s.
     pub proposal_timeout: Duration,
-    /// How long a linearizable read waits for confirmation. Default 5 s.
+    /// How long a read waits for confirmation and for this node to catch up. Default 5 s.
     pub read_timeout: Duration,
 
     /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. Default
@@ -132,6 +142,7 @@ impl Config {
             heartbeat_interval: Duration::from_millis(60),
             pre_vote: true,
             check_quorum: true,
+            lease_drift_ppm: None,
             disk_stall_max: Duration::from_secs(3),
             proposal_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(5),
@@ -266,6 +277,8 @@ impl Config {
             "must be at least election_timeout_max",
             format_args!("{:?} (election_timeout_max is {max:?})", self.disk_stall_max),
         )?;
+        let drift = self.lease_drift_ppm.unwrap_or(0);
+        check(drift <= 250_000, "lease_drift_ppm", "must be at most 250000", format_args!("{drift}"))?;
         nonzero(!self.proposal_timeout.is_zero(), "proposal_timeout")?;
         nonzero(!self.read_timeout.is_zero(), "read_timeout")?;
         let limits = [

@@ -26,6 +26,7 @@ use crate::engine::io::{ProposalId, ReadId};
 use crate::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Event, Input, Output, Status};
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::links::{Inbox, Links};
+use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
 use crate::storage::Storage;
 
@@ -45,6 +46,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
 pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) status: watch::Receiver<Status>,
+    pub(crate) token: watch::Receiver<ReadToken>,
     pub(crate) events: broadcast::Receiver<Event>,
 }
 
@@ -59,7 +61,8 @@ pub(crate) fn start<S: StateMachine>(
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
     links.start(Inbox::new(builder.inbox().clone()))?;
-    let observer = Observer::new(config, core.status());
+    let observer = Observer::new(config, core.status(), core.read_token());
+    let token = observer.token.subscribe();
     let (status, events) = (observer.status.subscribe(), observer.events.subscribe());
     let (jobs, queue) = mpsc::unbounded_channel();
     let host = RaftHost {
@@ -71,7 +74,7 @@ pub(crate) fn start<S: StateMachine>(
         admin: Waiting::new(),
         observer,
     };
-    Ok(Running { driver: builder.start(core, host, Disk(storage)), status, events })
+    Ok(Running { driver: builder.start(core, host, Disk(storage)), status, token, events })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -92,9 +95,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 let id = ProposalId(self.proposals.insert(reply));
                 cx.handle(Input::Propose { id, command }.into());
             }
-            Request::Read(job) => {
+            Request::Read(level, job) => {
                 let id = ReadId(self.reads.insert(job));
-                cx.handle(Input::Read { id }.into());
+                cx.handle(EngineInput::Read { id, level });
             }
             Request::Local(job) => self.ask(Job::Read(job)),
             Request::Admin(request, reply) => {
@@ -107,6 +110,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 
     fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
+        // Before the state machine can answer anyone from what this output hands it.
+        self.observer.token(cx.core().read_token());
         match output {
             EngineOutput::Raft(output) => self.raft_output(output, cx),
             EngineOutput::Send { to, envelope } => {
@@ -139,7 +144,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
     fn reject(request: Request<S>) {
         match request {
             Request::Propose { reply, .. } => reply.send(Err(ProposeError::NotRunning)),
-            Request::Read(job) | Request::Local(job) => job(Err(ReadError::Stopped)),
+            Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::LocalMembers(_) | Request::Backup(..) => {}
         }

@@ -12,6 +12,7 @@ mod handover;
 mod hello;
 mod interface;
 pub(crate) mod io;
+mod lease;
 mod log;
 mod outbox;
 mod progress;
@@ -23,11 +24,12 @@ mod snapshots;
 pub(crate) mod status;
 
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
 
 pub(crate) use self::event::Event;
-pub use self::interface::{AdminRequest, EngineInput, EngineOutput};
+pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
 pub(crate) use self::io::{Input, Output};
 pub(crate) use self::status::Status;
 pub use crate::envelope::Envelope;
@@ -98,6 +100,8 @@ pub struct Engine {
     leader: Option<NodeId>,
     /// When the leader was last heard from: a vote is refused for a while after.
     leader_heard: Option<Time>,
+    /// This node neither votes nor campaigns before then, except in a leadership transfer.
+    lease_granted_until: Time,
     election_deadline: Time,
     /// The write that holds this node's vote for itself, until it is durable.
     own_vote: Option<u64>,
@@ -202,6 +206,7 @@ impl Engine {
             role: Role::Follower,
             leader: None,
             leader_heard: None,
+            lease_granted_until: now,
             election_deadline: now,
             own_vote: None,
             log,
@@ -222,6 +227,7 @@ impl Engine {
             dirty: true,
             config,
         };
+        raft.lease_granted_until += Duration::from_millis(raft.identity.lease_ms.into());
         if !raft.log.contains(snapshot.last) {
             // The crash came after the snapshot was durable and before the log began anew behind it.
             raft.outbox.restart(None, snapshot.last);
@@ -328,7 +334,7 @@ impl Engine {
             Input::Message { from, message } => self.envelope_received(from, message.into()),
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => self.propose(id, command),
-            Input::Read { id } => self.read(id),
+            Input::Read { id } => self.read(id, ReadLevel::Linearizable),
             Input::Persisted(id) => {
                 if self.outbox.persisted(id) {
                     self.log.persisted(id.sequence);
@@ -383,6 +389,7 @@ impl Core for Engine {
             EngineInput::Received { from, envelope } => self.envelope_received(from, envelope),
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
+            EngineInput::Read { id, level } => self.read(id, level),
         }
     }
 

@@ -49,6 +49,8 @@ pub(crate) struct Header {
     pub(crate) acknowledged: EntryId,
     /// The leader asked for this election, so voters do not wait for it to time out.
     pub(crate) transfer: bool,
+    /// The lease that a heartbeat asks for or its reply grants, in milliseconds. Zero for none.
+    pub(crate) lease_ms: u32,
 }
 
 /// Whether the sender holds any entry.
@@ -88,8 +90,14 @@ pub(crate) enum Control {
     /// Asks a follower to stop forwarding proposals before a transfer.
     Drain,
     Drained,
-    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10).
-    TimeoutNow,
+    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends
+    /// at this index.
+    TimeoutNow(Index),
+    /// A `ReadIndex` that the leader may answer from its lease.
+    LeaseRead {
+        boot: BootId,
+        sequence: u64,
+    },
 }
 
 /// Introduces a node to a peer that it has no working contact with.

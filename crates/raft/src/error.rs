@@ -96,6 +96,10 @@ pub enum ReadError {
     /// and the log give the details.
     #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
     Misconfigured,
+    /// The [`ReadToken`](crate::ReadToken) comes from another cluster, or from this one before a restore or
+    /// forced recovery. Retrying with the same token fails again.
+    #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]
+    ForeignToken,
 }
 
 impl ReadError {

@@ -49,6 +49,8 @@ pub(crate) struct Identity {
     pub(crate) joining: bool,
     /// Another cluster has replaced `instance`, or claims this node.
     pub(crate) fenced: bool,
+    /// How long after a start this store may still be bound by a lease that it granted, in milliseconds.
+    pub(crate) lease_ms: u32,
 }
 
 impl Identity {
@@ -61,12 +63,13 @@ impl Identity {
             instance: Instance::decode((cluster >> 64) as u64),
             joining: cluster & 1 != 0,
             fenced: cluster & 2 != 0,
+            lease_ms: (cluster >> 32) as u32,
         })
     }
 
     pub(crate) fn write(self, hard: &mut HardState) {
         let pack = |high: u64, low: u64| StoreId::new(u128::from(high) << 64 | u128::from(low));
-        let flags = u64::from(self.joining) | u64::from(self.fenced) << 1;
+        let flags = u64::from(self.joining) | u64::from(self.fenced) << 1 | u64::from(self.lease_ms) << 32;
         hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
         hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));
     }

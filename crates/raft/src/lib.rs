@@ -47,6 +47,7 @@ mod message;
 #[cfg(feature = "driver")]
 mod node;
 mod raft;
+mod read_token;
 #[cfg(feature = "driver")]
 mod recovery;
 mod state_machine;
@@ -85,6 +86,7 @@ pub use node::Draws;
 pub use node::Node;
 pub use quorate_core::{BootId, Core, NodeId, Outcome, StoreId, Time};
 pub use raft::Raft;
+pub use read_token::{ParseTokenError, ReadToken};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use recovery::{Backup, RecoveryError, force_recover};

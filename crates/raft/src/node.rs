@@ -17,6 +17,7 @@ use crate::engine::{Engine, Event, Status};
 use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
+use crate::read_token::ReadToken;
 use crate::state_machine::{Command, CommandError, StateMachine};
 use crate::storage::{Recovered, Storage, StorageError};
 
@@ -71,6 +72,7 @@ struct Shared<S: StateMachine> {
     node: NodeId,
     driver: Driver<RaftHost<S>>,
     status: watch::Receiver<Status>,
+    token: watch::Receiver<ReadToken>,
     events: broadcast::Receiver<Event>,
     command_bytes_max: usize,
     proposals: Gauge,
@@ -156,11 +158,13 @@ impl<S: StateMachine> Node<S> {
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
-        let Running { driver, status, events } = driver::start(&config, core, storage, machine, links)?;
+        let Running { driver, status, token, events } =
+            driver::start(&config, core, storage, machine, links)?;
         let node = Self(Arc::new(Shared {
             node: config.node,
             driver,
             status,
+            token,
             events,
             command_bytes_max: config.command_bytes_max,
             proposals: Gauge::new(config.proposals_max),

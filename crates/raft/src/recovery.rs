@@ -68,7 +68,7 @@ fn new_cluster(
 ) -> Result<(HardState, Membership), RecoveryError> {
     let random = || getrandom::u64().map_err(|error| RecoveryError::Random(error.to_string()));
     let instance = Some(Instance::fresh(random()?));
-    let identity = Identity { node, salt: random()?, instance, joining: true, fenced: false };
+    let identity = Identity { node, salt: random()?, instance, joining: true, ..Identity::default() };
     let mut hard = HardState { term: at.term, ..HardState::default() };
     identity.write(&mut hard);
     predecessors.dedup();

@@ -7,23 +7,28 @@ use tracing::{debug, error, info, warn};
 use crate::config::Config;
 use crate::engine::{Event, Status};
 use crate::membership::Members;
+use crate::read_token::ReadToken;
 
 pub(super) struct Observer {
     pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
     pub(super) status: watch::Sender<Status>,
+    pub(super) token: watch::Sender<ReadToken>,
+    published_token: ReadToken,
     pub(super) events: broadcast::Sender<Event>,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
 }
 
 impl Observer {
-    pub(super) fn new(config: &Config, status: Status) -> Self {
+    pub(super) fn new(config: &Config, status: Status, token: ReadToken) -> Self {
         Self {
             node: config.node,
             initial_members: config.initial_members(),
             status: watch::Sender::new(status),
+            token: watch::Sender::new(token),
+            published_token: token,
             events: broadcast::Sender::new(64),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(config),
@@ -34,6 +39,16 @@ impl Observer {
         self.status.send_if_modified(|published| std::mem::replace(published, status) != status);
         #[cfg(feature = "metrics")]
         self.metrics.status(&status);
+    }
+
+    pub(super) fn token(&mut self, token: ReadToken) {
+        if std::mem::replace(&mut self.published_token, token) != token {
+            // Nobody waits for a change, so none is signalled.
+            self.token.send_if_modified(|published| {
+                *published = token;
+                false
+            });
+        }
     }
 
     pub(super) fn event(&self, event: Event) {

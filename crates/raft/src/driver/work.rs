@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::engine::AdminRequest;
 use crate::engine::io::Committed;
+use crate::engine::{AdminRequest, ReadLevel};
 use crate::entry::EntryId;
 use crate::error::{AdminError, ProposeError, ReadError};
 use crate::identity::Instance;
@@ -41,8 +41,8 @@ pub(crate) enum Request<S: StateMachine> {
         command: Bytes,
         reply: Reply<S::Response>,
     },
-    /// A linearizable read.
-    Read(ReadJob<S>),
+    /// A read that the engine releases.
+    Read(ReadLevel, ReadJob<S>),
     /// A possibly stale read.
     Local(ReadJob<S>),
     Admin(AdminRequest, AdminReply),

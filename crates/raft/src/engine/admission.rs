@@ -27,6 +27,7 @@ impl Engine {
             receiver: heard.or_else(|| self.format_1_store(to)),
             acknowledged: EntryId::new(self.log.term(matched).unwrap_or(0), matched),
             transfer: false,
+            lease_ms: 0,
         }
     }
 

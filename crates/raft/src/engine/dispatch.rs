@@ -14,7 +14,9 @@ impl Engine {
         // A node that belongs to no cluster yet answers in the peer's format.
         let format_2 = self.identity.instance.is_some()
             || (self.log.last() == 0 && self.contacts.get(to).is_some_and(|contact| !contact.format_1));
-        let header = format_2.then(|| Header { transfer, ..self.header(to) });
+        let lease_ms =
+            if let Payload::Heartbeat { .. } = message.payload { self.lease_request_ms() } else { 0 };
+        let header = format_2.then(|| Header { transfer, lease_ms, ..self.header(to) });
         EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 
@@ -93,10 +95,8 @@ impl Engine {
                 self.proposals.drain(self.now + self.config.election_timeout_max)
             }
             Control::Drained => self.drained(from),
-            Control::TimeoutNow if from_leader && self.has_vote_in(self.configuration()) => {
-                self.reset_election_deadline();
-                self.campaign(true);
-            }
+            Control::TimeoutNow(last) if from_leader => self.take_over(last),
+            Control::LeaseRead { boot, sequence } => self.lease_read_requested(from, boot, sequence),
             _ => {}
         }
     }
@@ -164,7 +164,7 @@ impl Engine {
             }
             self.leader_header_received(&header.unwrap_or_default());
         }
-        self.payload_received(from, store, counts, header.is_some(), payload);
+        self.payload_received(from, store, counts, header, payload);
     }
 
     /// Handles a message of the current term.
@@ -173,9 +173,10 @@ impl Engine {
         from: NodeId,
         store: StoreId,
         counts: bool,
-        format_2: bool,
+        header: Option<Header>,
         payload: Payload,
     ) {
+        let (format_2, lease_ms) = (header.is_some(), header.map_or(0, |header| header.lease_ms));
         match payload {
             Payload::PreVote { .. } | Payload::PreVoteReply { .. } => {}
             Payload::Vote { last } => {
@@ -193,7 +194,7 @@ impl Engine {
                     self.check_format_1_rollback(commit);
                 }
                 self.commit_received(commit);
-                self.promise_term(from, Payload::HeartbeatReply { round, last: self.log.last() });
+                self.answer_heartbeat(from, round, lease_ms);
             }
             Payload::Snapshot { meta, total, offset, data } => {
                 self.snapshot_received(from, meta, total, offset, data)
@@ -215,6 +216,9 @@ impl Engine {
             | Payload::HeartbeatReply { .. }
             | Payload::SnapshotReply { .. } => {
                 if self.peer_heard(from, store, counts) {
+                    if let Payload::HeartbeatReply { round, .. } = payload {
+                        self.lease_granted(from, round, lease_ms);
+                    }
                     self.peer_answered(from, payload);
                 }
             }

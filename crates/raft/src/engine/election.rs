@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, StoreId, Time};
 
@@ -29,6 +30,8 @@ pub(super) enum Role {
 pub(super) struct Leader {
     /// Its first entry. Until that is committed it doesn't know what is, so it answers no read.
     pub(super) first: Index,
+    /// It holds no lease before this index is committed.
+    pub(super) lease_from: Index,
     pub(super) peers: BTreeMap<NodeId, Progress>,
     pub(super) heartbeat_deadline: Time,
     pub(super) quorum_deadline: Time,
@@ -106,6 +109,7 @@ impl Engine {
         if let Role::Leader(leader) = &mut self.role {
             if leader.heartbeat_deadline <= now {
                 leader.heartbeat_deadline = now + self.config.heartbeat_interval;
+                self.date_round();
                 self.broadcast_heartbeat();
             }
         }
@@ -148,6 +152,11 @@ impl Engine {
 
     /// Runs for leader, or first asks whether to.
     fn run(&mut self) {
+        if self.has_granted_lease() {
+            let spread = self.config.election_timeout_max - self.config.election_timeout_min;
+            self.election_deadline = self.lease_granted_until + self.rng.duration(Duration::ZERO..spread);
+            return;
+        }
         self.reset_election_deadline();
         self.set_leader(None);
         let is_listening = self.now.since(self.started) < self.config.bootstrap_wait;
@@ -258,11 +267,9 @@ impl Engine {
     /// Whether a leader is alive, as far as this node knows: then votes are refused, so that a node that was
     /// cut off can't unseat it.
     pub(super) fn ignores_votes(&self) -> bool {
-        if !self.config.check_quorum {
-            return false;
-        }
         let recent = |heard: Time| self.now.since(heard) < self.config.election_timeout_min;
-        matches!(self.role, Role::Leader(_)) || self.leader_heard.is_some_and(recent)
+        let is_alive = matches!(self.role, Role::Leader(_)) || self.leader_heard.is_some_and(recent);
+        (self.config.check_quorum && is_alive) || self.has_granted_lease()
     }
 
     /// Answers whether a vote would be given. It changes nothing here, not even a timer: a node that asks for
@@ -336,6 +343,7 @@ impl Engine {
         let peers = self.peers().into_iter().map(|node| (node, Progress::new(last))).collect();
         self.set_role(Role::Leader(Box::new(Leader {
             first,
+            lease_from: first,
             elected: self.now,
             catch_up_index: first,
             unavailable: Vec::new(),
@@ -355,6 +363,7 @@ impl Engine {
         self.set_leader(Some(self.config.node));
         let id = EntryId::new(self.hard.term, first);
         self.append_entry(Entry { id, payload: EntryPayload::Blank });
+        self.date_round();
         self.broadcast_heartbeat();
     }
 

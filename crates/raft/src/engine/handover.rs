@@ -2,12 +2,17 @@
 //!
 //! The leader first has followers stop forwarding, and commits what it has. So the change of term finds no
 //! proposal in flight, and none ends with an unknown outcome.
+//!
+//! Voters ignore their lease grants in the target's election, and the order to start it may arrive at any later
+//! time. So the order names the last entry, and the leader holds no lease until it commits a later one. From
+//! then on the target either ignores the order or has too short a log to win.
 
 use std::collections::BTreeSet;
 
 use quorate_core::{NodeId, Time};
 
 use super::{Engine, Role};
+use crate::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::envelope::Control;
 
 #[derive(Clone, Debug)]
@@ -16,7 +21,8 @@ pub(super) struct Handover {
     began: Time,
     /// Followers that may still forward proposals.
     pub(super) draining: BTreeSet<NodeId>,
-    target_told: bool,
+    /// The last index at which the target was told to start its election.
+    told_at: Option<Index>,
 }
 
 impl Engine {
@@ -45,7 +51,7 @@ impl Engine {
             self.send_control(*node, Control::Drain);
         }
         if let Role::Leader(leader) = &mut self.role {
-            leader.handover = Some(Handover { target, began: self.now, draining, target_told: false });
+            leader.handover = Some(Handover { target, began: self.now, draining, told_at: None });
         }
     }
 
@@ -57,6 +63,10 @@ impl Engine {
             // Writes get a turn before the next attempt.
             leader.next_handover = self.now + self.config.election_timeout_max;
             leader.handover = None;
+            if self.config.lease_drift_ppm.is_some() && leader.lease_from > self.log.last() {
+                let id = EntryId::new(self.hard.term, leader.lease_from);
+                self.append_entry(Entry { id, payload: EntryPayload::Blank });
+            }
             return;
         }
         if elapsed >= self.config.election_timeout_min / 2 {
@@ -65,9 +75,18 @@ impl Engine {
         let (target, last) = (handover.target, self.log.last());
         let is_level =
             self.commit == last && leader.peers.get(&target).is_some_and(|peer| peer.matched == last);
-        if is_level && handover.draining.is_empty() && !handover.target_told {
-            handover.target_told = true;
-            self.send_control(target, Control::TimeoutNow);
+        if is_level && handover.draining.is_empty() && handover.told_at != Some(last) {
+            handover.told_at = Some(last);
+            leader.lease_from = last + 1;
+            self.send_control(target, Control::TimeoutNow(last));
+        }
+    }
+
+    /// Starts the election that the leader ordered when its log ended at `last`.
+    pub(super) fn take_over(&mut self, last: Index) {
+        if last == self.log.last() && self.has_vote_in(self.configuration()) {
+            self.reset_election_deadline();
+            self.campaign(true);
         }
     }
 

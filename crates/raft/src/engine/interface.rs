@@ -2,10 +2,11 @@
 
 use quorate_core::NodeId;
 
-use super::io::{Input, Output};
+use super::io::{Input, Output, ReadId};
 use crate::envelope::Envelope;
 use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Change, Members};
+use crate::read_token::ReadToken;
 
 /// An input to the [`Engine`](super::Engine).
 #[derive(Clone, Debug)]
@@ -30,6 +31,26 @@ pub enum EngineInput {
         /// What to do.
         request: AdminRequest,
     },
+    /// A read at any level, answered like [`Input::Read`].
+    Read {
+        /// Chosen by the driver, and unique within the process incarnation.
+        id: ReadId,
+        /// How recent the state must be.
+        level: ReadLevel,
+    },
+}
+
+/// The consistency level of a read. A local read needs no input: the driver reads its state machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ReadLevel {
+    /// Confirmed by a quorum after the request (ReadIndex).
+    Linearizable,
+    /// Confirmed by the leader's lease or, without one, by a quorum. The time passed with the input must be
+    /// read after the request was made.
+    Lease,
+    /// At or after a token from [`Engine::read_token`](super::Engine::read_token).
+    Sequential(ReadToken),
 }
 
 /// An administrative request. Any member accepts it.

@@ -23,6 +23,8 @@ pub(super) struct Progress {
     pub(super) commit_told: Index,
     /// The last round that the peer confirmed.
     pub(super) round: u64,
+    /// When the lease that the peer granted ends, on the leader's clock.
+    pub(super) lease_expiry: Time,
     /// When the peer was last heard from.
     pub(super) heard: Option<Time>,
     /// When its present store was first heard from.
@@ -76,6 +78,7 @@ impl Progress {
             inflight_bytes: 0,
             commit_told: 0,
             round: 0,
+            lease_expiry: Time::ZERO,
             heard: None,
             first_heard: None,
             loading: false,

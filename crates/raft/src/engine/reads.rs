@@ -1,18 +1,20 @@
-//! Linearizable reads without a log entry (ReadIndex; Ongaro's thesis, section 6.4).
+//! Reads without a log entry. Each finds an index, and runs once that index is applied.
 //!
-//! A leader notes its commit index, has a quorum confirm that it still leads, and then lets the reads go once
-//! that index is applied. A follower asks its leader for the index. One round is under way at a time, and
-//! whatever comes meanwhile shares the next.
+//! For a linearizable read, the leader notes its commit index and has a quorum confirm that it still leads
+//! (ReadIndex; Ongaro's thesis, section 6.4). A follower asks its leader for the index. One round is in flight
+//! at a time, and later reads share the next. A lease replaces the round. A token brings its own index.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::{BootId, NodeId, Time};
 
 use super::io::{Output, ReadId};
-use super::{Engine, Role};
+use super::{Engine, ReadLevel, Role};
 use crate::entry::Index;
+use crate::envelope::Control;
 use crate::error::ReadError;
 use crate::message::Payload;
+use crate::read_token::ReadToken;
 
 /// The reads of this node that wait, by how far they have come.
 #[derive(Clone, Debug)]
@@ -23,7 +25,7 @@ pub(super) struct Reads {
     sequence: u64,
     asked_at: Option<Time>,
     /// Confirmed, and waiting for this index to be handed to the state machine.
-    confirmed: VecDeque<(Index, Vec<Ticket>)>,
+    confirmed: BTreeMap<Index, Vec<Ticket>>,
     count: usize,
     sweep: Option<Time>,
 }
@@ -31,12 +33,14 @@ pub(super) struct Reads {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     id: ReadId,
+    level: ReadLevel,
     deadline: Time,
 }
 
 /// A leader's round of confirmation.
 #[derive(Clone, Debug)]
 pub(super) struct Round {
+    number: u64,
     /// What was committed when the round began.
     index: Index,
     own: Vec<Ticket>,
@@ -50,7 +54,7 @@ impl Reads {
             asked: Vec::new(),
             sequence: 0,
             asked_at: None,
-            confirmed: VecDeque::new(),
+            confirmed: BTreeMap::new(),
             count: 0,
             sweep: None,
         }
@@ -65,12 +69,8 @@ impl Reads {
         self.asked_at = None;
     }
 
-    /// The queue is in order of index: rounds are confirmed one after another, at commits that only grow.
-    fn confirm(&mut self, index: Index, reads: Vec<Ticket>) {
-        let latest = self.confirmed.back().map_or(0, |(latest, _)| *latest);
-        if !reads.is_empty() {
-            self.confirmed.push_back((index.max(latest), reads));
-        }
+    fn confirm(&mut self, index: Index, reads: impl IntoIterator<Item = Ticket>) {
+        self.confirmed.entry(index).or_default().extend(reads);
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -78,14 +78,40 @@ impl Reads {
     }
 }
 
+impl Ticket {
+    fn is_foreign(&self, own: ReadToken) -> bool {
+        matches!(self.level, ReadLevel::Sequential(token) if !token.is_related(own))
+    }
+}
+
 impl Engine {
-    pub(super) fn read(&mut self, id: ReadId) {
+    /// A token that covers all entries and snapshots handed to the state machine so far. Give it to a client
+    /// with the answer to its proposal or read.
+    pub fn read_token(&self) -> ReadToken {
+        let index = self.applying.dispatched;
+        if index == 0 {
+            return ReadToken::default();
+        }
+        // A recovered cluster replays entries of its predecessor. In an upgrade from format 1, only the
+        // committed configuration is sure to name the instance.
+        let own = self.identity.instance.filter(|instance| !instance.is_upgraded());
+        ReadToken { instance: own.or_else(|| self.configuration_at(index).instance), index }
+    }
+
+    pub(super) fn read(&mut self, id: ReadId, level: ReadLevel) {
         if self.reads.count >= self.config.reads_max {
             return self.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });
         }
+        let ticket = Ticket { id, level, deadline: self.now + self.config.read_timeout };
+        match level {
+            ReadLevel::Sequential(_) if ticket.is_foreign(self.read_token()) => {
+                return self.outbox.push(Output::ReadFailed { id, error: ReadError::ForeignToken });
+            }
+            ReadLevel::Sequential(token) => self.reads.confirm(token.index, [ticket]),
+            ReadLevel::Lease if self.holds_lease() => self.reads.confirm(self.commit, [ticket]),
+            ReadLevel::Lease | ReadLevel::Linearizable => self.reads.waiting.push_back(ticket),
+        }
         self.reads.count += 1;
-        let deadline = self.now + self.config.read_timeout;
-        self.reads.waiting.push_back(Ticket { id, deadline });
         let sweep = self.now + self.config.heartbeat_interval;
         self.reads.sweep.get_or_insert(sweep);
     }
@@ -108,7 +134,20 @@ impl Engine {
     fn ask_for_index(&mut self, leader: NodeId) {
         self.reads.asked_at = Some(self.now);
         let (boot, sequence) = (self.boot, self.reads.sequence);
-        self.send(leader, Payload::ReadIndex { boot, sequence });
+        let accept_lease = self.reads.asked.iter().all(|ticket| ticket.level == ReadLevel::Lease);
+        if accept_lease && !self.configuration_at(self.commit).is_format_1() {
+            self.send_control(leader, Control::LeaseRead { boot, sequence });
+        } else {
+            self.send(leader, Payload::ReadIndex { boot, sequence });
+        }
+    }
+
+    pub(super) fn lease_read_requested(&mut self, from: NodeId, boot: BootId, sequence: u64) {
+        if self.holds_lease() {
+            self.send(from, Payload::ReadIndexReply { boot, sequence, index: Some(self.commit) });
+        } else {
+            self.read_index_requested(from, boot, sequence);
+        }
     }
 
     pub(super) fn read_index_requested(&mut self, from: NodeId, boot: BootId, sequence: u64) {
@@ -136,6 +175,7 @@ impl Engine {
         }
         leader.round += 1;
         leader.reading = Some(Round {
+            number: leader.round,
             index: commit,
             own: self.reads.waiting.drain(..).collect(),
             asked: std::mem::take(&mut leader.asked)
@@ -143,6 +183,7 @@ impl Engine {
                 .map(|(node, (boot, sequence))| (node, boot, sequence))
                 .collect(),
         });
+        self.date_round();
         self.broadcast_heartbeat();
         self.advance_reads();
     }
@@ -154,10 +195,8 @@ impl Engine {
         }
         let confirmed = self.quorum_value(u64::MAX, |peer| peer.round);
         let Some(leader) = self.leader_state() else { return };
-        if confirmed < leader.round {
-            return;
-        }
-        let Some(Round { index, own, asked }) = leader.reading.take() else { return };
+        let done = leader.reading.take_if(|round| round.number <= confirmed);
+        let Some(Round { index, own, asked, .. }) = done else { return };
         self.reads.confirm(index, own);
         for (node, boot, sequence) in asked {
             self.send(node, Payload::ReadIndexReply { boot, sequence, index: Some(index) });
@@ -183,12 +222,17 @@ impl Engine {
 
     /// Lets the reads go whose index has been handed to the state machine.
     pub(super) fn flush_ready_reads(&mut self) {
-        let dispatched = if self.is_restored() { self.applying.dispatched } else { 0 };
-        while self.reads.confirmed.front().is_some_and(|(index, _)| *index <= dispatched) {
-            let Some((_, tickets)) = self.reads.confirmed.pop_front() else { break };
-            for ticket in tickets {
+        if self.reads.confirmed.is_empty() || !self.is_restored() {
+            return;
+        }
+        let own = self.read_token();
+        while let Some(ready) = self.reads.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
+            for ticket @ Ticket { id, .. } in ready.remove() {
                 self.reads.count -= 1;
-                self.outbox.push(Output::ReadReady { id: ticket.id });
+                self.outbox.push(match ticket.is_foreign(own) {
+                    true => Output::ReadFailed { id, error: ReadError::ForeignToken },
+                    false => Output::ReadReady { id },
+                });
             }
         }
     }
@@ -204,17 +248,21 @@ impl Engine {
                 self.ask_for_index(leader);
             }
         }
-        let mut late = Vec::new();
+        let (own, mut failed) = (self.read_token(), Vec::new());
+        let timed_out = self.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
         let mut keep = |ticket: &Ticket| {
-            let in_time = ticket.deadline > now;
-            if !in_time {
-                late.push(ticket.id);
+            if ticket.is_foreign(own) {
+                failed.push((ticket.id, ReadError::ForeignToken));
+            } else if ticket.deadline <= now {
+                failed.push((ticket.id, timed_out.clone()));
+            } else {
+                return true;
             }
-            in_time
+            false
         };
         self.reads.waiting.retain(&mut keep);
         self.reads.asked.retain(&mut keep);
-        for (_, tickets) in &mut self.reads.confirmed {
+        for tickets in self.reads.confirmed.values_mut() {
             tickets.retain(&mut keep);
         }
         if let Role::Leader(leader) = &mut self.role {
@@ -222,13 +270,12 @@ impl Engine {
                 round.own.retain(&mut keep);
             }
         }
-        self.reads.confirmed.retain(|(_, tickets)| !tickets.is_empty());
+        self.reads.confirmed.retain(|_, tickets| !tickets.is_empty());
         if self.reads.asked.is_empty() {
             self.reads.asked_at = None;
         }
-        for id in late {
+        for (id, error) in failed {
             self.reads.count -= 1;
-            let error = self.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
             self.outbox.push(Output::ReadFailed { id, error });
         }
         self.reads.sweep = (self.reads.count > 0).then_some(now + self.config.heartbeat_interval);

@@ -48,6 +48,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         receiver: reader.store()?,
         acknowledged: reader.id()?,
         transfer: reader.flag("transfer flag")?,
+        lease_ms: reader.u32()?,
     };
     if !is_control {
         return Ok(Envelope(Contents::Raft(Some(header), super::decode(reader.rest())?)));
@@ -65,6 +66,7 @@ fn put_header(out: &mut BytesMut, header: &Header, is_control: bool) {
     put_store(out, header.receiver);
     put_id(out, header.acknowledged);
     out.put_u8(header.transfer.into());
+    out.put_u32_le(header.lease_ms);
 }
 
 fn put_control(out: &mut BytesMut, control: &Control) {
@@ -106,7 +108,15 @@ fn put_control(out: &mut BytesMut, control: &Control) {
         }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
-        Control::TimeoutNow => out.put_u8(8),
+        Control::TimeoutNow(last) => {
+            out.put_u8(8);
+            out.put_u64_le(*last);
+        }
+        Control::LeaseRead { boot, sequence } => {
+            out.put_u8(9);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+        }
     }
 }
 
@@ -139,7 +149,8 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         5 => Control::Transfer(reader.node()?),
         6 => Control::Drain,
         7 => Control::Drained,
-        8 => Control::TimeoutNow,
+        8 => Control::TimeoutNow(reader.u64()?),
+        9 => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
         _ => return Err(WireError::Field("kind")),
     })
 }
