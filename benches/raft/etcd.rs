@@ -1,0 +1,111 @@
+//! Three etcd processes with default settings, and a gRPC client for them.
+
+use std::error::Error;
+use std::net::SocketAddr;
+use std::process::Command;
+
+use quorate_benches::setting;
+use tempfile::TempDir;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic_prost::ProstCodec;
+
+use crate::durable::Client;
+use crate::process::{self, Process};
+
+pub(crate) struct Etcd {
+    leader: SocketAddr,
+    _nodes: [Process; 3],
+    _directory: TempDir,
+}
+
+impl Etcd {
+    /// Returns a name such as `etcd-3.4.23`.
+    pub(crate) fn name() -> String {
+        let output = Command::new("etcd").arg("--version").output().expect("etcd is installed");
+        let text = String::from_utf8_lossy(&output.stdout);
+        format!("etcd-{}", text.split_whitespace().nth(2).expect("it prints its version"))
+    }
+
+    pub(crate) async fn start() -> Self {
+        let directory = TempDir::new().expect("a temporary directory");
+        let addresses = process::free_addresses::<6>();
+        let (peers, servers) = addresses.split_at(3);
+        let members = format!("n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]);
+        let nodes = [0, 1, 2].map(|at| {
+            let name = format!("n{at}");
+            let [peer, server] = [peers[at], servers[at]].map(|address| format!("http://{address}"));
+            let mut command = Command::new("etcd");
+            command.args(["--name", &name, "--initial-cluster", &members]);
+            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+            command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
+            Process::start(command.arg("--data-dir").arg(directory.path().join(name)))
+        });
+        let leader = process::find_leader(servers, async |server| leads(server).await.unwrap_or(false)).await;
+        Self { leader, _nodes: nodes, _directory: directory }
+    }
+
+    /// The clients share HTTP/2 connections to the leader, which is faster for etcd than one each.
+    pub(crate) async fn clients(&self, count: usize) -> Vec<Connection> {
+        let connections = (0..setting("ETCD_CONNECTIONS", 1)).map(|_| Connection::open(self.leader));
+        let connections = futures::future::try_join_all(connections).await.expect("the leader is running");
+        connections.into_iter().cycle().take(count).collect()
+    }
+}
+
+async fn leads(server: SocketAddr) -> Result<bool, Box<dyn Error>> {
+    let mut connection = Connection::open(server).await?;
+    let status: StatusResponse = connection.call("/etcdserverpb.Maintenance/Status", ()).await?;
+    Ok(status.header.is_some_and(|header| header.member_id == status.leader))
+}
+
+#[derive(Clone)]
+pub(crate) struct Connection(Grpc<Channel>);
+
+impl Connection {
+    async fn open(server: SocketAddr) -> Result<Self, Box<dyn Error>> {
+        Ok(Self(Grpc::new(Channel::from_shared(format!("http://{server}"))?.connect().await?)))
+    }
+
+    async fn call<R: prost::Message + Default + 'static>(
+        &mut self,
+        method: &'static str,
+        request: impl prost::Message + 'static,
+    ) -> Result<R, tonic::Status> {
+        self.0.ready().await.map_err(|error| tonic::Status::from_error(error.into()))?;
+        let (request, path) = (tonic::Request::new(request), PathAndQuery::from_static(method));
+        Ok(self.0.unary(request, path, ProstCodec::default()).await?.into_inner())
+    }
+}
+
+impl Client for Connection {
+    async fn put(&mut self, key: &[u8], value: &[u8]) {
+        let request = PutRequest { key: key.to_vec(), value: value.to_vec() };
+        self.call::<()>("/etcdserverpb.KV/Put", request).await.expect("the write commits");
+    }
+}
+
+// The fields of etcd's `rpc.proto` that are used here.
+
+#[derive(prost::Message)]
+struct PutRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+#[derive(prost::Message)]
+struct StatusResponse {
+    #[prost(message, optional, tag = "1")]
+    header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+}
+
+#[derive(prost::Message)]
+struct ResponseHeader {
+    #[prost(uint64, tag = "2")]
+    member_id: u64,
+}
