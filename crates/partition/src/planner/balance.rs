@@ -1,0 +1,58 @@
+//! Local search: moves replicas from the most to the least loaded nodes until no single move helps.
+//!
+//! Whether a move helps depends only on the placement, so the search finds nothing in its own result.
+
+use std::collections::BinaryHeap;
+
+use super::layout::{Layout, Shift};
+
+pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
+    // Searches continue where the previous one stopped, so replicas that cannot move are not tried for each move.
+    let mut cursors = vec![0; layout.hosts.len()];
+    loop {
+        let before = layout.log.len();
+        let holders = (0..layout.hosts.len()).filter(|host| layout.hosts[*host].cost > 0);
+        let mut sources = BinaryHeap::from_iter(holders.map(|host| (layout.pressure(host), host)));
+        while let Some((_, host)) = sources.pop() {
+            if let Some(shift) = best_move(layout, host, &mut cursors[host], tolerance) {
+                layout.shift(shift);
+                sources.push((layout.pressure(host), host));
+            }
+        }
+        if layout.log.len() == before {
+            return;
+        }
+    }
+}
+
+/// The best of the next few moves off `host` that help.
+fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -> Option<Shift> {
+    let (source, lowest) = (&layout.hosts[host], layout.lowest_level());
+    if layout.uniform && source.level_without(1) <= lowest {
+        return None;
+    }
+    let mut best: Option<(f64, Shift)> = None;
+    let mut tries_left = CANDIDATES;
+    for _ in 0..source.shards.len() {
+        *cursor = (*cursor + 1) % source.shards.len();
+        let shard = source.shards[*cursor];
+        let entry = &layout.shards[shard];
+        if let Some(to) = layout.target(shard, Some(host)).filter(|_| !entry.pinned) {
+            let (high, low) = (source.level_without(entry.cost), layout.hosts[to].level_with(entry.cost));
+            let gain = (high - low) * entry.cost as f64;
+            if high > low * (1.0 + tolerance) && best.is_none_or(|(best, _)| gain > best) {
+                best = Some((gain, Shift { shard, from: Some(host), to: Some(to) }));
+                if layout.uniform && low == lowest {
+                    break;
+                }
+            }
+        }
+        tries_left -= usize::from(best.is_some());
+        if tries_left == 0 {
+            break;
+        }
+    }
+    best.map(|(_, shift)| shift)
+}
+
+const CANDIDATES: usize = 8;
