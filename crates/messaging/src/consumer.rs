@@ -1,0 +1,211 @@
+use std::collections::VecDeque;
+use std::fmt;
+use std::ops::Deref;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, Stream};
+use tokio::time::Instant;
+
+use crate::broker::{Lease, Session, Settlement};
+use crate::error::{Error, Result};
+use crate::{Group, Message, Payload};
+
+/// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue.
+///
+/// Polling again after an error retries. Dropping the consumer gives its prefetched messages back.
+pub struct Consumer<T> {
+    group: Group<T>,
+    prefetch: usize,
+    session: Option<Arc<dyn Session>>,
+    joining: Option<BoxFuture<'static, Result<Arc<dyn Session>>>>,
+    fetching: Option<BoxFuture<'static, Result<Vec<Held>>>>,
+    rejecting: Option<BoxFuture<'static, Result<()>>>,
+    buffer: VecDeque<Held>,
+}
+
+impl<T: Payload> Consumer<T> {
+    pub(crate) fn new(group: Group<T>) -> Self {
+        let buffer = VecDeque::new();
+        Self { group, prefetch: 1, session: None, joining: None, fetching: None, rejecting: None, buffer }
+    }
+
+    /// Leases up to `messages` at a time, at least 1. Larger batches are faster, but the visibility timeout runs while
+    /// a message waits here. Default: 1.
+    pub fn prefetch(mut self, messages: usize) -> Self {
+        self.prefetch = messages.max(1);
+        self
+    }
+
+    /// Waits for the next delivery. It is cancel safe: the fetch continues in the next call. Drop a consumer that you
+    /// stop polling, because that fetch can still lease a batch.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`] if the group was deleted, or a failure of the broker.
+    pub async fn receive(&mut self) -> Result<Delivery<T>> {
+        std::future::poll_fn(|context| self.poll_receive(context)).await
+    }
+
+    fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Delivery<T>>> {
+        loop {
+            if let Some(Err(error)) = ready!(poll_slot(&mut self.rejecting, context)) {
+                tracing::warn!(%error, "cannot dead-letter an undecodable message; it will be delivered again");
+            }
+            if let Some(session) = ready!(poll_slot(&mut self.joining, context)) {
+                self.session = Some(session?);
+            }
+            if let Some(batch) = ready!(poll_slot(&mut self.fetching, context)) {
+                self.buffer.extend(batch?);
+            }
+            match (self.buffer.pop_front(), self.session.clone()) {
+                (Some(held), _) if held.is_expired() => {}
+                (Some(mut held), _) => match held.decode() {
+                    Ok(message) => return Poll::Ready(Ok(Delivery { message, held })),
+                    Err(rejection) => {
+                        self.rejecting = Some(async move { held.settle(rejection).await }.boxed())
+                    }
+                },
+                (None, Some(session)) => self.fetching = Some(Held::fetch(session, self.prefetch).boxed()),
+                (None, None) => self.joining = Some(join(self.group.clone()).boxed()),
+            }
+        }
+    }
+}
+
+impl<T: Payload> Stream for Consumer<T> {
+    type Item = Result<Delivery<T>>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_receive(context).map(Some)
+    }
+}
+
+impl<T> Drop for Consumer<T> {
+    fn drop(&mut self) {
+        // Without a runtime, the leases time out instead.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        for mut held in self.buffer.drain(..) {
+            runtime.spawn(async move { held.settle(Settlement::Release).await });
+        }
+    }
+}
+
+impl<T> fmt::Debug for Consumer<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Consumer").field("topic", &self.group.topic).finish_non_exhaustive()
+    }
+}
+
+/// A leased [`Message`]. If it is dropped unsettled, the message is delivered again after the visibility timeout.
+///
+/// Its methods fail with [`Error::LeaseLost`] after that timeout. A cancelled call may still take effect.
+#[must_use = "an unsettled message is delivered again"]
+pub struct Delivery<T> {
+    message: Message<T>,
+    held: Held,
+}
+
+impl<T> Delivery<T> {
+    /// Confirms that the message is processed, and waits for the broker to record that.
+    pub async fn ack(mut self) -> Result<()> {
+        self.held.settle(Settlement::Ack).await
+    }
+
+    /// Reports a failure. The message is delivered again after the group's backoff, or dead-lettered at the delivery
+    /// limit.
+    pub async fn nack(self) -> Result<()> {
+        self.retry(None).await
+    }
+
+    /// Like [`nack`](Self::nack), with `delay` in place of the backoff.
+    pub async fn nack_after(self, delay: Duration) -> Result<()> {
+        self.retry(Some(delay)).await
+    }
+
+    /// Restarts the visibility timeout.
+    #[doc(alias("heartbeat", "in_progress"))]
+    pub async fn extend(&mut self) -> Result<()> {
+        self.held.settle(Settlement::Extend).await
+    }
+
+    /// Moves the message to the dead-letter queue.
+    ///
+    /// # Errors
+    /// [`Error::Full`] if that queue is full. The message is then delivered again.
+    #[doc(alias("reject", "term"))]
+    pub async fn dead_letter(mut self, reason: impl Into<String>) -> Result<()> {
+        self.held.settle(Settlement::DeadLetter(reason.into())).await
+    }
+
+    async fn retry(mut self, delay: Option<Duration>) -> Result<()> {
+        let reason = "the last allowed delivery was nacked".to_owned();
+        self.held.settle(Settlement::Nack { delay, reason }).await
+    }
+}
+
+impl<T> Deref for Delivery<T> {
+    type Target = Message<T>;
+
+    fn deref(&self) -> &Message<T> {
+        &self.message
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for Delivery<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Delivery").field(&self.message).finish()
+    }
+}
+
+/// A lease with the means to settle it.
+pub(crate) struct Held {
+    session: Arc<dyn Session>,
+    pub(crate) lease: Lease,
+    /// Taken after the broker started its timeout, so the lease has surely ended one timeout later.
+    renewed: Instant,
+}
+
+impl Held {
+    pub(crate) async fn fetch(session: Arc<dyn Session>, max: usize) -> Result<Vec<Self>> {
+        let leases = session.fetch(max).await?;
+        let renewed = Instant::now();
+        Ok(leases.into_iter().map(|lease| Self { session: Arc::clone(&session), lease, renewed }).collect())
+    }
+
+    /// The typed message, or the settlement for one that does not decode.
+    pub(crate) fn decode<T: Payload>(&self) -> Result<Message<T>, Settlement> {
+        match T::decode(&self.lease.message.body) {
+            Ok(body) => Ok(self.lease.message.clone().with_body(body)),
+            Err(error) => Err(Settlement::DeadLetter(format!("cannot decode the body: {error}"))),
+        }
+    }
+
+    pub(crate) async fn settle(&mut self, settlement: Settlement) -> Result<()> {
+        // JetStream would apply a late settlement to another consumer's delivery.
+        if self.is_expired() {
+            return Err(Error::LeaseLost { sequence: self.lease.message.sequence });
+        }
+        self.session.settle(&self.lease, settlement).await?;
+        self.renewed = Instant::now();
+        Ok(())
+    }
+
+    fn is_expired(&self) -> bool {
+        self.renewed.elapsed() >= self.lease.timeout
+    }
+}
+
+pub(crate) async fn join<T: Payload>(group: Group<T>) -> Result<Arc<dyn Session>> {
+    group.topic.broker.consume(group.topic.name(), group.name()).await
+}
+
+/// Drives the future in a slot, if there is one, and empties the slot when it is done.
+fn poll_slot<T>(slot: &mut Option<BoxFuture<'static, T>>, context: &mut Context<'_>) -> Poll<Option<T>> {
+    let Some(future) = slot else { return Poll::Ready(None) };
+    let output = ready!(future.poll_unpin(context));
+    *slot = None;
+    Poll::Ready(Some(output))
+}

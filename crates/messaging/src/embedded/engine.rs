@@ -1,0 +1,174 @@
+//! Group commit: runs a batch of requests, commits once, and only then answers them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use quorate_core::Outcome;
+use tokio::sync::oneshot;
+
+use super::group::{GroupState, Receipt};
+use super::state::State;
+use super::store::Store;
+use crate::broker::{Lease, Settlement};
+use crate::error::{Error, Result};
+
+pub(super) type Request = Box<dyn FnOnce(&mut Engine) + Send>;
+pub(super) type Responder<T> = oneshot::Sender<Result<T>>;
+/// A topic and one of its groups.
+pub(super) type Names = Arc<(String, String)>;
+/// Answers a request, given the result of the commit.
+type Reply = Box<dyn FnOnce(&mut Engine, &Result<()>) + Send>;
+
+pub(super) struct Engine {
+    state: State,
+    replies: Vec<Reply>,
+    /// Fetches that wait for messages, with their batch sizes.
+    waiters: BTreeMap<Names, VecDeque<(usize, Responder<Vec<Lease>>)>>,
+    /// When to try a full disk again.
+    retry_at: u64,
+    /// The storage error that stopped the broker.
+    failure: Option<Error>,
+}
+
+impl Engine {
+    pub(super) fn recover(store: Box<dyn Store>, now: u64) -> Result<Self> {
+        let state = State::recover(store, now)?;
+        Ok(Self { state, replies: Vec::new(), waiters: BTreeMap::new(), retry_at: 0, failure: None })
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.state.now
+    }
+
+    pub(super) fn step(&mut self, now: u64, requests: Vec<Request>) {
+        self.state.now = now;
+        let _ = self.attempt(State::tick);
+        if self.state.disk_full {
+            self.commit();
+        }
+        for request in requests {
+            if self.state.store.is_batch_full() {
+                self.commit();
+            }
+            request(self);
+        }
+        let _ = self.attempt(State::tick);
+        self.serve_waiters();
+        self.commit();
+    }
+
+    /// When the next step is due if no request arrives.
+    pub(super) fn next_timer(&self) -> Option<u64> {
+        let timers = self.state.topics.values().filter_map(|topic| topic.next_timer());
+        timers.chain(self.state.disk_full.then_some(self.retry_at)).min().filter(|_| self.failure.is_none())
+    }
+
+    /// Runs an operation, and answers after the next commit.
+    pub(super) fn call<T: Send + 'static>(
+        &mut self,
+        operation: impl FnOnce(&mut State) -> Result<T>,
+        responder: Responder<T>,
+    ) {
+        let result = self.attempt(operation);
+        let needs_commit = std::mem::take(&mut self.state.needs_commit);
+        self.replies.push(Box::new(move |_, committed| {
+            let _ = responder.send(result.and_then(|value| match committed {
+                // Consumers must go on, because only they can free space. A crash then causes redeliveries.
+                Err(Error::DiskFull { .. }) if !needs_commit => Ok(value),
+                _ => committed.clone().map(|()| value),
+            }));
+        }));
+    }
+
+    pub(super) fn fetch(&mut self, names: Names, max: usize, responder: Responder<Vec<Lease>>) {
+        self.waiters.entry(names).or_default().push_back((max, responder));
+    }
+
+    /// Takes back leases that no consumer has seen.
+    pub(super) fn release(&mut self, names: &Names, leases: &[Lease]) {
+        for receipt in leases.iter().map(Receipt::of) {
+            let _ = self.attempt(|state| state.settle(&names.0, &names.1, receipt, &Settlement::Release));
+        }
+    }
+
+    pub(super) fn close(mut self) -> Result<()> {
+        self.retry_at = 0;
+        self.commit();
+        self.attempt(|state| state.store.close())
+    }
+
+    fn serve_waiters(&mut self) {
+        let mut waiters = std::mem::take(&mut self.waiters);
+        waiters.retain(|names, queue| {
+            queue.retain(|(_, responder)| !responder.is_closed());
+            while let Some((max, responder)) = queue.pop_front() {
+                let leases = self.attempt(|state| state.lease(&names.0, &names.1, max));
+                if leases.as_ref().is_ok_and(Vec::is_empty) {
+                    queue.push_front((max, responder));
+                    break;
+                }
+                let names = Arc::clone(names);
+                self.replies.push(Box::new(move |engine, _| {
+                    if let Err(Ok(unseen)) = responder.send(engine.failure.clone().map_or(leases, Err)) {
+                        engine.release(&names, &unseen);
+                    }
+                }));
+            }
+            !queue.is_empty()
+        });
+        self.waiters = waiters;
+    }
+
+    fn commit(&mut self) {
+        let retry = self.state.disk_full && self.state.now >= self.retry_at;
+        let committed = self.attempt(|state| {
+            if state.disk_full {
+                free_space(state, retry)?;
+            }
+            state.save()?;
+            state.store.commit()
+        });
+        let disk_full = matches!(committed, Err(Error::DiskFull { .. }));
+        if disk_full && !self.state.disk_full {
+            tracing::warn!("the disk is full; publishing fails until consumers or an operator free space");
+        }
+        if disk_full && (retry || !self.state.disk_full) {
+            self.retry_at = self.state.now + RETRY_MILLIS;
+        }
+        self.state.disk_full = disk_full;
+        for reply in std::mem::take(&mut self.replies) {
+            reply(self, &committed);
+        }
+        if let Some(failure) = &self.failure {
+            for (_, responder) in std::mem::take(&mut self.waiters).into_values().flatten() {
+                let _ = responder.send(Err(failure.clone()));
+            }
+        }
+    }
+
+    /// Runs an operation unless the broker has stopped, and stops it on a storage error.
+    fn attempt<T>(&mut self, operation: impl FnOnce(&mut State) -> Result<T>) -> Result<T> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+        let result = operation(&mut self.state);
+        if let Err(error @ Error::Storage(_)) = &result {
+            tracing::error!(%error, "the broker has stopped");
+            self.failure = Some(error.clone());
+        }
+        result
+    }
+}
+
+/// On a full disk, stages only removals: the log can commit those from its reserve once they free a segment.
+fn free_space(state: &mut State, retry: bool) -> Result<()> {
+    state.topics.values_mut().flat_map(|topic| topic.groups.values_mut()).for_each(GroupState::defer_saving);
+    if !retry {
+        return Err(Error::DiskFull { outcome: Outcome::Unknown });
+    }
+    state.topics.values().try_for_each(|topic| topic.trim(&mut *state.store))?;
+    state.store.commit()
+}
+
+/// Each attempt on a full disk tries to allocate a segment file, which is slow.
+const RETRY_MILLIS: u64 = 250;

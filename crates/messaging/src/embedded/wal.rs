@@ -1,0 +1,148 @@
+//! The store on `quorate-wal`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+
+use bytes::Bytes;
+use quorate_core::Outcome;
+use quorate_wal::{Config, Disk, Log};
+
+use super::Embedded;
+use super::engine::Engine;
+use super::store::Store;
+use crate::config::within;
+use crate::error::{Error, Result, ensure};
+
+impl Embedded {
+    /// Opens or creates a durable broker in a directory, which only one broker can use at a time. It reads all stored
+    /// messages once. Messages that were leased before are available again at once.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the directory is in use, damaged, or holds another application's log. Its source is the
+    /// [`quorate_wal::Error`], if there is one. [`Error::DiskFull`] if there is no room for a new log.
+    pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref().to_owned();
+        Self::start_durable(Config::default(), move |config| Log::open_with(path, config)).await
+    }
+
+    /// Like [`open`](Self::open), but creates nothing. Use it where an unmounted or wiped volume must not look like
+    /// an empty queue.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), or [`Error::NotFound`] if the directory has no log.
+    pub async fn open_existing(path: impl AsRef<Path>) -> Result<Self> {
+        let path = path.as_ref();
+        if !path.join("store").try_exists().map_err(Error::storage)? {
+            return Err(Error::NotFound { what: format!("a message log in {}", path.display()) });
+        }
+        Self::open(path).await
+    }
+
+    /// Like [`open`](Self::open), on any disk and with other log settings. The broker limits its own batches, and
+    /// ignores `stage_bytes_max`.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open), or [`Error::Invalid`] unless the log allows records of 4 KiB and states of 1 KiB.
+    pub async fn with_disk(disk: impl Disk, config: Config) -> Result<Self> {
+        within("record_bytes_max", config.record_bytes_max, 4096..=usize::MAX)?;
+        within("state_bytes_max", config.state_bytes_max, 1024..=usize::MAX)?;
+        Self::start_durable(config, move |config| Log::with_disk(disk, config)).await
+    }
+
+    async fn start_durable<D: Disk>(
+        config: Config,
+        open: impl FnOnce(Config) -> Result<Log<D>, quorate_wal::Error> + Send + 'static,
+    ) -> Result<Self> {
+        let config = Config { stage_bytes_max: usize::MAX / 4, ..config };
+        let recover = move || {
+            let log = open(config.clone()).map_err(|error| match error {
+                quorate_wal::Error::Full { .. } => Error::DiskFull { outcome: Outcome::NotDone },
+                error => Error::storage(error),
+            })?;
+            Engine::recover(Box::new(WalStore { log, config }), wall_clock())
+        };
+        let engine = tokio::task::spawn_blocking(recover).await.map_err(Error::storage)??;
+        Ok(Self::start(engine, super::Steps::Blocking))
+    }
+}
+
+struct WalStore<D: Disk> {
+    log: Log<D>,
+    config: Config,
+}
+
+impl<D: Disk> Store for WalStore<D> {
+    fn range(&self, stream: u64) -> Range<u64> {
+        let range = self.log.range(stream.into());
+        range.start.max(1)..range.end.max(1)
+    }
+
+    fn read(&self, stream: u64, range: Range<u64>) -> Result<Vec<(u64, Bytes)>> {
+        self.log.read(stream.into(), range.start, range.end, READ_BYTES).map_err(convert)
+    }
+
+    fn append(&mut self, stream: u64, parts: &[&[u8]]) -> Result<u64> {
+        let index = self.range(stream).end;
+        self.log.append_parts(stream.into(), index, parts).map_err(convert)?;
+        Ok(index)
+    }
+
+    fn remove_prefix(&mut self, stream: u64, before: u64) -> Result<()> {
+        if before <= self.range(stream).start {
+            return Ok(());
+        }
+        self.log.remove_prefix(stream.into(), before).map_err(convert)
+    }
+
+    fn remove_stream(&mut self, stream: u64) -> Result<()> {
+        self.log.remove_stream(stream.into()).map_err(convert)
+    }
+
+    fn recovered(&self) -> BTreeMap<u64, Option<Bytes>> {
+        self.log.streams().map(|stream| (stream.get(), self.log.state(stream))).collect()
+    }
+
+    fn set_state(&mut self, stream: u64, state: &[u8]) -> Result<()> {
+        // Each topic and group has two streams. Reaching the log's limit later would stop the broker.
+        let max = self.config.streams_max;
+        let is_new = stream > 0 && self.log.state(stream.into()).is_none();
+        let defined = || self.log.streams().filter(|stream| stream.get() % 2 == 0).count();
+        ensure(!is_new || 2 * defined() < max, "streams_max", || {
+            format!("{max} leaves no room for another topic or group")
+        })?;
+        self.log.set_state(stream.into(), state).map_err(convert)
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        self.log.commit().map_err(convert)
+    }
+
+    fn close(&mut self) -> Result<()> {
+        self.log.commit().and_then(|()| self.log.mark()).map_err(convert)
+    }
+
+    fn is_batch_full(&self) -> bool {
+        // On a full disk, what is staged has to fit in the log's reserve segment.
+        self.log.staged_bytes() >= self.config.segment_bytes as usize / 8
+    }
+
+    fn record_bytes_max(&self) -> usize {
+        self.config.record_bytes_max
+    }
+}
+
+fn convert(error: quorate_wal::Error) -> Error {
+    match error {
+        quorate_wal::Error::Full { outcome, .. } => Error::DiskFull { outcome },
+        error => Error::storage(error),
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "delays and ages continue while the process is down")]
+fn wall_clock() -> u64 {
+    let now = std::time::SystemTime::now();
+    super::millis(now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default())
+}
+
+const READ_BYTES: usize = 64 << 10;

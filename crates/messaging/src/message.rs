@@ -1,0 +1,128 @@
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::{BoxError, Error, Result, ensure};
+use crate::subject::check_subject;
+
+/// A body with its routing data. The ID, key and headers may hold any text, and arrive unchanged.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Message<T = Bytes> {
+    /// The content.
+    pub body: T,
+    /// What [filters](crate::GroupConfig::filter) match: up to 16 tokens joined by dots, such as `orders.eu.created`,
+    /// in at most 255 bytes. Tokens contain no whitespace, `*` or `>`. Default: `message`.
+    pub subject: String,
+    /// The deduplication ID, 1 to 1,024 bytes. See [`dedup_window`](crate::TopicConfig::dedup_window).
+    #[doc(alias = "idempotency key")]
+    pub id: Option<String>,
+    /// The ordering key, 1 to 1,024 bytes. See [`Order::PerKey`](crate::Order::PerKey).
+    pub key: Option<String>,
+    /// Application metadata, such as a trace context: up to 64 entries and 8 KiB.
+    pub headers: BTreeMap<String, String>,
+    /// The position in the topic, from 1. The broker sets it on delivery.
+    pub sequence: u64,
+    /// The number of this delivery to the group, from 1. The broker sets it on delivery.
+    pub attempt: u32,
+}
+
+impl<T> Message<T> {
+    /// A message with the default subject and no ID, key or headers.
+    pub fn new(body: T) -> Self {
+        let subject = "message".to_owned();
+        Self { body, subject, id: None, key: None, headers: BTreeMap::new(), sequence: 0, attempt: 0 }
+    }
+
+    /// Sets the [`subject`](Self::subject).
+    pub fn with_subject(self, subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), ..self }
+    }
+
+    /// Sets the deduplication [`id`](Self::id).
+    pub fn with_id(self, id: impl Into<String>) -> Self {
+        Self { id: Some(id.into()), ..self }
+    }
+
+    /// Sets the ordering [`key`](Self::key).
+    pub fn with_key(self, key: impl Into<String>) -> Self {
+        Self { key: Some(key.into()), ..self }
+    }
+
+    /// Sets one of the [`headers`](Self::headers).
+    pub fn with_header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(name.into(), value.into());
+        self
+    }
+
+    /// Replaces the body and keeps the rest.
+    pub fn with_body<U>(self, body: U) -> Message<U> {
+        let Self { subject, id, key, headers, sequence, attempt, .. } = self;
+        Message { body, subject, id, key, headers, sequence, attempt }
+    }
+
+    fn header_bytes(&self) -> usize {
+        self.headers.iter().map(|(name, value)| name.len() + value.len()).sum()
+    }
+}
+
+impl Message {
+    /// The bytes of the body, subject, ID, key and headers together. Size limits apply to this number.
+    pub fn size(&self) -> u64 {
+        let texts: usize = self.id.iter().chain(&self.key).map(String::len).sum();
+        (self.body.len() + self.subject.len() + texts + self.header_bytes()) as u64
+    }
+
+    /// Checks the message against the rules of its fields and a topic's size limit. Brokers call it in `publish`.
+    ///
+    /// # Errors
+    /// [`Error::BadSubject`], [`Error::Invalid`] or [`Error::TooLarge`].
+    pub fn validate(&self, config: &crate::TopicConfig) -> Result<()> {
+        check_subject(&self.subject)?;
+        for (field, text) in [("id", &self.id), ("key", &self.key)] {
+            let length = text.as_ref().map_or(1, String::len);
+            ensure((1..=1024).contains(&length), field, || format!("{length} bytes is outside 1..=1024"))?;
+        }
+        let (count, bytes) = (self.headers.len(), self.header_bytes());
+        ensure(count <= 64 && bytes <= 8192, "headers", || {
+            format!("{count} entries of {bytes} bytes exceed 64 entries or 8192 bytes")
+        })?;
+        let (bytes, max) = (self.size(), config.message_bytes_max.min(config.bytes_max));
+        if bytes > max { Err(Error::TooLarge { bytes, max }) } else { Ok(()) }
+    }
+}
+
+/// A message body. Serde types are sent as JSON and [`Raw`] as it is. Implement it on a newtype for another format.
+pub trait Payload: Sized + Send + 'static {
+    /// Converts the value to bytes.
+    fn encode(&self) -> Result<Bytes, BoxError>;
+
+    /// Converts bytes to a value. On an error, the consumer moves the message to the dead-letter queue.
+    fn decode(bytes: &Bytes) -> Result<Self, BoxError>;
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
+    fn encode(&self) -> Result<Bytes, BoxError> {
+        Ok(serde_json::to_vec(self)?.into())
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, BoxError> {
+        Ok(serde_json::from_slice(bytes)?)
+    }
+}
+
+/// A body that is sent without encoding.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Raw(pub Bytes);
+
+impl Payload for Raw {
+    fn encode(&self) -> Result<Bytes, BoxError> {
+        Ok(self.0.clone())
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, BoxError> {
+        Ok(Self(bytes.clone()))
+    }
+}

@@ -1,0 +1,227 @@
+use std::fmt::Display;
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::broker::Settlement;
+use crate::config::within;
+use crate::consumer::{Held, join};
+use crate::error::{BoxError, Error, Result};
+use crate::{Group, Message, Payload, telemetry};
+
+/// Runs a handler for each of a group's messages, each in its own task.
+///
+/// A message is acknowledged when its handler returns `Ok`, and retried with backoff if the handler fails, panics or
+/// times out. The worker extends the lease while the handler runs.
+///
+/// ```
+/// use std::sync::Arc;
+/// use quorate_messaging::{Embedded, Failure, Queue};
+///
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), quorate_messaging::Error> {
+/// let ports = Queue::<String>::open(Arc::new(Embedded::memory()), "ports").await?;
+/// ports.send("eighty".to_owned()).await?;
+///
+/// let shutdown = tokio::time::sleep(std::time::Duration::from_secs(1));
+/// ports.worker().concurrency(4).run(shutdown, |message| async move {
+///     let port: u16 = message.body.parse().map_err(Failure::permanent)?;
+///     println!("checking port {port}");
+///     Ok(())
+/// }).await?;
+/// assert_eq!(ports.group().stats().await?.dead_letters, 1);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "a worker does nothing until it is run"]
+pub struct Worker<T> {
+    group: Group<T>,
+    concurrency: usize,
+    handler_timeout: Duration,
+    shutdown_timeout: Duration,
+}
+
+impl<T: Payload> Worker<T> {
+    pub(crate) fn new(group: Group<T>) -> Self {
+        let (handler_timeout, shutdown_timeout) = (Duration::from_secs(900), Duration::from_secs(30));
+        Self { group, concurrency: 1, handler_timeout, shutdown_timeout }
+    }
+
+    /// The most handlers that run at once: 1 to 1 million. Default: 1.
+    pub fn concurrency(self, concurrency: usize) -> Self {
+        Self { concurrency, ..self }
+    }
+
+    /// How long a handler may run before it is cancelled and counts as failed: above zero. Default: 15 minutes.
+    pub fn handler_timeout(self, handler_timeout: Duration) -> Self {
+        Self { handler_timeout, ..self }
+    }
+
+    /// How long running handlers may continue after shutdown starts. They are then cancelled, and their messages
+    /// are given back. Default: 30 s.
+    pub fn shutdown_timeout(self, shutdown_timeout: Duration) -> Self {
+        Self { shutdown_timeout, ..self }
+    }
+
+    /// Processes messages until `shutdown` completes, then waits for the running handlers. It retries while the
+    /// broker is unavailable.
+    ///
+    /// Dropping this future cancels the handlers. Their messages are delivered again after the visibility timeout.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a bad setting, or an error of the broker that is not
+    /// [transient](Error::is_transient).
+    pub async fn run<H, F>(self, shutdown: impl Future, handler: H) -> Result<()>
+    where
+        H: Fn(Message<T>) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        within("concurrency", self.concurrency, 1..=1_000_000)?;
+        within("handler_timeout", self.handler_timeout, Duration::from_nanos(1)..=Duration::MAX)?;
+        let (cancel, cancelled) = watch::channel(());
+        let shared =
+            Arc::new(Shared { slots: Semaphore::new(self.concurrency), worker: self, handler, cancelled });
+        let mut tasks = JoinSet::new();
+        let result = tokio::select! {
+            biased;
+            _ = shutdown => Ok(()),
+            error = shared.dispatch(&mut tasks) => Err(error),
+            () = shared.report_stats(), if cfg!(feature = "metrics") => Ok(()),
+        };
+        let mut finished = pin!(tasks.join_all());
+        if timeout(shared.worker.shutdown_timeout, &mut finished).await.is_err() {
+            drop(cancel);
+            finished.await;
+        }
+        result
+    }
+}
+
+/// Why a handler failed. `?` converts any error to a failure that is retried with the group's backoff.
+#[derive(Debug)]
+pub struct Failure(Settlement);
+
+impl Failure {
+    /// A failure that a retry cannot fix. The message goes to the dead-letter queue.
+    pub fn permanent(reason: impl Display) -> Self {
+        Self(Settlement::DeadLetter(reason.to_string()))
+    }
+
+    /// A failure that is retried after `delay`, unless the delivery limit is reached.
+    pub fn retry_after(delay: Duration, reason: impl Display) -> Self {
+        Self(Settlement::Nack { delay: Some(delay), reason: reason.to_string() })
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self(Settlement::Nack { delay: None, reason: error.into().to_string() })
+    }
+}
+
+/// What the tasks of a running worker share.
+struct Shared<T, H> {
+    worker: Worker<T>,
+    handler: H,
+    slots: Semaphore,
+    cancelled: watch::Receiver<()>,
+}
+
+impl<T: Payload, H, F> Shared<T, H>
+where
+    H: Fn(Message<T>) -> F + Send + Sync + 'static,
+    F: Future<Output = Result<(), Failure>> + Send + 'static,
+{
+    /// Starts a task for each message until an error is not transient.
+    async fn dispatch(self: &Arc<Self>, tasks: &mut JoinSet<()>) -> Error {
+        loop {
+            let Err(error) = self.dispatch_session(tasks).await;
+            if !error.is_transient() {
+                return error;
+            }
+            tracing::warn!(%error, "cannot fetch messages; retrying");
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn dispatch_session(self: &Arc<Self>, tasks: &mut JoinSet<()>) -> Result<std::convert::Infallible> {
+        let session = join(self.worker.group.clone()).await?;
+        loop {
+            drop(self.slots.acquire().await);
+            let batch = Held::fetch(Arc::clone(&session), self.slots.available_permits()).await?;
+            self.slots.forget_permits(batch.len());
+            for held in batch {
+                tasks.spawn(Arc::clone(self).process(held));
+            }
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    async fn process(self: Arc<Self>, mut held: Held) {
+        let group = &self.worker.group;
+        let (topic, sequence) = (group.topic.name(), held.lease.message.sequence);
+        let settlement = self.handle(&mut held).await;
+        let result = match &settlement {
+            Settlement::Ack => "ok",
+            Settlement::Nack { reason, .. } | Settlement::DeadLetter(reason) => {
+                tracing::warn!(topic, group = group.name(), sequence, reason, "a message failed");
+                "failed"
+            }
+            _ => "cancelled",
+        };
+        telemetry::record_handled(topic, group.name(), result);
+        if let Err(error) = held.settle(settlement).await {
+            tracing::warn!(topic, group = group.name(), sequence, %error, "cannot settle a message");
+        }
+        self.slots.add_permits(1);
+    }
+
+    async fn handle(&self, held: &mut Held) -> Settlement {
+        let message = match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode())) {
+            Ok(Ok(message)) => message,
+            Ok(Err(rejection)) => return rejection,
+            Err(_) => return Failure::permanent("the decoder panicked").0,
+        };
+        let handling = AssertUnwindSafe(async { (self.handler)(message).await }).catch_unwind();
+        let mut cancelled = self.cancelled.clone();
+        tokio::select! {
+            biased;
+            result = timeout(self.worker.handler_timeout, handling) => match result {
+                Ok(Ok(Ok(()))) => Settlement::Ack,
+                Ok(Ok(Err(failure))) => failure.0,
+                Ok(Err(_)) => Failure::from("the handler panicked").0,
+                Err(_) => Failure::from("the handler exceeded `handler_timeout`").0,
+            },
+            _ = cancelled.changed() => Settlement::Release,
+            () = keep_leased(held) => Settlement::Release,
+        }
+    }
+
+    async fn report_stats(&self) {
+        loop {
+            // A failure also shows in the fetches, which report it.
+            let _ = self.worker.group.stats().await;
+            sleep(STATS_PERIOD).await;
+        }
+    }
+}
+
+/// Extends a lease until it is lost. The handler must then stop, because another consumer may have the message.
+async fn keep_leased(held: &mut Held) {
+    loop {
+        sleep(held.lease.timeout / 3).await;
+        if let Err(Error::LeaseLost { .. }) = held.settle(Settlement::Extend).await {
+            return;
+        }
+    }
+}
+
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const STATS_PERIOD: Duration = Duration::from_secs(5);
