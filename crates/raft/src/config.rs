@@ -83,7 +83,7 @@ pub struct Config {
     /// becomes durable for this long. Default 3 s.
     pub disk_stall_max: Duration,
 
-    /// How long a proposal waits to be committed. Default 5 s.
+    /// How long a proposal waits to be committed and applied. Default 5 s.
     pub proposal_timeout: Duration,
     /// How long a read waits for confirmation and for this node to catch up. Default 5 s.
     pub read_timeout: Duration,
@@ -114,12 +114,33 @@ pub struct Config {
     /// the last snapshot if that is larger. Default 64 MiB.
     #[doc(alias = "log compaction")]
     pub snapshot_after_bytes: u64,
-    /// How many entries before the snapshot stay in the log, for lagging followers. Default 10,000.
+    /// The node also takes a snapshot after this many entries, if they are larger than the last snapshot. The default,
+    /// `None`, is one for each 2 KiB of `snapshot_after_bytes`, and at least 32,768.
+    pub snapshot_after_entries: Option<u64>,
+    /// The most entries before the snapshot that stay in the log, for lagging followers. Default 10,000.
     pub snapshot_keep_entries: u64,
+    /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`, and at least
+    /// 16 MiB.
+    #[doc(alias = "log retention")]
+    pub snapshot_keep_bytes: Option<u64>,
+    /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes after the
+    /// last complete one. Each costs two syncs, and that much memory while it is in use. Default 4 MiB.
+    pub snapshot_part_bytes: usize,
     /// The size of a snapshot chunk, in bytes. Default 256 KiB.
     pub snapshot_chunk_bytes: usize,
-    /// The largest snapshot to accept from a leader, in bytes. It is assembled in memory. Default 4 GiB.
+    /// The largest snapshot to accept from a leader, in bytes. It does not limit a snapshot that is streamed to an
+    /// on-disk state machine. Default 4 GiB.
     pub snapshot_bytes_max: u64,
+
+    /// Whether `apply` runs on a thread of Tokio's blocking pool, so that a slow batch delays neither heartbeats nor
+    /// timeouts. It costs two thread switches for each batch. Off by default; always on for an on-disk state machine.
+    pub apply_on_thread: bool,
+    /// How long a session that this node opens lasts without a command. A retry must come within this time. Default
+    /// 5 minutes.
+    pub session_timeout: Duration,
+    /// This node opens no session while the cluster has this many. Each keeps its last response on all nodes. Default
+    /// 16,384.
+    pub sessions_max: usize,
 }
 
 impl Config {
@@ -159,6 +180,12 @@ impl Config {
             snapshot_keep_entries: 10_000,
             snapshot_chunk_bytes: 256 << 10,
             snapshot_bytes_max: 4 << 30,
+            snapshot_after_entries: None,
+            snapshot_keep_bytes: None,
+            snapshot_part_bytes: 4 << 20,
+            apply_on_thread: false,
+            session_timeout: Duration::from_secs(300),
+            sessions_max: 16_384,
         }
     }
 
@@ -201,6 +228,14 @@ impl Config {
     pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
         self.bootstrap = Some(voters.into_iter().collect());
         self
+    }
+
+    pub(crate) fn after_entries(&self) -> u64 {
+        self.snapshot_after_entries.unwrap_or((self.snapshot_after_bytes >> 11).max(1 << 15))
+    }
+
+    pub(crate) fn keep_bytes(&self) -> u64 {
+        self.snapshot_keep_bytes.unwrap_or(self.snapshot_keep_entries.saturating_mul(2 << 10).max(16 << 20))
     }
 
     pub(crate) fn initial_members(&self) -> Vec<NodeId> {
@@ -291,10 +326,14 @@ impl Config {
             (self.inflight_bytes_max, "inflight_bytes_max"),
             (self.apply_bytes_max, "apply_bytes_max"),
             (self.snapshot_chunk_bytes, "snapshot_chunk_bytes"),
+            (self.snapshot_part_bytes, "snapshot_part_bytes"),
+            (self.sessions_max, "sessions_max"),
         ];
         for (limit, field) in limits {
             nonzero(limit > 0, field)?;
         }
+        nonzero(!self.session_timeout.is_zero(), "session_timeout")?;
+        nonzero(self.after_entries() > 0, "snapshot_after_entries")?;
         nonzero(self.snapshot_after_bytes > 0, "snapshot_after_bytes")
     }
 }

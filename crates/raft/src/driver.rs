@@ -9,12 +9,18 @@ mod observer;
 mod stop;
 mod work;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
+use quorate_core::Time;
 use quorate_driver::{Builder, Context, Driver, Host};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Instant;
 
+use self::applier::Worker;
+pub(crate) use self::applier::guarded;
 use self::disk::{Disk, DiskJob};
 use self::observer::Observer;
 pub(crate) use self::stop::Stop;
@@ -23,7 +29,10 @@ use self::work::{AdminReply, Job, Waiting};
 pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{ProposalId, ReadId};
-use crate::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Event, Input, Output, Status};
+use crate::engine::{
+    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots, Status,
+};
+use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::links::{Inbox, Links};
 use crate::read_token::ReadToken;
@@ -36,10 +45,15 @@ pub(crate) struct RaftHost<S: StateMachine> {
     applier: JoinHandle<()>,
     jobs: mpsc::UnboundedSender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
-    reads: Waiting<ReadJob<S>>,
+    reads: Waiting<(ReadJob<S>, Time)>,
     /// `None` stands for the leadership transfer before a shutdown.
     admin: Waiting<Option<AdminReply>>,
     observer: Observer,
+    snapshots: Snapshots,
+    proposal_timeout: Duration,
+    read_timeout: Duration,
+    /// When to read the wall clock again.
+    next_clock: Time,
 }
 
 /// A started node, and the channels through which handles observe it.
@@ -53,11 +67,12 @@ pub(crate) struct Running<S: StateMachine> {
 /// Starts the links and the tasks of a node on the current runtime.
 pub(crate) fn start<S: StateMachine>(
     config: &Config,
-    core: Engine,
+    mut core: Engine,
     storage: Box<dyn Storage>,
-    machine: S,
+    applier: Applier<S>,
     links: Arc<dyn Links>,
 ) -> Result<Running<S>, StartError> {
+    let snapshots = core.attach(&applier, storage.as_ref())?;
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
     links.start(Inbox::new(builder.inbox().clone()))?;
@@ -65,16 +80,30 @@ pub(crate) fn start<S: StateMachine>(
     let token = observer.token.subscribe();
     let (status, events) = (observer.status.subscribe(), observer.events.subscribe());
     let (jobs, queue) = mpsc::unbounded_channel();
+    let worker = Worker {
+        jobs: queue,
+        backlog: VecDeque::new(),
+        inbox: builder.inbox().clone(),
+        snapshots: snapshots.clone(),
+        writers: JoinSet::new(),
+        on_thread: config.apply_on_thread || applier.is_on_disk(),
+        start: Instant::now(),
+        check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
+    };
     let host = RaftHost {
         links,
-        applier: tokio::spawn(applier::run(machine, queue, builder.inbox().clone())),
+        applier: tokio::spawn(worker.run(Box::new(applier))),
         jobs,
         proposals: Waiting::new(),
         reads: Waiting::new(),
         admin: Waiting::new(),
         observer,
+        snapshots: snapshots.clone(),
+        proposal_timeout: config.proposal_timeout,
+        read_timeout: config.read_timeout,
+        next_clock: Time::ZERO,
     };
-    Ok(Running { driver: builder.start(core, host, Disk(storage)), status, token, events })
+    Ok(Running { driver: builder.start(core, host, Disk(storage, snapshots)), status, token, events })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -89,17 +118,18 @@ impl<S: StateMachine> Host for RaftHost<S> {
 
     fn request(&mut self, request: Request<S>, cx: &mut Context<'_, Self>) {
         match request {
-            Request::Propose { command, reply } => {
+            Request::Propose { command, mut reply } => {
+                reply.deadline = cx.now() + self.proposal_timeout;
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals.increment(1);
                 let id = ProposalId(self.proposals.insert(reply));
                 cx.handle(Input::Propose { id, command }.into());
             }
             Request::Read(level, job) => {
-                let id = ReadId(self.reads.insert(job));
+                let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
                 cx.handle(EngineInput::Read { id, level });
             }
-            Request::Local(job) => self.ask(Job::Read(job)),
+            Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
             Request::Admin(request, reply) => {
                 let id = self.admin.insert(Some(reply));
                 cx.handle(EngineInput::Admin { id, request });
@@ -130,10 +160,16 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 None => {}
             },
             EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
+            EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
+            EngineOutput::SyncStateMachine => self.ask(Job::Sync),
         }
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        if self.next_clock <= cx.now() {
+            self.next_clock = cx.now() + Duration::from_secs(1);
+            cx.handle(EngineInput::WallClock(wall_clock()));
+        }
         self.observer.status(cx.core().status());
     }
 
@@ -157,6 +193,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
             reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
         }
         self.links.stop();
+        self.snapshots.close();
         // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
         let applier = self.applier;
         async { drop(applier.await) }
@@ -169,23 +206,20 @@ impl<S: StateMachine> RaftHost<S> {
             Output::Send { to, message } => self.links.send(to, message),
             Output::Persist(write) => cx.submit(DiskJob::Write(write)),
             Output::Load(request) => cx.submit(DiskJob::Load(request)),
-            Output::LoadSnapshot { to, offset, max_bytes } => {
-                cx.submit(DiskJob::LoadSnapshot { to, offset, max_bytes });
-            }
+            Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
             Output::Apply(batch) => {
-                let answerable = batch.into_iter().map(|committed| {
-                    let reply = committed.proposal.and_then(|id| self.proposals.remove(id.0));
-                    (committed, reply)
-                });
-                let job = Job::Apply(answerable.collect());
-                self.ask(job);
+                let commands = batch.iter().filter(|entry| matches!(entry.payload, EntryPayload::Command(_)));
+                let mut replies = Vec::with_capacity(batch.len());
+                replies
+                    .extend(commands.map(|entry| entry.proposal.and_then(|id| self.proposals.remove(id.0))));
+                self.ask(Job::Apply(batch, replies));
             }
             Output::Restore(meta) => {
                 let (reply, snapshot) = oneshot::channel();
-                cx.submit(DiskJob::Restore(reply));
-                self.ask(Job::Restore(meta, snapshot));
+                cx.submit(DiskJob::Restore(meta, reply));
+                self.ask(Job::Restore(snapshot));
             }
-            Output::TakeSnapshot { last } => self.ask(Job::TakeSnapshot(last)),
+            Output::TakeSnapshot { .. } => self.ask(Job::TakeSnapshot),
             Output::ProposalFailed { id, error } => {
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals_failed.increment(1);
@@ -194,12 +228,12 @@ impl<S: StateMachine> RaftHost<S> {
                 }
             }
             Output::ReadReady { id } => {
-                if let Some(job) = self.reads.remove(id.0) {
-                    self.ask(Job::Read(job));
+                if let Some((job, deadline)) = self.reads.remove(id.0) {
+                    self.ask(Job::Read(job, deadline));
                 }
             }
             Output::ReadFailed { id, error } => {
-                if let Some(job) = self.reads.remove(id.0) {
+                if let Some((job, _)) = self.reads.remove(id.0) {
                     job(Err(error));
                 }
             }
@@ -212,4 +246,12 @@ impl<S: StateMachine> RaftHost<S> {
     fn ask(&self, job: Job<S>) {
         let _ = self.jobs.send(job);
     }
+}
+
+/// The system's wall clock, moved by as much as a test has paused or advanced Tokio's clock.
+#[expect(clippy::disallowed_methods, reason = "this is where the wall clock enters")]
+fn wall_clock() -> SystemTime {
+    let (tokio, real, wall) = (Instant::now().into_std(), std::time::Instant::now(), SystemTime::now());
+    let ahead = wall.checked_add(tokio.saturating_duration_since(real));
+    ahead.and_then(|wall| wall.checked_sub(real.saturating_duration_since(tokio))).unwrap_or(wall)
 }

@@ -2,12 +2,16 @@
 
 mod admin;
 mod admission;
+mod applier;
 mod bootstrap;
 mod commit;
+mod compaction;
 mod contacts;
 mod dispatch;
+mod download;
 mod election;
 pub(crate) mod event;
+mod extended;
 mod handover;
 mod hello;
 mod interface;
@@ -22,27 +26,33 @@ mod reconfiguration;
 mod replication;
 mod snapshots;
 pub(crate) mod status;
+pub(crate) mod tasks;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
 
+pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
 pub(crate) use self::event::Event;
+pub use self::extended::Proposal;
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
 pub(crate) use self::io::{Input, Output};
 pub(crate) use self::status::Status;
+pub use self::tasks::{SnapshotDone, SnapshotTask};
 pub use crate::envelope::Envelope;
+pub use crate::storage::streams::{SnapshotReader, Snapshots};
 
 use self::admin::AdminCalls;
 use self::commit::Applying;
+use self::compaction::Compaction;
 use self::contacts::{Contacts, Problems};
+use self::download::Incoming;
 use self::election::{Leader, Role};
 use self::log::LogView;
 use self::outbox::Outbox;
 use self::proposals::Proposals;
 use self::reads::Reads;
-use self::snapshots::Incoming;
 use crate::config::Config;
 use crate::entry::{Entry, EntryId, Index, Term};
 use crate::error::{ConfigError, Misconfiguration, StartError};
@@ -60,6 +70,17 @@ use crate::storage::{HardState, Recovered, Standing};
 ///   order.
 ///
 /// The engine never waits for the storage or the state machine.
+///
+/// For sessions, time, streamed snapshots and on-disk state machines, call [`attach`](Engine::attach), encode
+/// proposals with [`Proposal`], and carry out these outputs as `Node` does:
+///
+/// | Output | In order with the writes | In order with the applies | On any thread |
+/// |---|---|---|---|
+/// | [`Output::Apply`] | | [`Applier::apply`] | |
+/// | [`Output::TakeSnapshot`] | | [`Applier::view`] | [`Snapshots::write`] |
+/// | [`Output::Restore`] | [`Snapshots::open`] | [`Applier::restore`] | |
+/// | [`EngineOutput::Snapshot`] | [`Snapshots::run`] | | |
+/// | [`EngineOutput::SyncStateMachine`] | | [`Applier::sync`] | |
 ///
 /// A single voter elects itself. This loop simulates five seconds and carries out only the writes. A real
 /// driver carries out each output.
@@ -94,6 +115,8 @@ pub struct Engine {
     stopped: bool,
     started: Time,
     now: Time,
+    /// The wall clock at time zero, in nanoseconds since the Unix epoch.
+    wall_offset: u64,
     rng: Rng,
     hard: HardState,
     role: Role,
@@ -120,6 +143,7 @@ pub struct Engine {
     admin: AdminCalls,
     commit: Index,
     applying: Applying,
+    compaction: Compaction,
     proposals: Proposals,
     reads: Reads,
     incoming: Option<Incoming>,
@@ -201,6 +225,7 @@ impl Engine {
             stopped: false,
             started: now,
             now,
+            wall_offset: 0,
             rng: Rng::from_seed(seed),
             hard: recovered.hard_state,
             role: Role::Follower,
@@ -220,6 +245,7 @@ impl Engine {
             admin: AdminCalls::default(),
             commit: snapshot.last.index,
             applying: Applying::from(&snapshot),
+            compaction: Compaction::default(),
             proposals: Proposals::new(),
             reads: Reads::new(),
             incoming: None,
@@ -274,7 +300,6 @@ impl Engine {
     }
 
     /// The instances that a cluster restored from this one replaces.
-    #[cfg(feature = "driver")]
     pub(crate) fn lineage(&self) -> Vec<crate::identity::Instance> {
         self.configuration().predecessors.iter().copied().chain(self.identity.instance).collect()
     }
@@ -348,7 +373,10 @@ impl Engine {
                 self.snapshot_loaded(to, meta, total, offset, data);
             }
             Input::Applied(index) => self.applied(index),
-            Input::SnapshotTaken { last, data } => self.snapshot_taken(last, data),
+            Input::SnapshotTaken { last, data } => {
+                let bytes = data.len() as u64;
+                self.snapshot_taken(last, data, Some(bytes));
+            }
         }
     }
 
@@ -360,12 +388,16 @@ impl Engine {
         self.advance_handover();
         self.flush_proposals();
         self.flush_reads();
-        if self.outbox.seal() {
-            self.log.mark(self.outbox.sequence());
-        }
+        self.seal_write();
         self.flush_appends();
         self.flush_applies();
         self.log.evict();
+    }
+
+    fn seal_write(&mut self) {
+        if self.outbox.seal() {
+            self.log.mark(self.outbox.sequence());
+        }
     }
 
     fn leader_state(&mut self) -> Option<&mut Leader> {
@@ -390,6 +422,8 @@ impl Core for Engine {
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
             EngineInput::Read { id, level } => self.read(id, level),
+            EngineInput::WallClock(time) => self.set_wall_clock(time),
+            EngineInput::Snapshot(done) => self.snapshot_done(done),
         }
     }
 

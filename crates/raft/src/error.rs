@@ -61,10 +61,38 @@ pub enum ProposeError {
     /// Not committed: the node has no leader, for a reason that needs an operator.
     #[error("not committed: {0}")]
     Misconfigured(#[source] Misconfiguration),
+    /// Not committed: the cluster's format or the state machine lacks what the request needs.
+    #[error("not committed: {0}")]
+    Unsupported(&'static str),
+    /// Unknown: the session has expired, was closed or never existed. This attempt was not applied, but an earlier one
+    /// may have been.
+    #[error(
+        "outcome unknown: the session has expired or was closed, and an earlier attempt may have taken effect; check, \
+         then open a new session"
+    )]
+    SessionExpired,
+    /// Unknown: the session has applied a later command. This attempt was not applied, but an earlier one may have
+    /// been.
+    #[error(
+        "outcome unknown: the session has already applied command {latest}, and no longer knows about {sequence}; \
+         send a session's commands one at a time"
+    )]
+    #[non_exhaustive]
+    Superseded {
+        /// The number of the refused command.
+        sequence: u64,
+        /// The number of the session's latest command.
+        latest: u64,
+    },
+    /// Done: the command was applied earlier, but its response failed to encode or decode.
+    #[error(
+        "the command took effect, but its response was not kept; check the state machine's response codec"
+    )]
+    ResponseLost,
 }
 
 impl ProposeError {
-    /// Whether the command took effect: [`Outcome::NotDone`] or [`Outcome::Unknown`].
+    /// Whether the command took effect. Only [`ResponseLost`](Self::ResponseLost) is [`Outcome::Done`].
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::NoLeader
@@ -73,8 +101,15 @@ impl ProposeError {
             | Self::Encode(_)
             | Self::LeaderChanged
             | Self::Misconfigured(_)
+            | Self::Unsupported(_)
             | Self::NotRunning => Outcome::NotDone,
-            Self::TimedOut | Self::LeaderLost | Self::Overtaken | Self::Stopped => Outcome::Unknown,
+            Self::TimedOut
+            | Self::LeaderLost
+            | Self::Overtaken
+            | Self::Stopped
+            | Self::SessionExpired
+            | Self::Superseded { .. } => Outcome::Unknown,
+            Self::ResponseLost => Outcome::Done,
         }
     }
 }

@@ -50,6 +50,7 @@ mod raft;
 mod read_token;
 #[cfg(feature = "driver")]
 mod recovery;
+mod session;
 mod state_machine;
 mod storage;
 #[cfg(feature = "typed")]
@@ -62,6 +63,7 @@ pub use config::Config;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use driver::StopReason;
+pub use engine::Checkpoint;
 pub use engine::event::{Event, RoleKind};
 pub use engine::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
 pub use engine::status::Status;
@@ -79,24 +81,31 @@ pub use message::{Message, Payload, SnapshotProgress};
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub use node::Draws;
-#[cfg(feature = "driver")]
-#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 #[doc(alias("consensus"))]
 pub use node::Node;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use node::{Draws, Session};
 pub use quorate_core::{BootId, Core, NodeId, Outcome, StoreId, Time};
 pub use raft::Raft;
 pub use read_token::{ParseTokenError, ReadToken};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use recovery::{Backup, RecoveryError, force_recover};
-pub use state_machine::{Command, CommandError, RestoreError, StateMachine};
+pub use session::SessionId;
+#[cfg(feature = "typed")]
+#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+pub use state_machine::SerdeStateMachine;
+pub use state_machine::{
+    ApplyContext, Command, CommandError, DiskStateMachine, OnDisk, ResponseCodec, RestoreError,
+    SnapshotWriter, StateMachine,
+};
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use storage::Log;
 pub use storage::{
-    HardState, Memory, Recovered, Snapshot, SnapshotMeta, Standing, Storage, StorageError, TermRun, Write,
-    WriteId,
+    HardState, Memory, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Standing, Storage, StorageError,
+    TermRun, Write, WriteId,
 };
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]

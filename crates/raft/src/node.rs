@@ -1,19 +1,25 @@
 mod admin;
 mod reads;
+mod sessions;
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_core::{BootId, NodeId, Time};
+use bytes::Bytes;
+use quorate_core::{BootId, Fingerprint, NodeId, Time};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
 use tokio::sync::{broadcast, oneshot, watch};
 use tokio::task::spawn_blocking;
 
+pub use self::sessions::Session;
+use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
-use crate::engine::{Engine, Event, Status};
+use crate::engine::{Answer, Applier, Engine, Event, Proposal, Status};
 use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
@@ -24,7 +30,8 @@ use crate::storage::{Recovered, Storage, StorageError};
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
 /// Any member accepts proposals and linearizable reads; a follower forwards them to the leader. The timeouts
-/// in [`Config`] bound the wait for consensus, but not for a busy state machine.
+/// in [`Config`] bound the wait for consensus and for snapshots. They cover a slow `apply` only with
+/// [`Config::apply_on_thread`].
 /// [`shutdown`](Node::shutdown), or dropping the last handle, stops the node and releases its storage.
 ///
 /// Three nodes in one process, with the `Register` from [`StateMachine`]'s example:
@@ -75,6 +82,9 @@ struct Shared<S: StateMachine> {
     token: watch::Receiver<ReadToken>,
     events: broadcast::Receiver<Event>,
     command_bytes_max: usize,
+    proposal_timeout: Duration,
+    uses_time: bool,
+    sessions: Sessions,
     proposals: Gauge,
     proposal_bytes: Gauge,
     reads: Gauge,
@@ -158,8 +168,12 @@ impl<S: StateMachine> Node<S> {
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
+        let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
+        let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
         let Running { driver, status, token, events } =
-            driver::start(&config, core, storage, machine, links)?;
+            driver::start(&config, core, storage, applier, links)?;
+        let mut prefix = Fingerprint::default();
+        (config.node, draws.boot, draws.seed).hash(&mut prefix);
         let node = Self(Arc::new(Shared {
             node: config.node,
             driver,
@@ -167,16 +181,21 @@ impl<S: StateMachine> Node<S> {
             token,
             events,
             command_bytes_max: config.command_bytes_max,
+            proposal_timeout: config.proposal_timeout,
+            uses_time,
+            sessions: Sessions {
+                has_codec,
+                prefix: prefix.finish(),
+                opened: 0.into(),
+                timeout: config.session_timeout,
+                max: config.sessions_max as u64,
+            },
             proposals: Gauge::new(config.proposals_max),
             proposal_bytes: Gauge::new(config.uncommitted_bytes_max),
             reads: Gauge::new(config.reads_max),
         }));
-        match node.wait(|status| status.applied >= snapshot).await {
-            Ok(_) => Ok(node),
-            Err(StopReason::Storage(error)) => Err(StartError::Storage(error)),
-            Err(StopReason::Misconfigured(problem)) => Err(problem.into()),
-            Err(reason) => Err(StartError::Restore(reason.to_string())),
-        }
+        node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;
+        Ok(node)
     }
 
     /// Replicates a command, and returns its response once it is committed and applied on this node.
@@ -191,14 +210,16 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     ///
     /// [`ProposeError`]. Its [`outcome`](ProposeError::outcome) is either not done, so a retry is safe, or
-    /// unknown.
+    /// unknown. A [`session`](Node::session) makes all retries safe.
     #[doc(alias("write", "client_write"))]
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = command.into().encode()?;
-        let (len, max) = (command.len(), self.0.command_bytes_max);
-        if len > max {
-            return Err(ProposeError::TooLarge { len, max });
-        }
+        let command = Self::encode(command.into())?;
+        let proposal = if self.0.uses_time { Proposal::Stamped(command) } else { Proposal::Command(command) };
+        self.submit(proposal).await?.ok_or(ProposeError::ResponseLost)
+    }
+
+    fn encode(command: S::Command) -> Result<Bytes, ProposeError> {
+        let command = command.encode()?;
         // A committed command that cannot be decoded would stop every node, also after a restart.
         S::Command::decode(command.clone()).map_err(|CommandError(cause)| {
             CommandError(format!(
@@ -206,6 +227,19 @@ impl<S: StateMachine> Node<S> {
                  skip_serializing_if, flatten, tag and untagged"
             ))
         })?;
+        Ok(command)
+    }
+
+    async fn submit(&self, proposal: Proposal) -> Answer<S::Response> {
+        self.enqueue(proposal)?.await.unwrap_or(Err(ProposeError::Stopped))
+    }
+
+    fn enqueue(&self, proposal: Proposal) -> Result<oneshot::Receiver<Answer<S::Response>>, ProposeError> {
+        let command = proposal.encode();
+        let (len, max) = (command.len(), self.0.command_bytes_max);
+        if len > max {
+            return Err(ProposeError::TooLarge { len, max });
+        }
         let overloaded = ProposeError::Overloaded;
         let count = self.0.proposals.acquire(1).ok_or(overloaded("proposals_max"))?;
         let bytes = self.0.proposal_bytes.acquire(len).ok_or(overloaded("uncommitted_bytes_max"))?;
@@ -215,7 +249,7 @@ impl<S: StateMachine> Node<S> {
             DriverError::Full { .. } => overloaded("proposals_max"),
             _ => ProposeError::NotRunning,
         })?;
-        answer.await.unwrap_or(Err(ProposeError::Stopped))
+        Ok(answer)
     }
 
     /// This node's ID.
@@ -300,6 +334,14 @@ impl<S: StateMachine> Drop for Shared<S> {
     fn drop(&mut self) {
         // Only an explicit shutdown waits for a leadership transfer.
         self.driver.inbox().stop(Stop::Shutdown);
+    }
+}
+
+fn failed_to_start(reason: StopReason) -> StartError {
+    match reason {
+        StopReason::Storage(error) => StartError::Storage(error),
+        StopReason::Misconfigured(problem) => problem.into(),
+        reason => StartError::Restore(reason.to_string()),
     }
 }
 

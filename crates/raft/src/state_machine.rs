@@ -1,9 +1,29 @@
+mod codec;
+mod context;
+mod on_disk;
+#[cfg(feature = "typed")]
+mod simple;
+mod writer;
+
+use std::io;
+
 use bytes::Bytes;
+
+pub use self::codec::ResponseCodec;
+pub use self::context::ApplyContext;
+pub(crate) use self::context::{nanos, unix_nanos};
+pub use self::on_disk::{DiskStateMachine, OnDisk};
+#[cfg(feature = "typed")]
+pub use self::simple::SerdeStateMachine;
+pub use self::writer::SnapshotWriter;
 
 /// The replicated state machine: application state that changes only through committed commands.
 ///
 /// `apply` must be deterministic: no clocks, randomness or `HashMap` iteration order. `Node` runs it on a
-/// separate Tokio task. On a single-threaded runtime, a slow batch also delays heartbeats.
+/// separate Tokio task, or on a thread with [`Config::apply_on_thread`](crate::Config::apply_on_thread).
+///
+/// For state that derives serde, implement `SerdeStateMachine` instead. For state in a database, implement
+/// [`DiskStateMachine`].
 ///
 /// ```
 /// use quorate_raft::{Bytes, RestoreError, StateMachine};
@@ -42,7 +62,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// A panic or a wrong number of responses stops the node.
     fn apply(&mut self, batch: Vec<Self::Command>) -> Vec<Self::Response>;
 
-    /// Serializes the whole state, in any format. Applies and reads wait until it returns.
+    /// Serializes the whole state, in any format. Applies and reads wait until it returns; for a large state,
+    /// override [`snapshot_writer`](StateMachine::snapshot_writer).
     fn snapshot(&self) -> Bytes;
 
     /// Replaces the state with a [`snapshot`](StateMachine::snapshot) from any node.
@@ -51,6 +72,51 @@ pub trait StateMachine: Send + Sync + 'static {
     ///
     /// Return [`RestoreError`] for an unreadable snapshot. The node then stops.
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError>;
+
+    /// Like [`apply`](StateMachine::apply), with the index and time of each command. `Node` calls this method, whose
+    /// default calls `apply`.
+    fn apply_with(&mut self, batch: Vec<Self::Command>, context: &[ApplyContext]) -> Vec<Self::Response> {
+        let _ = context;
+        self.apply(batch)
+    }
+
+    /// Whether the leader stamps each command with its time, which adds 25 bytes. The default is `false`. Called
+    /// once.
+    fn uses_time(&self) -> bool {
+        false
+    }
+
+    /// Returns a view of the state that is serialized in the background, in the format of
+    /// [`snapshot`](StateMachine::snapshot). `Node` calls this method, whose default calls `snapshot`.
+    fn snapshot_writer(&self) -> SnapshotWriter {
+        self.snapshot().into()
+    }
+
+    /// Like [`restore`](StateMachine::restore), from a buffered stream. `Node` calls this method, whose default reads
+    /// the snapshot into memory and calls `restore`.
+    ///
+    /// # Errors
+    ///
+    /// As for `restore`. The node stops, so the state may be left incomplete.
+    fn restore_from(&mut self, snapshot: &mut dyn io::Read) -> Result<(), RestoreError> {
+        let mut bytes = Vec::new();
+        snapshot.read_to_end(&mut bytes)?;
+        bytes.shrink_to_fit();
+        self.restore(bytes.into())
+    }
+
+    /// The encoding of responses, which client sessions need. The default is `None`. Called once.
+    fn response_codec(&self) -> Option<ResponseCodec<Self::Response>> {
+        None
+    }
+
+    /// Overridden by [`OnDisk`] only.
+    #[doc(hidden)]
+    fn as_disk(
+        &mut self,
+    ) -> Option<&mut dyn DiskStateMachine<Command = Self::Command, Response = Self::Response>> {
+        None
+    }
 }
 
 /// A command's encoding in the log. It is implemented for `Bytes`, and by `Typed` for serde types.
@@ -96,3 +162,9 @@ pub struct CommandError(pub String);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("cannot restore the snapshot: {0}")]
 pub struct RestoreError(pub String);
+
+impl From<io::Error> for RestoreError {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}

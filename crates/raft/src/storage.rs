@@ -6,13 +6,16 @@ mod layout;
 mod log;
 mod memory;
 mod outline;
+pub(crate) mod streams;
 
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use log::Log;
 pub use memory::Memory;
+pub use streams::SnapshotFiles;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Outcome, StoreId};
@@ -82,6 +85,13 @@ pub trait Storage: Send + 'static {
     /// Use the same limit on all nodes of a group: a node stops at an entry that it cannot store.
     fn entry_bytes_max(&self) -> usize {
         usize::MAX
+    }
+
+    /// Files for snapshots that are larger than [`snapshot_part_bytes`](crate::Config::snapshot_part_bytes). Such a
+    /// snapshot's [`Write`] holds only a short marker. The default is `None`: each snapshot is then one value in
+    /// memory. Called once, after `recover`.
+    fn snapshot_files(&self) -> Option<Arc<dyn SnapshotFiles>> {
+        None
     }
 }
 

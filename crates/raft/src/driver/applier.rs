@@ -1,153 +1,234 @@
+//! The state machine's task.
+
 use std::any::Any;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
-use bytes::Bytes;
+use quorate_core::Time;
 use quorate_driver::Inbox;
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, timeout};
 
 use super::RaftHost;
 use super::stop::{Stop, StopReason, panic_text};
-use super::work::{Answerable, Job};
-use crate::engine::Input;
-use crate::entry::{EntryId, EntryPayload};
+use super::work::{Job, ReadJob, Replies};
+use crate::engine::{Answer, Applier, ApplyError, Input, Snapshots};
+use crate::error::{ProposeError, ReadError};
 use crate::recovery::Backup;
-use crate::state_machine::{Command, StateMachine};
-use crate::storage::{Snapshot, SnapshotMeta, StorageError};
+use crate::state_machine::StateMachine;
 
-/// The state machine's task. It runs applies, reads and snapshots in the engine's order.
+/// Runs applies, reads, snapshots and restores in the engine's order.
 ///
-/// Batches are bounded, so they run inline. Snapshots and restores run on the blocking pool. The task ends
-/// when the queue is closed and drained, or when the state machine fails.
-pub(crate) async fn run<S: StateMachine>(
-    machine: S,
-    jobs: mpsc::UnboundedReceiver<Job<S>>,
-    inbox: Inbox<RaftHost<S>>,
-) {
-    let mut served = pin!(serve(machine, jobs, &inbox));
-    // Application destructors run in many places. An uncaught panic in one would end this task silently and
-    // hang the node.
-    let served = poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
-        Ok(poll) => poll,
-        Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
-    });
-    if let Err(reason) = served.await {
-        inbox.stop(Stop::Failed(reason));
+/// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
+/// reach their deadline.
+pub(super) struct Worker<S: StateMachine> {
+    pub(super) jobs: mpsc::UnboundedReceiver<Job<S>>,
+    /// Jobs that were taken from the channel to look at their deadlines.
+    pub(super) backlog: VecDeque<Job<S>>,
+    pub(super) inbox: Inbox<RaftHost<S>>,
+    pub(super) snapshots: Snapshots,
+    /// The snapshots and backups that are being serialized.
+    pub(super) writers: JoinSet<()>,
+    /// Whether applies, too, run on the blocking pool.
+    pub(super) on_thread: bool,
+    /// The origin of deadlines, and how often to check them.
+    pub(super) start: Instant,
+    pub(super) check_interval: Duration,
+}
+
+impl<S: StateMachine> Worker<S> {
+    /// Ends when the queue is closed and drained, or when the state machine fails.
+    pub(super) async fn run(mut self, applier: Box<Applier<S>>) {
+        let served = {
+            let mut served = pin!(self.serve(applier));
+            // Application destructors run in many places. An uncaught panic in one would end this task silently
+            // and hang the node.
+            poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
+                Ok(poll) => poll,
+                Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
+            })
+            .await
+        };
+        if let Err(reason) = served {
+            self.inbox.stop(Stop::Failed(reason));
+        }
+        // They hold the storage open.
+        while self.writers.join_next().await.is_some() {}
+    }
+
+    async fn serve(&mut self, mut applier: Box<Applier<S>>) -> Result<(), StopReason> {
+        loop {
+            let job = match self.backlog.pop_front() {
+                Some(job) => Some(job),
+                None => self.jobs.recv().await,
+            };
+            match job {
+                None => return Ok(()),
+                Some(Job::Apply(batch, mut replies)) => {
+                    let answers;
+                    if self.on_thread {
+                        let work = self.aside(applier, &mut replies, |applier| applier.apply(batch));
+                        (applier, answers) = Box::pin(work).await?;
+                    } else {
+                        answers = guarded(|| applier.apply(batch))?;
+                    }
+                    answer(replies, answers)?;
+                    self.inbox.complete(Input::Applied(applier.applied().index).into());
+                }
+                Some(Job::Read(read, _)) if !applier.is_on_disk() => read(Ok(applier.machine())),
+                // Boxed, to keep the task of an idle group small.
+                Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,
+            }
+            // Yield to the engine's task, which may share this thread.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    async fn run_slow(
+        &mut self,
+        applier: Box<Applier<S>>,
+        job: Job<S>,
+    ) -> Result<Box<Applier<S>>, StopReason> {
+        let (inbox, none) = (self.inbox.clone(), &mut Vec::new());
+        Ok(match job {
+            Job::Apply(..) => applier,
+            Job::Read(read, _) => {
+                let reads = self.reads_behind(read);
+                let work = |applier: &mut Applier<S>| {
+                    reads.into_iter().for_each(|read| read(Ok(applier.machine())));
+                    Ok(())
+                };
+                self.aside(applier, none, work).await?.0
+            }
+            Job::Sync => {
+                let (applier, synced) = self.aside(applier, none, Applier::sync).await?;
+                inbox.complete(synced);
+                applier
+            }
+            Job::TakeSnapshot => {
+                let (applier, view) = self.aside(applier, none, Applier::view).await?;
+                let snapshots = self.snapshots.clone();
+                self.spawn_writer(move || snapshots.write(view).map(|taken| inbox.complete(taken)));
+                applier
+            }
+            Job::Backup(lineage, reply, permit) => {
+                let (applier, view) = self.aside(applier, none, Applier::view).await?;
+                self.spawn_writer(move || {
+                    let data = view.writer.into_bytes().map_err(ApplyError::machine)?;
+                    drop((reply.send(Backup { last: view.last, lineage, data }), permit));
+                    Ok(())
+                });
+                applier
+            }
+            Job::Restore(snapshot) => {
+                // A storage that has failed stops the node itself.
+                let Ok(snapshot) = self.expiring(snapshot, none).await else {
+                    self.jobs.close();
+                    self.fill_backlog();
+                    self.backlog.clear();
+                    return Ok(applier);
+                };
+                let (applier, ()) = self.aside(applier, none, |applier| applier.restore(snapshot)).await?;
+                inbox.complete(Input::Applied(applier.applied().index).into());
+                applier
+            }
+        })
+    }
+
+    /// A read and those queued directly behind it, which can share a trip to the blocking pool.
+    fn reads_behind(&mut self, first: ReadJob<S>) -> Vec<ReadJob<S>> {
+        self.fill_backlog();
+        let count = self.backlog.iter().take(63).take_while(|job| matches!(job, Job::Read(..))).count();
+        let rest = self.backlog.drain(..count).filter_map(|job| match job {
+            Job::Read(read, _) => Some(read),
+            _ => None,
+        });
+        std::iter::once(first).chain(rest).collect()
+    }
+
+    fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
+        while self.writers.try_join_next().is_some() {}
+        let inbox = self.inbox.clone();
+        self.writers.spawn_blocking(move || {
+            if let Err(reason) = guarded(write) {
+                inbox.stop(Stop::Failed(reason));
+            }
+        });
+    }
+
+    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for.
+    async fn aside<R: Send + 'static>(
+        &mut self,
+        mut applier: Box<Applier<S>>,
+        replies: &mut Replies<S>,
+        work: impl FnOnce(&mut Applier<S>) -> Result<R, ApplyError> + Send + 'static,
+    ) -> Result<(Box<Applier<S>>, R), StopReason> {
+        let task = spawn_blocking(move || guarded(|| work(&mut applier)).map(|result| (applier, result)));
+        self.expiring(task, replies).await.unwrap_or_else(|error| {
+            // `guarded` does not cover the destructor of a failed state machine.
+            Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
+        })
+    }
+
+    /// Waits for `work`, and meanwhile fails the calls whose deadline passes.
+    async fn expiring<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies<S>) -> F::Output {
+        loop {
+            if let Ok(output) = timeout(self.check_interval, &mut work).await {
+                return output;
+            }
+            let now = Time::ZERO + self.start.elapsed();
+            self.fill_backlog();
+            expire(replies, now);
+            for job in std::mem::take(&mut self.backlog) {
+                match job {
+                    Job::Read(read, deadline) if deadline <= now => read(Err(ReadError::TimedOut)),
+                    Job::Apply(batch, mut replies) => {
+                        expire(&mut replies, now);
+                        self.backlog.push_back(Job::Apply(batch, replies));
+                    }
+                    job => self.backlog.push_back(job),
+                }
+            }
+        }
+    }
+
+    fn fill_backlog(&mut self) {
+        self.backlog.extend(std::iter::from_fn(|| self.jobs.try_recv().ok()));
     }
 }
 
-async fn serve<S: StateMachine>(
-    mut machine: S,
-    mut jobs: mpsc::UnboundedReceiver<Job<S>>,
-    inbox: &Inbox<RaftHost<S>>,
-) -> Result<(), StopReason> {
-    let mut applied = EntryId::ZERO;
-    while let Some(job) = jobs.recv().await {
-        match job {
-            Job::Apply(batch) => {
-                applied = apply(&mut machine, batch)?;
-                inbox.complete(Input::Applied(applied.index).into());
-            }
-            Job::Read(read) => read(Ok(&machine)),
-            Job::TakeSnapshot(last) => {
-                let data;
-                (machine, data) = aside(machine, |machine| Ok(machine.snapshot())).await?;
-                inbox.complete(Input::SnapshotTaken { last, data }.into());
-            }
-            Job::Backup(lineage, reply, _permit) => {
-                let data;
-                (machine, data) = aside(machine, |machine| Ok(machine.snapshot())).await?;
-                let _ = reply.send(Backup { last: applied, lineage, data });
-            }
-            Job::Restore(meta, snapshot) => {
-                let Some(snapshot) = await_snapshot(&meta, snapshot).await? else { return Ok(()) };
-                applied = snapshot.meta.last;
-                let data = snapshot.data;
-                (machine, ()) = aside(machine, |machine| {
-                    machine.restore(data).map_err(|error| StopReason::StateMachine(error.to_string()))
-                })
-                .await?;
-                inbox.complete(Input::Applied(applied.index).into());
-            }
-        }
-        // Yield to the engine's task, which may share this thread.
-        tokio::task::consume_budget().await;
+fn expire<T>(replies: &mut [Option<super::Reply<T>>], now: Time) {
+    for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
+        reply.send(Err(ProposeError::TimedOut));
     }
-    Ok(())
 }
 
-/// Applies a batch and answers its proposals. Returns the last entry.
-fn apply<S: StateMachine>(machine: &mut S, batch: Vec<Answerable<S>>) -> Result<EntryId, StopReason> {
-    let mut commands = Vec::with_capacity(batch.len());
-    let mut replies = Vec::with_capacity(batch.len());
-    let mut applied = EntryId::ZERO;
-    let responses = guarded(|| {
-        for (committed, reply) in batch {
-            applied = committed.id;
-            if let EntryPayload::Command(bytes) = committed.payload {
-                // Copy, so that a retained command does not pin a whole message or read buffer.
-                let command = S::Command::decode(Bytes::copy_from_slice(&bytes));
-                let at = |error| StopReason::StateMachine(format!("entry {}: {error}", committed.id));
-                commands.push(command.map_err(at)?);
-                replies.push(reply);
-            }
-        }
-        Ok(if commands.is_empty() { Vec::new() } else { machine.apply(commands) })
-    })?;
-    if responses.len() != replies.len() {
-        let (responses, commands) = (responses.len(), replies.len());
-        let text = format!("apply returned {responses} responses for {commands} commands");
-        return Err(StopReason::StateMachine(text));
-    }
+fn answer<T>(replies: Vec<Option<super::Reply<T>>>, answers: Vec<Answer<T>>) -> Result<(), StopReason> {
     let mut answered = Ok(());
-    for (reply, response) in replies.into_iter().zip(responses) {
+    for (reply, answer) in replies.into_iter().zip(answers) {
         // Unwanted responses are dropped here, one at a time, because a double panic would abort the process.
         let sent = guarded(|| {
             match reply {
-                Some(reply) => reply.send(Ok(response)),
-                None => drop(response),
+                Some(reply) => reply.send(answer),
+                None => drop(answer),
             }
             Ok(())
         });
         answered = answered.and(sent);
     }
-    answered.map(|()| applied)
+    answered
 }
 
-/// Waits for the snapshot to restore. `None` if the storage has stopped, which it reports itself.
-async fn await_snapshot(
-    meta: &SnapshotMeta,
-    snapshot: oneshot::Receiver<Result<Option<Snapshot>, StorageError>>,
-) -> Result<Option<Snapshot>, StopReason> {
-    let Ok(loaded) = snapshot.await else { return Ok(None) };
-    let covers = |snapshot: &Snapshot| snapshot.meta.last.index >= meta.last.index;
-    match loaded?.filter(covers) {
-        Some(snapshot) => Ok(Some(snapshot)),
-        None => Err(StorageError::Damaged(format!("the snapshot at {} is missing", meta.last)).into()),
+pub(crate) fn guarded<R>(work: impl FnOnce() -> Result<R, ApplyError>) -> Result<R, StopReason> {
+    match catch_unwind(AssertUnwindSafe(work)) {
+        Ok(result) => result.map_err(StopReason::from),
+        Err(payload) => Err(panicked(payload.as_ref())),
     }
-}
-
-/// Moves the state machine to the blocking pool for one operation.
-async fn aside<S: StateMachine, R: Send + 'static>(
-    mut machine: S,
-    work: impl FnOnce(&mut S) -> Result<R, StopReason> + Send + 'static,
-) -> Result<(S, R), StopReason> {
-    let task = spawn_blocking(move || {
-        let result = guarded(|| work(&mut machine))?;
-        Ok((machine, result))
-    });
-    task.await.unwrap_or_else(|error| {
-        // `guarded` does not cover the destructor of a failed state machine.
-        Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
-    })
-}
-
-fn guarded<R>(work: impl FnOnce() -> Result<R, StopReason>) -> Result<R, StopReason> {
-    let caught = catch_unwind(AssertUnwindSafe(work));
-    caught.unwrap_or_else(|payload| Err(panicked(payload.as_ref())))
 }
 
 fn panicked(payload: &(dyn Any + Send)) -> StopReason {

@@ -1,23 +1,22 @@
-use quorate_core::NodeId;
 use tokio::sync::oneshot;
 
 use super::{RaftHost, StopReason};
-use crate::engine::EngineInput;
 use crate::engine::io::{Input, LoadRequest};
+use crate::engine::{EngineInput, SnapshotReader, SnapshotTask, Snapshots};
 use crate::entry::Entry;
 use crate::state_machine::StateMachine;
-use crate::storage::{Snapshot, Storage, StorageError, Write, WriteId};
+use crate::storage::{SnapshotMeta, Storage, Write};
 
 /// A storage operation.
 pub(crate) enum DiskJob {
     Write(Write),
     Load(LoadRequest),
-    LoadSnapshot { to: NodeId, offset: u64, max_bytes: usize },
-    Restore(oneshot::Sender<Result<Option<Snapshot>, StorageError>>),
+    Snapshot(SnapshotTask),
+    Restore(SnapshotMeta, oneshot::Sender<SnapshotReader>),
 }
 
 /// Runs storage operations, with group commit.
-pub(super) struct Disk(pub(super) Box<dyn Storage>);
+pub(super) struct Disk(pub(super) Box<dyn Storage>, pub(super) Snapshots);
 
 impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
     /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
@@ -26,7 +25,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         jobs: impl Iterator<Item = DiskJob>,
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
-        let (storage, done) = (self.0.as_mut(), &mut |input: Input| complete(input.into()));
+        let Self(storage, snapshots) = self;
         let mut newest = None;
         let mut jobs = jobs.peekable();
         while let Some(mut job) = jobs.next() {
@@ -40,11 +39,24 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
                     write.id = next.id;
                 }
             }
-            run_one(storage, job, &mut newest, done)?;
+            match job {
+                DiskJob::Write(write) => {
+                    storage.write(&write)?;
+                    newest = Some(write.id);
+                }
+                DiskJob::Load(request) => {
+                    let entries = storage.entries(request.from, request.to, request.max_bytes)?;
+                    complete(Input::Loaded { request, entries }.into());
+                }
+                DiskJob::Snapshot(task) => {
+                    snapshots.run(task, storage.as_mut())?.into_iter().for_each(&mut complete)
+                }
+                DiskJob::Restore(meta, reply) => drop(reply.send(snapshots.open(meta, storage.as_mut())?)),
+            }
         }
         if let Some(newest) = newest {
             storage.sync()?;
-            done(Input::Persisted(newest));
+            complete(Input::Persisted(newest).into());
         }
         Ok(())
     }
@@ -70,46 +82,6 @@ fn appends(job: &DiskJob, bytes_max: usize) -> bool {
         && discard_before.is_none()
         && truncate_from.is_none()
         && cost(write) <= bytes_max
-}
-
-fn run_one(
-    storage: &mut dyn Storage,
-    job: DiskJob,
-    newest: &mut Option<WriteId>,
-    done: &mut dyn FnMut(Input),
-) -> Result<(), StorageError> {
-    match job {
-        DiskJob::Write(write) => {
-            storage.write(&write)?;
-            *newest = Some(write.id);
-        }
-        DiskJob::Load(request) => {
-            let entries = storage.entries(request.from, request.to, request.max_bytes)?;
-            done(Input::Loaded { request, entries });
-        }
-        DiskJob::LoadSnapshot { to, offset, max_bytes } => {
-            let Some(Snapshot { meta, data }) = storage.snapshot()? else { return Ok(()) };
-            let start = usize::try_from(offset).unwrap_or(usize::MAX).min(data.len());
-            let end = start.saturating_add(max_bytes).min(data.len());
-            let total = data.len() as u64;
-            done(Input::SnapshotLoaded {
-                to,
-                meta,
-                total,
-                offset: start as u64,
-                data: data.slice(start..end),
-            });
-        }
-        DiskJob::Restore(reply) => {
-            let snapshot = storage.snapshot();
-            let failure = snapshot.as_ref().err().cloned();
-            let _ = reply.send(snapshot);
-            if let Some(failure) = failure {
-                return Err(failure);
-            }
-        }
-    }
-    Ok(())
 }
 
 /// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.

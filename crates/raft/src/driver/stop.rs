@@ -1,3 +1,4 @@
+use crate::engine::ApplyError;
 use crate::error::Misconfiguration;
 use crate::storage::StorageError;
 
@@ -24,6 +25,16 @@ pub enum StopReason {
     /// Continuing could serve a second history. The storage is intact.
     #[error(transparent)]
     Misconfigured(Misconfiguration),
+}
+
+impl From<ApplyError> for StopReason {
+    fn from(error: ApplyError) -> Self {
+        match error {
+            ApplyError::StateMachine(text) => Self::StateMachine(text),
+            ApplyError::Storage(error) => Self::Storage(error),
+            ApplyError::Misconfigured(problem) => Self::Misconfigured(problem),
+        }
+    }
 }
 
 /// The event loop's stop reason.

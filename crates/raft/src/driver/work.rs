@@ -2,31 +2,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use crate::engine::io::Committed;
-use crate::engine::{AdminRequest, ReadLevel};
-use crate::entry::EntryId;
-use crate::error::{AdminError, ProposeError, ReadError};
+use crate::engine::{AdminRequest, Answer, ReadLevel, SnapshotReader};
+use crate::error::{AdminError, ReadError};
 use crate::identity::Instance;
 use crate::membership::Members;
 use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
-use crate::storage::{Snapshot, SnapshotMeta, StorageError};
 
 /// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
 pub(crate) struct Reply<T> {
-    sender: oneshot::Sender<Result<T, ProposeError>>,
+    sender: oneshot::Sender<Answer<T>>,
+    /// Set when the engine's task takes the proposal.
+    pub(super) deadline: Time,
     _permits: [Permit; 2],
 }
 
 impl<T> Reply<T> {
-    pub(crate) fn new(sender: oneshot::Sender<Result<T, ProposeError>>, permits: [Permit; 2]) -> Self {
-        Self { sender, _permits: permits }
+    pub(crate) fn new(sender: oneshot::Sender<Answer<T>>, permits: [Permit; 2]) -> Self {
+        Self { sender, deadline: Time::ZERO, _permits: permits }
     }
 
     /// Sends the result, if the caller is still waiting.
-    pub(crate) fn send(self, result: Result<T, ProposeError>) {
+    pub(crate) fn send(self, result: Answer<T>) {
         let _ = self.sender.send(result);
     }
 }
@@ -52,16 +53,18 @@ pub(crate) enum Request<S: StateMachine> {
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
-/// A committed entry and its reply channel.
-pub(crate) type Answerable<S> = (Committed, Option<Reply<<S as StateMachine>::Response>>);
+/// For each command of a batch, the caller that waits on this node.
+pub(crate) type Replies<S> = Vec<Option<Reply<<S as StateMachine>::Response>>>;
 
 /// Work for the state machine's task.
 pub(crate) enum Job<S: StateMachine> {
-    Apply(Vec<Answerable<S>>),
-    Read(ReadJob<S>),
-    TakeSnapshot(EntryId),
+    Apply(Vec<Committed>, Replies<S>),
+    /// A read and its deadline.
+    Read(ReadJob<S>, Time),
+    TakeSnapshot,
+    Sync,
     Backup(Vec<Instance>, oneshot::Sender<Backup>, Permit),
-    Restore(SnapshotMeta, oneshot::Receiver<Result<Option<Snapshot>, StorageError>>),
+    Restore(oneshot::Receiver<SnapshotReader>),
 }
 
 /// A non-blocking counting semaphore. Clones share the count.

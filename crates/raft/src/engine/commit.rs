@@ -23,11 +23,6 @@ pub(super) struct Applying {
     /// The last index of each batch that was handed out and not yet reported.
     batches: VecDeque<Index>,
     loading: bool,
-    /// Bytes of entries handed out since the last snapshot.
-    pub(super) bytes_since_snapshot: u64,
-    pub(super) taking_snapshot: bool,
-    /// The size of the newest snapshot, if it was seen in this boot.
-    pub(super) snapshot_bytes: u64,
 }
 
 impl Applying {
@@ -40,9 +35,6 @@ impl Applying {
             restoring: (index > 0).then_some(index),
             batches: VecDeque::new(),
             loading: false,
-            bytes_since_snapshot: 0,
-            taking_snapshot: false,
-            snapshot_bytes: 0,
         }
     }
 
@@ -52,8 +44,11 @@ impl Applying {
         self.snapshot = last;
         self.restoring = Some(last.index);
         self.batches.clear();
-        self.bytes_since_snapshot = 0;
-        self.taking_snapshot = false;
+    }
+
+    /// The state machine's database already holds the entries up to `index`.
+    pub(super) fn resume(&mut self, index: Index) {
+        (self.dispatched, self.applied, self.restoring) = (index, index, None);
     }
 }
 
@@ -110,13 +105,15 @@ impl Engine {
     /// Hands committed entries to the state machine: at most two batches at a time, so that one is there when
     /// it has done the other.
     pub(super) fn flush_applies(&mut self) {
+        // A database must not get ahead of the log, so that one that is can be refused as foreign.
+        let end = if self.compaction.on_disk { self.commit.min(self.log.stable()) } else { self.commit };
         loop {
             let applying = &self.applying;
             let busy = applying.restoring.is_some() || applying.loading || applying.batches.len() >= 2;
-            if busy || applying.dispatched >= self.commit {
+            if busy || applying.dispatched >= end {
                 break;
             }
-            let (from, to) = (applying.dispatched + 1, self.commit + 1);
+            let (from, to) = (applying.dispatched + 1, end + 1);
             match self.log.slice(from, to, self.config.apply_bytes_max) {
                 Slice::Entries(entries) => self.apply(entries),
                 Slice::InStorage => {
@@ -131,6 +128,9 @@ impl Engine {
                 }
             }
         }
+        if self.compaction.on_disk {
+            self.take_snapshot_if_due();
+        }
         self.flush_ready_reads();
     }
 
@@ -144,15 +144,16 @@ impl Engine {
 
     fn apply(&mut self, entries: Vec<Entry>) {
         let Some(last) = entries.last().map(|entry| entry.id) else { return };
+        let bytes = entries.iter().map(|entry| entry.cost() as u64).sum();
+        self.compaction.count(&self.config, self.applying.dispatched, entries.len() as u64, bytes);
         self.applying.dispatched = last.index;
         self.applying.batches.push_back(last.index);
-        self.applying.bytes_since_snapshot += entries.iter().map(|entry| entry.cost() as u64).sum::<u64>();
         let committed = entries
             .into_iter()
             .map(|Entry { id, payload }| Committed { proposal: self.resolve_proposals(id), id, payload })
             .collect();
         self.outbox.push(Output::Apply(committed));
-        self.take_snapshot_if_due(last);
+        self.take_snapshot_if_due();
     }
 
     /// Whether the state machine holds what was handed to it, and not an older state that is being replaced.

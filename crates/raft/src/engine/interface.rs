@@ -1,8 +1,11 @@
 //! The engine's extensible inputs and outputs.
 
+use std::time::SystemTime;
+
 use quorate_core::NodeId;
 
 use super::io::{Input, Output, ReadId};
+use super::tasks::{SnapshotDone, SnapshotTask};
 use crate::envelope::Envelope;
 use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Change, Members};
@@ -31,6 +34,10 @@ pub enum EngineInput {
         /// What to do.
         request: AdminRequest,
     },
+    /// The wall clock, for the leader's stamps. Report it at the start, and now and then to follow its corrections.
+    WallClock(SystemTime),
+    /// A result from [`Snapshots`](super::Snapshots) or [`Applier::sync`](super::Applier::sync).
+    Snapshot(SnapshotDone),
     /// A read at any level, answered like [`Input::Read`].
     Read {
         /// Chosen by the driver, and unique within the process incarnation.
@@ -96,6 +103,10 @@ pub enum EngineOutput {
     },
     /// Finish the queued writes and stop the node. The engine ignores all further input.
     Stop(Misconfiguration),
+    /// Call [`Snapshots::run`](super::Snapshots::run), in order with the writes.
+    Snapshot(SnapshotTask),
+    /// Call [`Applier::sync`](super::Applier::sync), after the preceding applies.
+    SyncStateMachine,
 }
 
 impl From<Input> for EngineInput {

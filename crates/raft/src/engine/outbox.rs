@@ -176,6 +176,11 @@ impl Outbox {
         self.promised.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
 
+    /// Cancels the restore of a new engine.
+    pub(super) fn cancel_restore(&mut self) {
+        self.ready.retain(|output| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
+    }
+
     pub(super) fn pop(&mut self) -> Option<EngineOutput> {
         self.ready.pop_front()
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
+use super::extended::{is_stamped, unstamp};
 use super::io::{Output, ProposalId};
 use super::{Engine, Role};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
@@ -115,6 +116,7 @@ impl Engine {
     /// Appends or forwards what waits, if there is a leader.
     pub(super) fn flush_proposals(&mut self) {
         self.proposals.paused.take_if(|until| *until <= self.now);
+        self.unstamp_for_format_1();
         if let Role::Leader(leader) = &self.role {
             if leader.handover.is_none() {
                 self.append_waiting();
@@ -125,6 +127,29 @@ impl Engine {
             }
             if self.proposals.forwarded.is_empty() && std::mem::take(&mut self.proposals.draining) {
                 self.send_control(leader, Control::Drained);
+            }
+        }
+    }
+
+    /// Format 1 has no stamped entries. Commands go without their stamp, and session requests fail.
+    fn unstamp_for_format_1(&mut self) {
+        let waiting = &self.proposals.waiting;
+        if waiting.is_empty()
+            || !self.leader_uses_format_1()
+            || !waiting.iter().any(|next| is_stamped(&next.command))
+        {
+            return;
+        }
+        for _ in 0..waiting.len() {
+            let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
+            match if is_stamped(&command) { unstamp(command) } else { Some(command) } {
+                Some(command) => {
+                    self.proposals.waiting_bytes += command.len();
+                    self.proposals.waiting.push_back(Waiting { ticket, command });
+                }
+                None => {
+                    self.fail(ticket.id, ProposeError::Unsupported("it needs format 2; upgrade all nodes"))
+                }
             }
         }
     }
@@ -159,7 +184,7 @@ impl Engine {
     fn append_command(&mut self, command: Bytes) -> Option<EntryId> {
         let max = self.config.uncommitted_bytes_max;
         let id = EntryId::new(self.hard.term, self.log.last() + 1);
-        let entry = Entry { id, payload: EntryPayload::Command(command) };
+        let entry = Entry { id, payload: EntryPayload::Command(self.stamp(command)) };
         let cost = entry.cost();
         let leader = self.leader_state()?;
         // A single command always fits, or one that is larger than the limit never would.
@@ -227,6 +252,7 @@ impl Engine {
         let last_index = self.log.last();
         let is_member = self.configuration().members.contains_key(&from);
         let too_large = commands.iter().any(|command| command.len() > max);
+        let unsupported = self.leader_uses_format_1() && commands.iter().any(|command| is_stamped(command));
         let Some(leader) = self.leader_state() else { return };
         let known = leader.forwards.contains_key(&(from, boot));
         if !known && leader.forwards.len() >= FORWARDING_BOOTS_MAX {
@@ -240,13 +266,13 @@ impl Engine {
         let bytes: usize = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
         let full = leader.backlog_bytes > 0 && leader.backlog_bytes + bytes > uncommitted_max;
         let closed = leader.handover.as_ref().is_some_and(|handover| handover.draining.is_empty());
-        if full || closed || !is_member || too_large || commands.is_empty() {
+        if full || closed || !is_member || too_large || unsupported || commands.is_empty() {
             return self.send(from, Payload::Forwarded { boot, sequence, first: None });
         }
         leader.append_to_backlog(last_index + commands.len() as u64, bytes);
         for command in commands {
             let id = EntryId::new(self.hard.term, self.log.last() + 1);
-            self.append_entry(Entry { id, payload: EntryPayload::Command(command) });
+            self.append_entry(Entry { id, payload: EntryPayload::Command(self.stamp(command)) });
         }
         self.send(from, Payload::Forwarded { boot, sequence, first: Some(last_index + 1) });
     }

@@ -1,5 +1,7 @@
 use quorate_core::NodeId;
 
+use crate::entry::EntryId;
+
 /// A disagreement between a node, its storage and its peers that an operator must resolve. No data was
 /// deleted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +85,28 @@ pub enum Misconfiguration {
     InitialMembersMissing {
         /// The unreachable members.
         missing: Vec<NodeId>,
+    },
+    /// An on-disk state machine is ahead of the log, or belongs to another cluster.
+    #[error(
+        "the state machine's database (applied entry {applied}) does not belong to this log (last entry {last}); \
+         check both paths, or move both away and start the node empty"
+    )]
+    #[non_exhaustive]
+    ForeignStateMachine {
+        /// The last entry that the database has applied.
+        applied: EntryId,
+        /// The log's last entry.
+        last: EntryId,
+    },
+    /// An on-disk state machine is empty or old, and the log no longer has the entries that it lacks.
+    #[error(
+        "the state machine's database is missing or older than entry {needed}, where the log was compacted; check its \
+         path, or move the database and the log away and start the node empty"
+    )]
+    #[non_exhaustive]
+    StateMachineLost {
+        /// The entry that the database must have applied.
+        needed: EntryId,
     },
 }
 

@@ -81,8 +81,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
     ///
-    /// It costs one linearizable read and one [`StateMachine::snapshot`]. This node applies no commands
-    /// during the snapshot.
+    /// It costs one linearizable read and one snapshot, which is held in memory.
     ///
     /// # Cancel safety
     ///

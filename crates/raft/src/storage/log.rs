@@ -1,21 +1,25 @@
+mod files;
+
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_wal::{Directory, Disk, Error as WalError, StreamId};
 
+use self::files::Files;
 use super::layout::{
     ENTRY_HEAD_BYTES, decode_entry, decode_snapshot, decode_state, encode_entry, encode_snapshot,
     encode_state,
 };
 use super::outline::Outline;
-use super::{HardState, Recovered, Snapshot, SnapshotMeta, Storage, StorageError, Write};
+use super::streams::{IN_FILES, Manifest, is_marker};
+use super::{HardState, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageError, Write};
 use crate::entry::{Entry, EntryId, Index};
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///
 /// An ordinary append costs one write to a preallocated file, and a sync one `fdatasync`. A snapshot is an
-/// atomically replaced file beside the log; once read, it is cached in memory for transfers. Log compaction
+/// atomically replaced file beside the log, or a series of them if `Node` streams it. Log compaction
 /// frees disk space. [`group`](Log::group) shares the log with other groups.
 ///
 /// ```
@@ -93,6 +97,24 @@ impl<D: Disk> Log<D> {
     /// Syncs are serialized, and each makes all groups' writes durable.
     pub fn group(&self, group: u64) -> Self {
         Self::on(Arc::clone(&self.wal), self.limits, group)
+    }
+
+    /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the group:
+    /// afterwards the group's storage is like a new disk. The call blocks. If it is interrupted, repeat it.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError`] if the disk fails.
+    pub fn remove_group(&self, group: u64) -> Result<(), StorageError> {
+        self.group(group).guarded(|log, wal| {
+            // The hard state goes last: a snapshot without it would look like a store that never voted.
+            let files = Files::new(wal.sealed(), group);
+            log.snapshot_names(wal)?
+                .iter()
+                .try_for_each(|(_, name)| wal.remove_sealed(name).map(drop).map_err(failed))?;
+            files.list()?.iter().try_for_each(|name| files.remove(name))?;
+            wal.remove_stream(log.stream()).and_then(|()| wal.commit()).map_err(failed)
+        })
     }
 
     fn on(wal: Arc<Mutex<quorate_wal::Log<D>>>, limits: Limits, group: u64) -> Self {
@@ -366,8 +388,19 @@ impl<D: Disk> Storage for Log<D> {
             if let (None, Some(meta)) = (&log.read, &log.snapshot) {
                 log.read = Some(log.read_snapshot(wal, meta.last, &log.name(meta.last))?);
             }
-            Ok(log.read.clone())
+            let Some(Snapshot { meta, .. }) = log.read.clone().filter(|read| is_marker(read, &IN_FILES))
+            else {
+                return Ok(log.read.clone());
+            };
+            let files = Files::new(wal.sealed(), log.group);
+            let missing = || damaged("the snapshot", format!("the manifest of {} is missing", meta.last));
+            let data = Manifest::load(&files, meta.last)?.ok_or_else(missing)?.read_all(&files)?;
+            Ok(Some(Snapshot { meta, data }))
         })
+    }
+
+    fn snapshot_files(&self) -> Option<Arc<dyn SnapshotFiles>> {
+        Some(Arc::new(Files::new(lock(&self.wal).sealed(), self.group)))
     }
 
     fn entry_bytes_max(&self) -> usize {

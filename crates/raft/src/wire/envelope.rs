@@ -1,4 +1,5 @@
-//! Wire format 2: a header, then a format 1 message or a control message.
+//! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends with the
+//! chunk's CRC-32C.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
@@ -9,6 +10,7 @@ use super::{WireError, put_id, put_message};
 use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState};
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
+use crate::message::{Message, Payload};
 
 /// Encodes an envelope as a head and the payloads that follow it. No payload is copied.
 pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
@@ -16,12 +18,14 @@ pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
     match &envelope.0 {
         Contents::Raft(header, message) => {
             if let Some(header) = header {
-                put_header(&mut head, header, false);
+                let checksum = chunk_checksum(message);
+                put_header(&mut head, header, if checksum.is_some() { Kind::Chunk } else { Kind::Raft });
+                head.extend(checksum.iter().flat_map(|checksum| checksum.to_le_bytes()));
             }
             put_message(message, &mut head, &mut payloads);
         }
         Contents::Control(header, message) => {
-            put_header(&mut head, header, true);
+            put_header(&mut head, header, Kind::Control);
             head.put_u64_le(message.term);
             head.put_u128_le(message.store.get());
             put_control(&mut head, &message.control);
@@ -41,7 +45,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     }
     let mut reader = Reader::new(bytes);
     reader.u8()?;
-    let is_control = reader.flag("envelope kind")?;
+    let kind = reader.one_of(&[Kind::Raft, Kind::Control, Kind::Chunk], "envelope kind")?;
     let header = Header {
         instance: Instance::decode(reader.u64()?),
         log: reader.one_of(&[LogState::Empty, LogState::Unsynced, LogState::Durable], "log state")?,
@@ -50,8 +54,13 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         transfer: reader.flag("transfer flag")?,
         lease_ms: reader.u32()?,
     };
-    if !is_control {
-        return Ok(Envelope(Contents::Raft(Some(header), super::decode(reader.rest())?)));
+    if kind != Kind::Control {
+        let checksum = (kind == Kind::Chunk).then(|| reader.u32()).transpose()?;
+        let message = super::decode(reader.rest())?;
+        if checksum != chunk_checksum(&message) {
+            return Err(WireError::Field("snapshot checksum"));
+        }
+        return Ok(Envelope(Contents::Raft(Some(header), message)));
     }
     let (term, store) = (reader.u64()?, StoreId::new(reader.u128()?));
     let control = decode_control(&mut reader)?;
@@ -59,8 +68,20 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     Ok(Envelope(Contents::Control(header, Box::new(ControlMessage { term, store, control }))))
 }
 
-fn put_header(out: &mut BytesMut, header: &Header, is_control: bool) {
-    out.put_slice(&[VERSION, is_control.into()]);
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Raft,
+    Control,
+    Chunk,
+}
+
+fn chunk_checksum(message: &Message) -> Option<u32> {
+    let Payload::Snapshot { offset, data, .. } = &message.payload else { return None };
+    Some(crc32c::crc32c_append(crc32c::crc32c(&offset.to_le_bytes()), data))
+}
+
+fn put_header(out: &mut BytesMut, header: &Header, kind: Kind) {
+    out.put_slice(&[VERSION, kind as u8]);
     out.put_u64_le(Instance::encode(header.instance));
     out.put_u8(header.log as u8);
     put_store(out, header.receiver);

@@ -1,0 +1,67 @@
+use std::{fmt, io};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::ledger::Ledger;
+use crate::entry::{EntryId, Index};
+use crate::identity::Instance;
+use crate::wire::WireError;
+use crate::wire::reader::{Reader, ReaderExt};
+
+/// What a [`DiskStateMachine`](crate::DiskStateMachine) stores with its state: the last applied entry, the cluster's
+/// identity, the clocks and the client sessions.
+///
+/// It has 65 bytes, plus about 50 bytes and the last response for each open session.
+#[doc(alias("applied index"))]
+#[derive(Clone, Default)]
+pub struct Checkpoint {
+    pub(crate) applied: EntryId,
+    /// `None` while the applied entries are in format 1.
+    pub(crate) instance: Option<Instance>,
+    pub(super) ledger: Ledger,
+}
+
+impl Checkpoint {
+    /// The index of the last applied entry.
+    pub fn index(&self) -> Index {
+        self.applied.index
+    }
+
+    /// The bytes to store.
+    pub fn to_bytes(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(128);
+        for number in [self.applied.term, self.applied.index, Instance::encode(self.instance)] {
+            out.put_u64_le(number);
+        }
+        self.ledger.encode(&mut out);
+        out.put_u32_le(crc32c::crc32c(&out));
+        out.freeze()
+    }
+
+    /// Decodes stored bytes.
+    ///
+    /// # Errors
+    ///
+    /// [`io::ErrorKind::InvalidData`] if they are damaged or from a newer release.
+    pub fn from_bytes(bytes: &[u8]) -> io::Result<Self> {
+        Self::decode(bytes).map_err(|error| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("invalid checkpoint: {error}"))
+        })
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(WireError::Short)?;
+        if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+            return Err(WireError::Field("checksum"));
+        }
+        let mut reader = Reader::new(Bytes::copy_from_slice(body));
+        let (applied, instance) = (reader.id()?, Instance::decode(reader.u64()?));
+        Ok(Self { applied, instance, ledger: Ledger::decode(&mut reader)? })
+    }
+}
+
+impl fmt::Debug for Checkpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Checkpoint").field("applied", &self.applied).finish_non_exhaustive()
+    }
+}

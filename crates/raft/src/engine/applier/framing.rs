@@ -1,0 +1,71 @@
+//! A snapshot in format 2: an optional header, then the state machine's bytes.
+//!
+//! The header is a magic prefix, a length (u64) and the ledger. It is left out if the ledger is empty, unless the
+//! state machine's bytes start with the prefix.
+
+use std::io::{self, Read, Write};
+
+use bytes::{BufMut, BytesMut};
+
+use super::ledger::Ledger;
+use crate::state_machine::SnapshotWriter;
+use crate::storage::streams::MAGIC;
+use crate::wire::reader::Reader;
+
+pub(super) fn frame(ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
+    SnapshotWriter::new(move |out| {
+        let mut framed = Framed { out, pending: Some((ledger, Vec::new())) };
+        state.write_to(&mut framed)?;
+        framed.begin()
+    })
+}
+
+/// Returns the ledger, and the state machine's bytes that were read while looking for it.
+pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<(Ledger, Vec<u8>)> {
+    let mut first = Vec::new();
+    snapshot.take(MAGIC.len() as u64).read_to_end(&mut first)?;
+    if first != MAGIC {
+        return Ok((Ledger::default(), first));
+    }
+    let (mut length, mut encoded) = ([0; 8], Vec::new());
+    snapshot.read_exact(&mut length)?;
+    snapshot.take(u64::from_le_bytes(length)).read_to_end(&mut encoded)?;
+    let ledger = Ledger::decode(&mut Reader::new(encoded.into())).map_err(io::Error::other)?;
+    Ok((ledger, Vec::new()))
+}
+
+/// Holds the first bytes back until it is known whether they need a header.
+struct Framed<'a> {
+    out: &'a mut dyn Write,
+    pending: Option<(Ledger, Vec<u8>)>,
+}
+
+impl Framed<'_> {
+    fn begin(&mut self) -> io::Result<()> {
+        let Some((ledger, first)) = self.pending.take() else { return Ok(()) };
+        if !ledger.is_empty() || first == MAGIC {
+            let (mut header, mut encoded) = (MAGIC.to_vec(), BytesMut::new());
+            ledger.encode(&mut encoded);
+            header.put_u64_le(encoded.len() as u64);
+            self.out.write_all(&header)?;
+            self.out.write_all(&encoded)?;
+        }
+        self.out.write_all(&first)
+    }
+}
+
+impl Write for Framed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some((_, first)) = &mut self.pending else { return self.out.write(bytes) };
+        let count = bytes.len().min(MAGIC.len() - first.len());
+        first.extend_from_slice(&bytes[..count]);
+        if first.len() == MAGIC.len() {
+            self.begin()?;
+        }
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

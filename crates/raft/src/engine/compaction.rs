@@ -1,0 +1,165 @@
+//! Decides when to take a snapshot, and how much of the log to keep behind it (Raft, section 7).
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+
+use super::event::Event;
+use super::io::Output;
+use super::progress::Pace;
+use super::tasks::Task;
+use super::{Engine, EngineOutput, Role};
+use crate::config::Config;
+use crate::entry::{EntryId, Index};
+use crate::storage::{Snapshot, SnapshotMeta};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Compaction {
+    /// Whether the driver runs snapshot tasks.
+    pub(super) attached: bool,
+    /// Whether the storage has snapshot files.
+    pub(super) streams: bool,
+    pub(super) on_disk: bool,
+    /// The cost and number of the entries that were applied since the last snapshot began.
+    since: (u64, u64),
+    /// The size of the newest snapshot, if this process wrote or received it with its data.
+    snapshot_bytes: Option<u64>,
+    /// A snapshot is being taken, after which the log can be discarded through this index.
+    taking: Option<Index>,
+    /// A follower needs a snapshot with data.
+    wants_data: bool,
+    /// The cost of all applied entries, and samples of it by index.
+    total: u64,
+    samples: VecDeque<(Index, u64)>,
+    /// Followers that have installed the current snapshot.
+    pub(super) catching_up: BTreeSet<NodeId>,
+}
+
+impl Compaction {
+    pub(super) fn attach(&mut self, streams: bool, on_disk: bool) {
+        (self.attached, self.streams, self.on_disk) = (true, streams, on_disk);
+    }
+
+    /// The size of the entries before the resumed index is unknown, so a snapshot is due.
+    pub(super) fn resume(&mut self, config: &Config) {
+        self.since.0 = config.snapshot_after_bytes.min(u64::MAX / 2);
+    }
+
+    pub(super) fn want_data(&mut self) {
+        self.wants_data = self.snapshot_bytes.is_none();
+    }
+
+    /// A leader's snapshot has replaced the state.
+    pub(super) fn installed(&mut self, bytes: u64) {
+        (self.since, self.snapshot_bytes, self.wants_data) = ((0, 0), Some(bytes), false);
+        self.samples.clear();
+    }
+
+    /// Counts a batch of entries that follows index `before`.
+    pub(super) fn count(&mut self, config: &Config, before: Index, entries: u64, bytes: u64) {
+        let keep = config.keep_bytes();
+        if self.samples.back().is_none_or(|(_, total)| self.total - total >= keep / 16) {
+            self.samples.push_back((before, self.total));
+        }
+        self.total += bytes;
+        self.since = (self.since.0 + bytes, self.since.1 + entries);
+        while self.samples.front().is_some_and(|(_, total)| self.total - total > keep) {
+            self.samples.pop_front();
+        }
+    }
+
+    /// The last entry to discard after a snapshot at the newest applied index.
+    fn discard_through(&self, config: &Config, last: Index) -> Index {
+        let by_entries = last.saturating_sub(config.snapshot_keep_entries);
+        if self.total <= config.keep_bytes() {
+            return by_entries;
+        }
+        by_entries.max(self.samples.front().map_or(last, |(index, _)| *index))
+    }
+}
+
+impl Engine {
+    /// Starts a snapshot at the last entry that was handed to the state machine, if one is needed.
+    pub(super) fn take_snapshot_if_due(&mut self) {
+        let (state, config) = (&self.compaction, &self.config);
+        let (bytes, entries) = state.since;
+        let exceeds = |factor: u64| {
+            bytes >= config.snapshot_after_bytes.saturating_mul(factor)
+                || entries >= config.after_entries().saturating_mul(factor)
+        };
+        if !(state.wants_data || exceeds(1)) || state.taking.is_some() || !self.is_restored() {
+            return;
+        }
+        let Some(last) = self.entry_id(self.applying.dispatched) else { return };
+        let size = state.snapshot_bytes.unwrap_or(0);
+        let in_database =
+            state.on_disk && !state.wants_data && !self.configuration_at(last.index).is_format_1();
+        // A state that is larger than the entries since is not worth writing again yet.
+        let is_worthwhile = in_database || bytes >= size;
+        // A transfer would have to begin again with a new snapshot, so it is waited for, up to a limit.
+        let is_overdue = exceeds(TRANSFER_PATIENCE) && bytes >= size.saturating_mul(TRANSFER_PATIENCE);
+        if !(state.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring()))) {
+            return;
+        }
+        self.compaction.taking = Some(state.discard_through(config, last.index));
+        self.compaction.since = (0, 0);
+        self.compaction.catching_up.clear();
+        // Frees the files of a snapshot that a crash interrupted.
+        self.sweep_snapshots();
+        self.outbox.push(if in_database {
+            EngineOutput::SyncStateMachine
+        } else {
+            Output::TakeSnapshot { last }.into()
+        });
+    }
+
+    /// Whether a reachable peer is receiving a snapshot, or the entries that were appended meanwhile.
+    fn is_transferring(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let through = self.compaction.discard_through(&self.config, self.applying.dispatched);
+        leader.peers.iter().any(|(node, peer)| {
+            let is_behind = peer.matched < through && self.compaction.catching_up.contains(node);
+            (is_behind || matches!(peer.pace, Pace::Snapshot(_))) && self.is_reachable(peer)
+        })
+    }
+
+    /// `bytes` is the snapshot's size, or `None` if the state machine's database stands in for its data.
+    pub(super) fn snapshot_taken(&mut self, last: EntryId, data: Bytes, bytes: Option<u64>) {
+        let unrequested = last.index.saturating_sub(self.config.snapshot_keep_entries);
+        let through = self.compaction.taking.take().unwrap_or(unrequested);
+        let adds_data = self.compaction.wants_data && bytes.is_some();
+        if last.index + u64::from(adds_data) <= self.applying.snapshot.index || !self.log.contains(last) {
+            return;
+        }
+        let through = through.clamp(self.log.before().index, last.index);
+        self.applying.snapshot = last;
+        self.compaction.snapshot_bytes = bytes;
+        self.compaction.wants_data &= !adds_data;
+        self.outbox.snapshot(Snapshot { meta: self.snapshot_meta(), data }, through + 1);
+        self.log.discard(through);
+        let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
+        self.configurations.drain(..replaced);
+        if self.compaction.attached {
+            // Tasks that read the new snapshot must follow its write.
+            self.seal_write();
+            self.sweep_snapshots();
+        }
+        self.event(Event::Compacted { first: self.log.first() });
+    }
+
+    pub(super) fn snapshot_meta(&self) -> SnapshotMeta {
+        let last = self.applying.snapshot;
+        SnapshotMeta { last, membership: self.configuration_at(last.index).to_membership() }
+    }
+
+    /// Removes the files of older snapshots, once the newest is durable.
+    pub(super) fn sweep_snapshots(&mut self) {
+        if self.compaction.streams {
+            self.outbox.promise(Task::Sweep(self.applying.snapshot.index).into());
+        }
+    }
+}
+
+/// How many times the entries that make a snapshot due may gather while one is being sent.
+const TRANSFER_PATIENCE: u64 = 4;

@@ -1,0 +1,161 @@
+//! Receives a leader's snapshot, in memory or part by part into the storage, and installs it.
+
+use bytes::{Bytes, BytesMut};
+use quorate_core::NodeId;
+
+use super::Engine;
+use super::event::Event;
+use super::io::Output;
+use super::tasks::{Download, Task};
+use crate::entry::Index;
+use crate::membership::Configuration;
+use crate::message::{Payload, SnapshotProgress};
+use crate::storage::streams::IN_FILES;
+use crate::storage::{Snapshot, SnapshotMeta};
+
+/// A snapshot that is arriving.
+#[derive(Clone, Debug)]
+pub(super) struct Incoming {
+    from: NodeId,
+    download: Download,
+    meta: SnapshotMeta,
+    configuration: Configuration,
+    is_streamed: bool,
+    /// The bytes that were passed to the storage. `buffer` follows them.
+    stored: u64,
+    is_storing: bool,
+    buffer: BytesMut,
+}
+
+impl Incoming {
+    /// Whether a commit has overtaken it.
+    pub(super) fn is_covered_by(&self, commit: Index) -> bool {
+        self.meta.last.index <= commit
+    }
+
+    fn received(&self) -> u64 {
+        self.stored + self.buffer.len() as u64
+    }
+}
+
+impl Engine {
+    pub(super) fn snapshot_received(
+        &mut self,
+        from: NodeId,
+        meta: SnapshotMeta,
+        total: u64,
+        offset: u64,
+        data: Bytes,
+    ) {
+        let last = meta.last;
+        if last.index <= self.commit {
+            // What is committed here matches the leader's log, so the snapshot has nothing to add.
+            let progress = SnapshotProgress::Installed;
+            return self.promise(from, Payload::SnapshotReply { last, progress });
+        }
+        let end = offset.checked_add(data.len() as u64);
+        let is_possible = last.term <= self.hard.term
+            && last.index < Index::MAX / 2
+            && !meta.membership.voters.is_empty()
+            && end.is_some_and(|end| end <= total);
+        let (true, Ok(configuration)) = (is_possible, Configuration::from_membership(&meta.membership))
+        else {
+            return self.refuse(from, "a snapshot with an invalid position, membership or length");
+        };
+        let is_streamed = self.compaction.streams
+            && !configuration.is_format_1()
+            && total > self.config.snapshot_part_bytes as u64;
+        if total > self.config.snapshot_bytes_max && !(is_streamed && self.compaction.on_disk) {
+            let progress = SnapshotProgress::Refused;
+            return self.promise_term(from, Payload::SnapshotReply { last, progress });
+        }
+        // A late chunk of an older snapshot must not restart the download.
+        if self.incoming.as_ref().is_some_and(|incoming| incoming.meta.last.index > last.index) {
+            return;
+        }
+        let download = Download { term: self.hard.term, last, total };
+        self.incoming.take_if(|incoming| incoming.download != download);
+        let is_new = self.incoming.is_none();
+        let incoming = self.incoming.get_or_insert_with(|| {
+            let buffer = BytesMut::new();
+            Incoming {
+                from,
+                download,
+                meta,
+                configuration,
+                is_streamed,
+                stored: 0,
+                is_storing: false,
+                buffer,
+            }
+        });
+        if offset == incoming.received() && !incoming.is_storing {
+            incoming.buffer.extend_from_slice(&data);
+        }
+        if is_new && is_streamed {
+            // Asks for the parts that were stored before a restart.
+            incoming.is_storing = true;
+            self.outbox.push(Task::Store { download, offset: 0, data: Bytes::new() });
+            self.sweep_snapshots();
+        }
+        self.continue_download();
+    }
+
+    pub(super) fn part_stored(&mut self, download: Download, stored: u64) {
+        let Some(incoming) = self.incoming.as_mut().filter(|incoming| incoming.download == download) else {
+            return;
+        };
+        if std::mem::replace(&mut incoming.stored, stored) != stored {
+            incoming.buffer.clear();
+        }
+        incoming.is_storing = false;
+        self.continue_download();
+    }
+
+    /// Stores a full part, asks for the next chunk, or installs the snapshot.
+    fn continue_download(&mut self) {
+        let Some(incoming) = self.incoming.as_mut().filter(|incoming| !incoming.is_storing) else { return };
+        let (from, download, received) = (incoming.from, incoming.download, incoming.received());
+        let (last, is_complete) = (download.last, received == download.total);
+        let part_bytes = if is_complete { 1 } else { self.config.snapshot_part_bytes };
+        if incoming.is_streamed && incoming.buffer.len() >= part_bytes {
+            let (offset, data) = (incoming.stored, std::mem::take(&mut incoming.buffer).freeze());
+            (incoming.stored, incoming.is_storing) = (received, true);
+            self.outbox.push(Task::Store { download, offset, data });
+        } else if let Some(incoming) = self.incoming.take_if(|_| is_complete) {
+            self.install(incoming);
+            self.promise(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });
+        } else {
+            self.promise_term(
+                from,
+                Payload::SnapshotReply { last, progress: SnapshotProgress::Received(received) },
+            );
+        }
+    }
+
+    fn install(&mut self, Incoming { download, meta, configuration, is_streamed, buffer, .. }: Incoming) {
+        let last = meta.last;
+        let snapshot =
+            Snapshot { meta: meta.clone(), data: if is_streamed { IN_FILES } else { buffer.freeze() } };
+        if self.log.contains(last) {
+            self.outbox.snapshot(snapshot, last.index + 1);
+            self.log.discard(last.index);
+            self.configurations.retain(|(index, _)| *index > last.index);
+        } else {
+            self.outbox.restart(Some(snapshot), last);
+            self.log.restart(last);
+            self.configurations.clear();
+            self.contacts.truncate(last.index + 1);
+        }
+        self.configurations.insert(0, (last.index, configuration));
+        self.publish_addresses();
+        self.commit = last.index;
+        self.applying.restore(last);
+        self.compaction.installed(download.total);
+        self.proposals_overtaken(last.index);
+        self.outbox.withdraw_restores();
+        self.outbox.promise(Output::Restore(meta).into());
+        self.sweep_snapshots();
+        self.event(Event::SnapshotInstalled { last });
+    }
+}

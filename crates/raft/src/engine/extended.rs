@@ -1,0 +1,144 @@
+//! Stamped entries: commands with the leader's time, and session requests. They exist in format 2 only.
+//!
+//! One is stored as a command that starts with a magic prefix, the leader's wall clock and monotonic clock in
+//! nanoseconds (u64 each), and a kind (u8). A user's command that starts with the prefix is always stamped, so the
+//! two cannot be confused.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::Time;
+
+use super::Engine;
+use crate::session::SessionId;
+use crate::state_machine::{nanos, unix_nanos};
+use crate::wire::WireError;
+use crate::wire::reader::Reader;
+
+/// What a driver proposes to an engine whose entries go to an [`Applier`](super::Applier).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Proposal {
+    /// An encoded command.
+    Command(Bytes),
+    /// An encoded command that the leader stamps with its time.
+    Stamped(Bytes),
+    /// Opens a session, unless the cluster has `sessions_max`.
+    OpenSession {
+        /// An ID that was never used.
+        session: SessionId,
+        /// How long the session lasts without a command.
+        timeout: Duration,
+        /// The most sessions.
+        sessions_max: u64,
+    },
+    /// An encoded command that is applied at most once.
+    Once {
+        /// The session.
+        session: SessionId,
+        /// The command's number, which grows within the session.
+        sequence: u64,
+        /// The command.
+        command: Bytes,
+    },
+    /// Closes a session.
+    CloseSession(SessionId),
+}
+
+/// The leader's clocks, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stamp {
+    pub(super) wall: u64,
+    pub(super) monotonic: u64,
+}
+
+impl Proposal {
+    /// The bytes for [`Input::Propose`](crate::Input::Propose). A plain command is unchanged; the others grow by
+    /// up to 57 bytes.
+    pub fn encode(self) -> Bytes {
+        let (kind, session, numbers, command): (u8, _, &[u64], _) = match self {
+            Self::Command(command) if !is_stamped(&command) => return command,
+            Self::Command(command) | Self::Stamped(command) => (0, None, &[], command),
+            Self::OpenSession { session, timeout, sessions_max } => {
+                (1, Some(session), &[nanos(timeout), sessions_max], Bytes::new())
+            }
+            Self::Once { session, sequence, command } => (2, Some(session), &[sequence], command),
+            Self::CloseSession(session) => (3, Some(session), &[], Bytes::new()),
+        };
+        let mut bytes = BytesMut::with_capacity(KIND_AT + 33 + command.len());
+        bytes.put_slice(MAGIC);
+        bytes.put_bytes(0, KIND_AT - MAGIC.len());
+        bytes.put_u8(kind);
+        if let Some(session) = session {
+            bytes.put_u128_le(session.into());
+        }
+        numbers.iter().for_each(|number| bytes.put_u64_le(*number));
+        bytes.put_slice(&command);
+        bytes.freeze()
+    }
+
+    /// Decodes bytes for which [`is_stamped`] holds.
+    pub(super) fn decode(bytes: Bytes) -> Result<(Stamp, Self), WireError> {
+        let mut reader = Reader::new(bytes);
+        reader.array::<{ MAGIC.len() }>()?;
+        let stamp = Stamp { wall: reader.u64()?, monotonic: reader.u64()? };
+        let proposal = match reader.u8()? {
+            0 => Self::Stamped(reader.rest()),
+            1 => Self::OpenSession {
+                session: reader.u128()?.into(),
+                timeout: Duration::from_nanos(reader.u64()?),
+                sessions_max: reader.u64()?,
+            },
+            2 => {
+                Self::Once { session: reader.u128()?.into(), sequence: reader.u64()?, command: reader.rest() }
+            }
+            3 => Self::CloseSession(reader.u128()?.into()),
+            _ => return Err(WireError::Field("entry kind")),
+        };
+        reader.finish()?;
+        Ok((stamp, proposal))
+    }
+}
+
+pub(super) fn is_stamped(command: &[u8]) -> bool {
+    command.starts_with(MAGIC) && command.len() > KIND_AT
+}
+
+impl Engine {
+    pub(super) fn set_wall_clock(&mut self, time: SystemTime) {
+        self.wall_offset = unix_nanos(time).wrapping_sub(nanos(self.now.since(Time::ZERO)));
+    }
+
+    /// On a leader: fills in the clocks of a stamped command.
+    pub(super) fn stamp(&self, command: Bytes) -> Bytes {
+        if !is_stamped(&command) || self.configuration().is_format_1() {
+            return command;
+        }
+        let monotonic = nanos(self.now.since(Time::ZERO));
+        let mut command = BytesMut::from(command);
+        let mut clocks = &mut command[MAGIC.len()..KIND_AT];
+        clocks.put_u64_le(monotonic.wrapping_add(self.wall_offset));
+        clocks.put_u64_le(monotonic);
+        command.freeze()
+    }
+
+    /// Whether a leader is known that cannot append stamped entries.
+    pub(super) fn leader_uses_format_1(&self) -> bool {
+        match self.leader.filter(|_| self.managed) {
+            Some(leader) if leader == self.config.node => self.configuration().is_format_1(),
+            Some(leader) => self.contacts.get(leader).is_none_or(|contact| contact.format_1),
+            None => false,
+        }
+    }
+}
+
+/// The plain command inside a stamped one. `None` if format 1 cannot express it.
+pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
+    match Proposal::decode(command) {
+        Ok((_, Proposal::Stamped(command))) if !is_stamped(&command) => Some(command),
+        _ => None,
+    }
+}
+
+const MAGIC: &[u8; 8] = b"\xff\xc1qr\x00\x9dE\x02";
+const KIND_AT: usize = MAGIC.len() + 16;

@@ -1,0 +1,102 @@
+//! The engine's requests to [`Snapshots`], and their results.
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+
+use super::{Applier, Engine, Snapshots};
+use crate::entry::{EntryId, Index, Term};
+use crate::error::Misconfiguration;
+use crate::state_machine::StateMachine;
+use crate::storage::{SnapshotMeta, Storage};
+
+/// Work for [`Snapshots::run`].
+#[derive(Clone, Debug)]
+pub struct SnapshotTask(pub(crate) Task);
+
+/// The result of work on a snapshot.
+#[derive(Clone, Debug)]
+pub struct SnapshotDone(pub(crate) Completion);
+
+#[derive(Clone, Debug)]
+pub(crate) enum Task {
+    /// Reads a chunk for a follower.
+    Load { to: NodeId, meta: SnapshotMeta, offset: u64, max_bytes: usize },
+    /// Stores a part of the leader's snapshot, if it continues the stored ones.
+    Store { download: Download, offset: u64, data: Bytes },
+    /// Finds the files that no snapshot from this index on needs.
+    Sweep(Index),
+    /// Removes one of them.
+    Remove,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Completion {
+    /// A local snapshot of `bytes` is written. `data` is what the log's storage must hold.
+    Taken { last: EntryId, data: Bytes, bytes: u64 },
+    /// The state machine's database is durable up to this entry.
+    Synced(EntryId),
+    /// The stored snapshot has no data to send, because the database stands in for it.
+    NoData,
+    /// This many bytes of the leader's snapshot are durable.
+    Stored(Download, u64),
+    /// There are more files to remove.
+    Garbage,
+}
+
+/// Identifies a leader's snapshot. Two leaders may serialize the same state differently.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Download {
+    pub(crate) term: Term,
+    pub(crate) last: EntryId,
+    pub(crate) total: u64,
+}
+
+impl Engine {
+    /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
+    ///
+    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state machine's
+    /// outputs with `applier`, and [`EngineOutput::Snapshot`](super::EngineOutput::Snapshot) with the returned
+    /// value.
+    ///
+    /// # Errors
+    ///
+    /// [`Misconfiguration::ForeignStateMachine`] if the checkpoint is ahead of the log or from another cluster.
+    pub fn attach<S: StateMachine>(
+        &mut self,
+        applier: &Applier<S>,
+        storage: &dyn Storage,
+    ) -> Result<Snapshots, Misconfiguration> {
+        let (applied, files) = (applier.applied(), storage.snapshot_files());
+        let is_behind = applied.index < self.applying.snapshot.index;
+        let is_related = applier.instance().is_none_or(|instance| self.lineage().contains(&instance));
+        if !is_related || !(is_behind || self.log.contains(applied)) {
+            return Err(Misconfiguration::ForeignStateMachine { applied, last: self.log.last_id() });
+        }
+        if !is_behind {
+            self.outbox.cancel_restore();
+            self.commit = applied.index;
+            self.applying.resume(applied.index);
+        }
+        if applied.index > self.applying.snapshot.index {
+            self.compaction.resume(&self.config);
+        }
+        self.compaction.attach(files.is_some(), applier.on_disk);
+        Ok(Snapshots::new(files, self.boot, self.config.snapshot_part_bytes))
+    }
+
+    pub(super) fn snapshot_done(&mut self, SnapshotDone(completion): SnapshotDone) {
+        match completion {
+            Completion::Taken { last, data, bytes } => self.snapshot_taken(last, data, Some(bytes)),
+            Completion::Synced(last) => self.snapshot_taken(last, crate::storage::streams::IN_DATABASE, None),
+            Completion::NoData => self.compaction.want_data(),
+            Completion::Stored(download, bytes) => self.part_stored(download, bytes),
+            Completion::Garbage => self.outbox.push(Task::Remove),
+        }
+    }
+}
+
+impl From<Task> for super::EngineOutput {
+    fn from(task: Task) -> Self {
+        Self::Snapshot(SnapshotTask(task))
+    }
+}

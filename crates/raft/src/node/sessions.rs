@@ -1,0 +1,233 @@
+//! Exactly-once proposals.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::Outcome;
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+use crate::engine::Proposal;
+use crate::error::ProposeError;
+use crate::session::SessionId;
+use crate::state_machine::StateMachine;
+
+impl<S: StateMachine> Node<S> {
+    /// Opens a [`Session`], whose commands are retried and applied exactly once.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, an unused session may stay open until it expires.
+    ///
+    /// # Errors
+    ///
+    /// As for [`open_session`](Node::open_session), after retrying as [`Session::propose`] does.
+    #[doc(alias("exactly once", "idempotent", "deduplication"))]
+    pub async fn session(&self) -> Result<Session<S>, ProposeError> {
+        let mut retries = Retries::new(self.0.proposal_timeout);
+        loop {
+            match self.open_session().await {
+                Ok(id) => return Ok(Session { node: self.clone(), id, sequence: 0, unanswered: None }),
+                Err(error) if retries.wait(&error).await => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Opens a session for [`propose_once`](Node::propose_once), for a client in another process.
+    ///
+    /// It expires after this node's [`session_timeout`](crate::Config::session_timeout) without a command.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`session`](Node::session).
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] in format 1, or without a
+    /// [`response_codec`](StateMachine::response_codec).
+    pub async fn open_session(&self) -> Result<SessionId, ProposeError> {
+        let shared = &self.0.sessions;
+        if !shared.has_codec {
+            return Err(ProposeError::Unsupported("sessions need `StateMachine::response_codec`"));
+        }
+        // Relaxed: the counter only has to be unique.
+        let number = shared.opened.fetch_add(1, Ordering::Relaxed);
+        let session = SessionId::from(u128::from(shared.prefix) << 64 | u128::from(number));
+        let open = Proposal::OpenSession { session, timeout: shared.timeout, sessions_max: shared.max };
+        self.submit(open).await.map(|_| session)
+    }
+
+    /// Proposes a command that is applied at most once. A call with the same `session` and `sequence`, on any node,
+    /// returns the first response.
+    ///
+    /// A session has one command in flight. Give each new command a higher `sequence`: the session remembers only
+    /// the latest, and does not compare the commands.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the command may still be committed. Repeat the call to learn its response.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. Retrying with the same arguments is safe. [`ProposeError::SessionExpired`] and
+    /// [`ProposeError::Superseded`] are final.
+    pub async fn propose_once(
+        &self,
+        session: SessionId,
+        sequence: u64,
+        command: impl Into<S::Command>,
+    ) -> Result<S::Response, ProposeError> {
+        let command = Self::encode(command.into())?;
+        self.submit(Proposal::Once { session, sequence, command }).await?.ok_or(ProposeError::ResponseLost)
+    }
+
+    /// Closes a session before it expires, which frees its place. Closing an unknown session succeeds.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the session may still be closed.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. Retrying is safe.
+    pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
+        self.submit(Proposal::CloseSession(session)).await.map(drop)
+    }
+}
+
+/// Paces the attempts of one call.
+struct Retries {
+    start: Instant,
+    timeout: Duration,
+    pause: Duration,
+}
+
+impl Retries {
+    fn new(timeout: Duration) -> Self {
+        Self { start: Instant::now(), timeout, pause: timeout / 256 }
+    }
+
+    /// Waits and returns true if another attempt may succeed.
+    async fn wait(&mut self, error: &ProposeError) -> bool {
+        use ProposeError::{LeaderChanged, LeaderLost, NoLeader, Overloaded, Overtaken, TimedOut};
+        let is_transient =
+            matches!(error, NoLeader | Overloaded(_) | LeaderChanged | TimedOut | LeaderLost | Overtaken);
+        if !is_transient || self.start.elapsed() / 2 >= self.timeout {
+            return false;
+        }
+        sleep(self.pause).await;
+        self.pause = self.pause.saturating_mul(2).min(self.timeout / 8);
+        true
+    }
+}
+
+/// What a node needs to open sessions.
+pub(super) struct Sessions {
+    pub(super) has_codec: bool,
+    /// The upper half of this process's session IDs.
+    pub(super) prefix: u64,
+    pub(super) opened: AtomicU64,
+    pub(super) timeout: Duration,
+    pub(super) max: u64,
+}
+
+/// A client session: it retries a command until it has an answer, and the cluster applies the command once.
+///
+/// It has one command in flight, so open one for each concurrent client. An idle session that has expired is
+/// replaced at its next command. Dropping it closes it. `docs/sessions.md` has an example.
+#[doc(alias("exactly once", "client session"))]
+pub struct Session<S: StateMachine> {
+    node: Node<S>,
+    id: SessionId,
+    sequence: u64,
+    /// The latest command, while its outcome is unknown.
+    unanswered: Option<Bytes>,
+}
+
+impl<S: StateMachine> Session<S> {
+    /// Replicates a command and returns its response. It retries after timeouts and leader changes, for about three
+    /// times [`proposal_timeout`](crate::Config::proposal_timeout).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the outcome is unknown until [`retry`](Session::retry) succeeds. The command cannot
+    /// be applied after a later one of this session.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
+    /// command.
+    pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
+        let command = Node::<S>::encode(command.into())?;
+        self.sequence += 1;
+        self.send(command, None).await
+    }
+
+    /// Repeats the latest command through `node`, which may be any member, and returns the command's first response.
+    /// The session then stays with that node. Returns `None` unless the latest command's outcome is unknown.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`propose`](Session::propose).
+    ///
+    /// # Errors
+    ///
+    /// As for [`propose`](Session::propose). After [`ProposeError::SessionExpired`] the outcome stays unknown.
+    pub async fn retry(&mut self, node: &Node<S>) -> Result<Option<S::Response>, ProposeError> {
+        self.node = node.clone();
+        let Some(command) = self.unanswered.clone() else { return Ok(None) };
+        self.send(command, Some(ProposeError::TimedOut)).await.map(Some)
+    }
+
+    /// `doubt` is the error of an earlier attempt that may have taken effect.
+    async fn send(
+        &mut self,
+        command: Bytes,
+        mut doubt: Option<ProposeError>,
+    ) -> Result<S::Response, ProposeError> {
+        let (mut retries, mut is_reopened) = (Retries::new(self.node.0.proposal_timeout), false);
+        self.unanswered = Some(command.clone());
+        let result = loop {
+            let once = Proposal::Once { session: self.id, sequence: self.sequence, command: command.clone() };
+            let error = match self.node.submit(once).await {
+                Ok(response) => break response.ok_or(ProposeError::ResponseLost),
+                // No attempt can have been applied, so a new session may take the command.
+                Err(ProposeError::SessionExpired) if doubt.is_none() && !is_reopened => {
+                    match self.node.open_session().await {
+                        Ok(id) => (self.id, is_reopened) = (id, true),
+                        Err(error) if retries.wait(&error).await => {}
+                        Err(error) if error.outcome() == Outcome::NotDone => break Err(error),
+                        Err(_) => break Err(ProposeError::NoLeader),
+                    }
+                    continue;
+                }
+                Err(error) => error,
+            };
+            if !retries.wait(&error).await {
+                break Err(doubt.filter(|_| error.outcome() == Outcome::NotDone).unwrap_or(error));
+            }
+            doubt = Some(error).filter(|error| error.outcome() == Outcome::Unknown).or(doubt);
+        };
+        self.unanswered.take_if(|_| !result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown));
+        result
+    }
+}
+
+impl<S: StateMachine> Drop for Session<S> {
+    fn drop(&mut self) {
+        // If this fails, the session expires.
+        let _ = self.node.enqueue(Proposal::CloseSession(self.id));
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Session<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session")
+            .field("id", &self.id)
+            .field("sequence", &self.sequence)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,38 @@
+//! Client sessions (Ongaro's thesis, section 6.3).
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+/// Identifies a replicated client session. It is valid on any node of the cluster.
+///
+/// It converts to and from `u128` and text, so that a remote client can keep it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SessionId(u128);
+
+impl From<u128> for SessionId {
+    fn from(id: u128) -> Self {
+        Self(id)
+    }
+}
+
+impl From<SessionId> for u128 {
+    fn from(id: SessionId) -> Self {
+        id.0
+    }
+}
+
+/// Formats as 32 hexadecimal digits.
+impl fmt::Display for SessionId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.0)
+    }
+}
+
+impl FromStr for SessionId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        u128::from_str_radix(text, 16).map(Self)
+    }
+}

@@ -1,0 +1,30 @@
+use std::fmt;
+
+use bytes::Bytes;
+
+use super::CommandError;
+
+/// The encoding in which a session keeps its last response, for retries.
+pub struct ResponseCodec<R> {
+    pub(crate) encode: fn(&R) -> Result<Bytes, CommandError>,
+    pub(crate) decode: fn(Bytes) -> Result<R, CommandError>,
+}
+
+impl<R> ResponseCodec<R> {
+    /// Creates a codec from two functions. For a response that implements [`Command`](super::Command), pass
+    /// `Command::encode` and `Command::decode`.
+    ///
+    /// If either fails, a retry gets [`ProposeError::ResponseLost`](crate::ProposeError::ResponseLost).
+    pub fn new(
+        encode: fn(&R) -> Result<Bytes, CommandError>,
+        decode: fn(Bytes) -> Result<R, CommandError>,
+    ) -> Self {
+        Self { encode, decode }
+    }
+}
+
+impl<R> fmt::Debug for ResponseCodec<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ResponseCodec")
+    }
+}

@@ -1,0 +1,109 @@
+use std::io;
+use std::ops::Deref;
+
+use bytes::{Buf, Bytes};
+
+use super::{ApplyContext, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine};
+use crate::engine::Checkpoint;
+
+/// A state machine that keeps its state in a database. Pass it to a node inside [`OnDisk`].
+///
+/// The database stores a [`Checkpoint`], which holds the applied index, in the same transaction as the commands'
+/// changes. After a restart the node replays only the later entries. It copies the database only when a follower
+/// needs a snapshot. `examples/redb_store.rs` is a complete implementation.
+///
+/// The methods may block. An error stops the node.
+#[doc(alias("persistent state machine", "applied index", "IOnDiskStateMachine"))]
+pub trait DiskStateMachine: Send + Sync + 'static {
+    /// The command type.
+    type Command: Command;
+    /// The result of a command.
+    type Response: Send + 'static;
+
+    /// Returns the checkpoint of the last [`commit`](Self::commit) that survived, or `None` for a new database.
+    fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
+
+    /// Applies commands in an open transaction, as [`StateMachine::apply_with`] does. It may be called several
+    /// times before a commit.
+    fn apply(
+        &mut self,
+        batch: Vec<Self::Command>,
+        context: &[ApplyContext],
+    ) -> io::Result<Vec<Self::Response>>;
+
+    /// Stores `checkpoint` atomically with all changes since the last commit, which may be none.
+    ///
+    /// If `sync` is true, the commit must be durable on return. Otherwise a crash may undo it.
+    fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
+
+    /// Returns a view of the committed state, such as a read transaction.
+    fn snapshot(&self) -> io::Result<SnapshotWriter>;
+
+    /// Replaces the state with a snapshot from any node. A commit follows.
+    ///
+    /// If the snapshot is too large for one transaction, first delete the checkpoint durably. The node then
+    /// repeats an interrupted restore.
+    fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()>;
+
+    /// As [`StateMachine::uses_time`].
+    fn uses_time(&self) -> bool {
+        false
+    }
+
+    /// As [`StateMachine::response_codec`].
+    fn response_codec(&self) -> Option<ResponseCodec<Self::Response>> {
+        None
+    }
+}
+
+/// Makes a [`DiskStateMachine`] usable as a node's [`StateMachine`]. Reads reach it through `Deref`.
+///
+/// A node calls the fallible methods of the inner type. If you call the methods of `StateMachine` yourself, an I/O
+/// error panics.
+#[derive(Debug)]
+pub struct OnDisk<T>(T);
+
+impl<T: DiskStateMachine> OnDisk<T> {
+    /// Wraps a state machine.
+    pub fn new(machine: T) -> Self {
+        Self(machine)
+    }
+}
+
+impl<T> Deref for OnDisk<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl<T: DiskStateMachine> StateMachine for OnDisk<T> {
+    type Command = T::Command;
+    type Response = T::Response;
+
+    fn apply(&mut self, batch: Vec<T::Command>) -> Vec<T::Response> {
+        let context = vec![ApplyContext::default(); batch.len()];
+        self.0.apply(batch, &context).expect("the database failed")
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.0.snapshot().and_then(SnapshotWriter::into_bytes).expect("the database failed")
+    }
+
+    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        self.0.restore(&mut snapshot.reader()).map_err(|error| RestoreError(error.to_string()))
+    }
+
+    fn uses_time(&self) -> bool {
+        self.0.uses_time()
+    }
+
+    fn response_codec(&self) -> Option<ResponseCodec<T::Response>> {
+        self.0.response_codec()
+    }
+
+    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = T::Command, Response = T::Response>> {
+        Some(&mut self.0)
+    }
+}

@@ -1,0 +1,69 @@
+use std::{fmt, io};
+
+use bytes::Bytes;
+
+/// A point-in-time view of a state machine. It is serialized on another thread while commands are applied.
+///
+/// ```
+/// use std::sync::Arc;
+/// use quorate_raft::SnapshotWriter;
+///
+/// let pages: Vec<Arc<[u8]>> = vec![Arc::from(&b"first"[..]), Arc::from(&b"second"[..])];
+/// let view = pages.clone(); // copies no page
+/// let writer = SnapshotWriter::new(move |out| view.iter().try_for_each(|page| out.write_all(page)));
+/// assert_eq!(writer.into_bytes()?, "firstsecond");
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[doc(alias("streaming snapshot", "FSMSnapshot"))]
+pub struct SnapshotWriter(Source);
+
+type Serialize = Box<dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send>;
+
+enum Source {
+    Bytes(Bytes),
+    Stream(Serialize),
+}
+
+impl SnapshotWriter {
+    /// Wraps a function that writes the view. The output is buffered.
+    ///
+    /// Return the output's errors. Any error stops the node.
+    pub fn new(write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static) -> Self {
+        Self(Source::Stream(Box::new(write)))
+    }
+
+    /// Serializes the view into memory.
+    ///
+    /// # Errors
+    ///
+    /// The function's error.
+    pub fn into_bytes(self) -> io::Result<Bytes> {
+        match self.0 {
+            Source::Bytes(bytes) => Ok(bytes),
+            Source::Stream(write) => {
+                let mut bytes = Vec::new();
+                write(&mut bytes).map(|()| bytes.into())
+            }
+        }
+    }
+
+    pub(crate) fn write_to(self, out: &mut dyn io::Write) -> io::Result<()> {
+        match self.0 {
+            Source::Bytes(bytes) => out.write_all(&bytes),
+            Source::Stream(write) => write(out),
+        }
+    }
+}
+
+/// Wraps a snapshot that is already serialized.
+impl From<Bytes> for SnapshotWriter {
+    fn from(bytes: Bytes) -> Self {
+        Self(Source::Bytes(bytes))
+    }
+}
+
+impl fmt::Debug for SnapshotWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SnapshotWriter")
+    }
+}

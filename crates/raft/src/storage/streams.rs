@@ -1,0 +1,260 @@
+//! Snapshots as streams of parts. The log's storage then holds only a marker in place of the data.
+
+mod files;
+mod io;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::{BootId, Fingerprint, NodeId};
+
+pub(crate) use self::files::Manifest;
+pub use self::files::SnapshotFiles;
+pub use self::io::SnapshotReader;
+use self::io::{PartWriter, Parts};
+use super::{Snapshot, SnapshotMeta, Storage, StorageError};
+use crate::engine::tasks::{Completion, Download, Task};
+use crate::engine::{ApplyError, EngineInput, Input, SnapshotDone, SnapshotTask, SnapshotView};
+use crate::entry::{EntryId, Index};
+use crate::error::Misconfiguration;
+use crate::membership::Configuration;
+
+/// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
+/// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
+///
+/// Without [`Storage::snapshot_files`], and in format 1, a snapshot is one value in memory. The methods block.
+#[derive(Clone)]
+pub struct Snapshots {
+    files: Option<Arc<Files>>,
+    boot: BootId,
+    part_bytes: usize,
+}
+
+struct Files {
+    store: Arc<dyn SnapshotFiles>,
+    closed: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The streams that are being written or restored.
+    in_use: Vec<String>,
+    download: Option<(EntryId, Manifest)>,
+    /// For each follower: the snapshot, an offset, and the rest of the part from there.
+    sending: BTreeMap<NodeId, (EntryId, u64, Bytes)>,
+    garbage: Vec<String>,
+    /// The last sweep found no file, and none was written since.
+    is_empty: bool,
+}
+
+impl Files {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn store(&self) -> Result<&dyn SnapshotFiles, StorageError> {
+        if self.closed.load(Ordering::Relaxed) {
+            return Err(StorageError::Failed("the node has stopped".to_owned()));
+        }
+        Ok(self.store.as_ref())
+    }
+}
+
+impl Snapshots {
+    pub(crate) fn new(store: Option<Arc<dyn SnapshotFiles>>, boot: BootId, part_bytes: usize) -> Self {
+        let files =
+            store.map(|store| Arc::new(Files { store, closed: false.into(), state: Mutex::default() }));
+        Self { files, boot, part_bytes }
+    }
+
+    /// Serializes a view, and returns the input that reports it. It may run beside all other work.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] if the storage or the state machine fails.
+    pub fn write(&self, view: SnapshotView) -> Result<EngineInput, ApplyError> {
+        let SnapshotView { last, format_2, writer } = view;
+        let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
+        let Some(files) = self.files.as_ref().filter(|_| format_2) else {
+            return writer.into_bytes().map(inline).map_err(ApplyError::machine);
+        };
+        let parts = Parts::new(files, Manifest::new(format!("w{:x}.{:x}", self.boot.get(), last.index)));
+        let mut out = PartWriter { parts, part_bytes: self.part_bytes, buffer: Vec::new(), failure: None };
+        let written = writer.write_to(&mut out);
+        out.failure.take().map_or(Ok(()), Err)?;
+        written.map_err(ApplyError::machine)?;
+        if out.parts.manifest.len() == 0 {
+            return Ok(inline(out.buffer.into()));
+        }
+        out.store_part()?;
+        out.parts.manifest.save(files.store()?, last)?;
+        files.lock().is_empty = false;
+        Ok(done(Completion::Taken { last, data: IN_FILES, bytes: out.parts.manifest.len() }))
+    }
+
+    /// Opens the snapshot for [`Output::Restore`](crate::Output::Restore). Call it in order with the writes.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError`] if the snapshot is missing or damaged, or if it was left to a database that is now gone.
+    pub fn open(&self, meta: SnapshotMeta, storage: &mut dyn Storage) -> Result<SnapshotReader, ApplyError> {
+        let (meta, parts, buffer) = match self.manifest(meta.last)? {
+            Some((files, manifest)) => (meta, Some(Parts::new(files, manifest)), Bytes::new()),
+            None => {
+                let lost = Misconfiguration::StateMachineLost { needed: meta.last };
+                let Snapshot { meta, data } = whole(storage, meta.last)?.ok_or(lost)?;
+                (meta, None, data)
+            }
+        };
+        Ok(SnapshotReader { meta, parts, offset: 0, buffer, failure: None })
+    }
+
+    /// Carries out a task, in order with the writes, and returns the input that reports it.
+    ///
+    /// # Errors
+    ///
+    /// The storage's error.
+    pub fn run(
+        &self,
+        task: SnapshotTask,
+        storage: &mut dyn Storage,
+    ) -> Result<Option<EngineInput>, StorageError> {
+        match (task.0, &self.files) {
+            (Task::Load { to, meta, offset, max_bytes }, _) => {
+                self.load(storage, to, meta, offset, max_bytes).map(Some)
+            }
+            (Task::Store { download, offset, data }, Some(files)) => {
+                store(files, download, offset, &data).map(Some)
+            }
+            (Task::Sweep(floor), Some(files)) => sweep(files, floor),
+            (Task::Remove, Some(files)) => remove(files),
+            (_, None) => Ok(None),
+        }
+    }
+
+    /// Makes a running [`write`](Self::write) or restore fail at its next part, so that a node can stop quickly.
+    pub fn close(&self) {
+        if let Some(files) = &self.files {
+            files.closed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// A manifest is written after all its parts, so one that exists is valid for its entry.
+    fn manifest(&self, last: EntryId) -> Result<Option<(&Arc<Files>, Manifest)>, StorageError> {
+        let Some(files) = &self.files else { return Ok(None) };
+        Ok(Manifest::load(files.store.as_ref(), last)?.map(|manifest| (files, manifest)))
+    }
+
+    fn load(
+        &self,
+        storage: &mut dyn Storage,
+        to: NodeId,
+        meta: SnapshotMeta,
+        offset: u64,
+        max_bytes: usize,
+    ) -> Result<EngineInput, StorageError> {
+        let Some((files, manifest)) = self.manifest(meta.last)? else {
+            let Some(Snapshot { meta, data }) = whole(storage, meta.last)? else {
+                return Ok(done(Completion::NoData));
+            };
+            let (total, offset) = (data.len() as u64, offset.min(data.len() as u64));
+            let mut data = data.slice(offset as usize..);
+            data.truncate(max_bytes);
+            return Ok(Input::SnapshotLoaded { to, meta, total, offset, data }.into());
+        };
+        let cached =
+            files.lock().sending.remove(&to).filter(|(last, at, _)| (*last, *at) == (meta.last, offset));
+        let mut rest = match cached {
+            Some((.., rest)) => rest,
+            None => manifest.read(files.store.as_ref(), offset)?,
+        };
+        let data = rest.split_to(max_bytes.min(rest.len()));
+        if !rest.is_empty() {
+            files.lock().sending.insert(to, (meta.last, offset + data.len() as u64, rest));
+        }
+        Ok(Input::SnapshotLoaded { to, meta, total: manifest.len(), offset, data }.into())
+    }
+}
+
+/// The snapshot that the log's storage holds in one piece. `None` if the state machine's database stands in for it.
+fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, StorageError> {
+    match storage.snapshot()? {
+        Some(stored) if stored.meta.last.index >= last.index && !is_marker(&stored, &IN_FILES) => {
+            Ok(Some(stored).filter(|stored| !is_marker(stored, &IN_DATABASE)))
+        }
+        _ => Err(StorageError::Damaged(format!("the snapshot at {last} is missing"))),
+    }
+}
+
+pub(crate) fn is_marker(snapshot: &Snapshot, marker: &[u8]) -> bool {
+    snapshot.data == marker
+        && Configuration::from_membership(&snapshot.meta.membership)
+            .is_ok_and(|members| !members.is_format_1())
+}
+
+fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
+    let mut hash = Fingerprint::default();
+    (download.term, download.last, download.total).hash(&mut hash);
+    let (store, stream) = (files.store.as_ref(), format!("r{:x}", hash.finish()));
+    let known = {
+        let mut state = files.lock();
+        state.is_empty = false;
+        state.garbage.retain(|name| !files::is_part_of(name, &stream));
+        state.download.take().map(|(_, manifest)| manifest).filter(|manifest| manifest.stream == stream)
+    };
+    let mut manifest = known.map_or_else(|| Manifest::resume(store, stream), Ok)?;
+    if offset == manifest.len() && !data.is_empty() {
+        manifest.append(store, data)?;
+    }
+    let stored = manifest.len();
+    if stored == download.total {
+        manifest.save(store, download.last)?;
+    } else {
+        files.lock().download = Some((download.last, manifest));
+    }
+    Ok(done(Completion::Stored(download, stored)))
+}
+
+fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageError> {
+    // The lock keeps a writer from finishing between the listing and the look at the streams in use.
+    let mut state = files.lock();
+    if state.is_empty {
+        return Ok(None);
+    }
+    let (names, was_removing) = (files.store.list()?, !state.garbage.is_empty());
+    state.is_empty = names.is_empty();
+    state.sending.clear();
+    state.download.take_if(|(last, _)| last.index <= floor);
+    let used = state.in_use.iter().chain(state.download.iter().map(|(_, manifest)| &manifest.stream));
+    state.garbage = files::garbage(files.store.as_ref(), names, floor, used.cloned().collect())?;
+    Ok((!was_removing && !state.garbage.is_empty()).then(|| done(Completion::Garbage)))
+}
+
+/// Each removal costs a sync, so the log's writes get a turn between them.
+fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
+    let Some(name) = files.lock().garbage.pop() else { return Ok(None) };
+    files.store.remove(&name)?;
+    Ok((!files.lock().garbage.is_empty()).then(|| done(Completion::Garbage)))
+}
+
+fn done(completion: Completion) -> EngineInput {
+    EngineInput::Snapshot(SnapshotDone(completion))
+}
+
+impl fmt::Debug for Snapshots {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshots").field("streams", &self.files.is_some()).finish_non_exhaustive()
+    }
+}
+
+/// Starts a snapshot's header and the markers. In format 2, a state machine's own bytes never come first with it.
+pub(crate) const MAGIC: &[u8] = b"\xffquorate-raft\x00\x9dS";
+/// Stands for a snapshot whose data is in [`SnapshotFiles`].
+pub(crate) const IN_FILES: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\x9dSfiles");
+/// Stands for a snapshot whose data is the state machine's database.
+pub(crate) const IN_DATABASE: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\x9dSdatabase");
