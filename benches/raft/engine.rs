@@ -1,6 +1,6 @@
 //! The sans-IO engine beside raft-rs: three nodes on one thread, without a runtime.
 //!
-//! A round proposes a batch of newly allocated 64-byte commands at the leader, and then delivers messages until all
+//! A round proposes a batch of newly allocated commands at the leader, and then delivers messages until all
 //! three nodes have applied them. Both sides move entries into a `VecDeque` as their storage, and compact it. Messages
 //! are not encoded and time stands still.
 
@@ -16,20 +16,16 @@ use crate::raft_rs_peer::{self, Proposing};
 
 /// Three sans-IO nodes with a leader.
 pub(crate) trait Group {
-    /// Proposes `count` commands and runs until no node has anything to do.
-    fn round(&mut self, count: u64);
+    /// Proposes the commands and runs until no node has anything to do.
+    fn round(&mut self, commands: impl Iterator<Item = Vec<u8>>);
 
     /// The index that all nodes have applied.
     fn applied(&self) -> u64;
 }
 
-pub(crate) fn command() -> Vec<u8> {
-    vec![7; 64]
-}
-
 pub(crate) fn compare() {
-    for batch in [1, 16, 256] {
-        let name = format!("raft/engine/batch={batch}");
+    for (bytes, batch) in [(0, 1), (0, 16), (0, 256), (64, 1), (64, 16), (64, 256)] {
+        let name = format!("raft/engine/bytes={bytes}/batch={batch}");
         if !selected(&name) {
             continue;
         }
@@ -37,8 +33,8 @@ pub(crate) fn compare() {
         let [mut each, mut merged] = [Proposing::Each, Proposing::Merged].map(raft_rs_peer::Nodes::start);
         let [ours, each, merged] = medians(
             7,
-            [&mut || turn(&mut ours, batch), &mut || turn(&mut each, batch), &mut || {
-                turn(&mut merged, batch)
+            [&mut || turn(&mut ours, bytes, batch), &mut || turn(&mut each, bytes, batch), &mut || {
+                turn(&mut merged, bytes, batch)
             }],
         );
         versus(&name, ours, each, raft_rs_peer::NAME, "ns_cpu/op");
@@ -49,9 +45,9 @@ pub(crate) fn compare() {
 }
 
 /// Returns CPU nanoseconds per command.
-fn turn(group: &mut impl Group, batch: u64) -> f64 {
+fn turn(group: &mut impl Group, bytes: usize, batch: u64) -> f64 {
     let (before, rounds) = (group.applied(), 200_000 / (batch + 8));
-    let nanos = cpu_nanos(rounds, |_| group.round(batch));
+    let nanos = cpu_nanos(rounds, |_| group.round((0..batch).map(|_| vec![7; bytes])));
     assert_eq!(group.applied() - before, rounds * batch, "each node applies each command");
     nanos / batch as f64
 }
@@ -120,10 +116,10 @@ impl Engines {
 }
 
 impl Group for Engines {
-    fn round(&mut self, count: u64) {
-        for _ in 0..count {
+    fn round(&mut self, commands: impl Iterator<Item = Vec<u8>>) {
+        for command in commands {
             self.proposals += 1;
-            let propose = Input::Propose { id: ProposalId(self.proposals), command: command().into() };
+            let propose = Input::Propose { id: ProposalId(self.proposals), command: command.into() };
             self.nodes[self.leader].handle(self.now, propose.into());
         }
         self.settle();

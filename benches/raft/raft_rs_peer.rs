@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, GetEntriesContext, RaftState, RawNode, Storage, StorageError};
 
-use crate::engine::{Group, command};
+use crate::engine::Group;
 
 pub(crate) const NAME: &str = "raft-rs-0.7.0";
 
@@ -73,14 +73,14 @@ impl Nodes {
 }
 
 impl Group for Nodes {
-    fn round(&mut self, count: u64) {
+    fn round(&mut self, mut commands: impl Iterator<Item = Vec<u8>>) {
         let leader = &mut self.nodes[0];
         match self.proposing {
-            Proposing::Each => (0..count).try_for_each(|_| leader.propose(Vec::new(), command())),
+            Proposing::Each => commands.try_for_each(|command| leader.propose(Vec::new(), command)),
             Proposing::Merged => leader.step(Message {
                 msg_type: MessageType::MsgPropose,
                 from: 1,
-                entries: (0..count).map(|_| Entry { data: command().into(), ..Entry::default() }).collect(),
+                entries: commands.map(|command| Entry { data: command.into(), ..Entry::default() }).collect(),
                 ..Message::default()
             }),
         }
