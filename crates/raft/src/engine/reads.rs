@@ -145,7 +145,7 @@ impl Engine {
     pub(super) fn lease_read_requested(&mut self, from: NodeId, boot: BootId, sequence: u64) {
         if self.holds_lease() {
             self.send(from, Payload::ReadIndexReply { boot, sequence, index: Some(self.commit) });
-        } else {
+        } else if let Role::Leader(_) = self.role {
             self.read_index_requested(from, boot, sequence);
         }
     }
