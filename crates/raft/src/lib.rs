@@ -114,4 +114,5 @@ pub use typed::Typed;
 #[cfg(all(doctest, feature = "driver", feature = "wal", feature = "typed"))]
 #[doc = include_str!("../README.md")]
 #[doc = include_str!("../docs/operations.md")]
+#[doc = include_str!("../docs/reads.md")]
 struct Pages;

@@ -1,9 +1,9 @@
-//! Membership bugs that other Raft implementations have had.
+//! Membership and lease bugs that other Raft implementations have had.
 
 mod net;
 
 use quorate_core::Rng;
-use quorate_raft::engine::{AdminRequest, Envelope};
+use quorate_raft::engine::{AdminRequest, EngineInput, Envelope};
 use quorate_raft::{Change, Config, Payload, wire};
 
 use self::net::Net;
@@ -157,6 +157,23 @@ fn the_survivor_of_two_needs_no_help_once_it_has_the_final_configuration() {
     net.connected = vec![2];
     net.restart(2);
     assert!(net.run_until(|net| net.leaders() == [2]));
+}
+
+#[test]
+fn a_failed_transfer_suspends_the_lease_until_its_order_is_void() {
+    let mut net = Net::new(|config| config.lease_drift_ppm = Some(1_000));
+    assert!(net.holds_lease(1));
+    net.drops = |envelope| format!("{envelope:?}").contains("TimeoutNow");
+    net.dropped.clear();
+    net.admin(1, AdminRequest::TransferLeadership(2.into()));
+    assert!(net.run_until(|net| !net.dropped.is_empty()));
+    assert!(!net.holds_lease(1));
+    assert!(net.run_until(|net| net.holds_lease(1)));
+
+    let term = net.status(1).term;
+    assert!(net.run_until(|net| net.last(2) == net.last(1)));
+    net.input(2, EngineInput::Received { from: 1.into(), envelope: net.dropped[0].clone() });
+    assert_eq!(net.status(2).term, term);
 }
 
 #[test]

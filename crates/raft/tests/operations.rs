@@ -7,4 +7,5 @@ mod links;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod reads;
 mod recovery;

@@ -19,6 +19,7 @@ pub(super) struct Net {
     pub(super) drops: fn(&Envelope) -> bool,
     pub(super) reads_ready: usize,
     pub(super) delivered: Vec<Envelope>,
+    pub(super) dropped: Vec<Envelope>,
 }
 
 impl Net {
@@ -37,6 +38,7 @@ impl Net {
             drops: |_| false,
             reads_ready: 0,
             delivered,
+            dropped: Vec::new(),
         };
         (1..=5).for_each(|id| net.restart(id));
         net.change(2, Change::new().add_learner(4, "d:1").add_learner(5, "e:1"));
@@ -60,6 +62,10 @@ impl Net {
 
     pub(super) fn status(&self, id: u64) -> Status {
         self.engines[&id].status()
+    }
+
+    pub(super) fn holds_lease(&self, id: u64) -> bool {
+        self.engines[&id].lease_expiry().is_some_and(|expiry| self.now < expiry)
     }
 
     pub(super) fn last(&self, id: u64) -> u64 {
@@ -107,7 +113,9 @@ impl Net {
                 (1..=5).for_each(|id| self.input(id, Input::Deadline.into()));
                 continue;
             };
-            if self.connected.contains(&from) && self.connected.contains(&to) && !(self.drops)(&envelope) {
+            if (self.drops)(&envelope) {
+                self.dropped.push(envelope);
+            } else if self.connected.contains(&from) && self.connected.contains(&to) {
                 self.delivered.push(envelope.clone());
                 self.input(to, EngineInput::Received { from: from.into(), envelope });
             }
@@ -115,7 +123,7 @@ impl Net {
         done(self)
     }
 
-    fn input(&mut self, id: u64, input: EngineInput) {
+    pub(super) fn input(&mut self, id: u64, input: EngineInput) {
         let (engine, disk) = self.engines.get_mut(&id).zip(self.disks.get_mut(&id)).expect("it was started");
         engine.handle(self.now, input);
         while let Some(output) = engine.poll() {
