@@ -3,7 +3,9 @@
 
 mod clients;
 mod disk;
+mod features;
 mod history;
+mod holders;
 mod host;
 mod lines;
 mod machine;
@@ -14,10 +16,13 @@ mod release;
 mod scenario;
 mod seen;
 mod shadow;
+mod totals;
 mod uplink;
+mod workload;
 
-pub use clients::OperationId;
+pub use clients::{Client, Level, OperationId};
 pub use disk::Ledger;
+pub use features::Features;
 pub use history::History;
 pub use host::{Host, Recovery, Task};
 pub use machine::Machine;
@@ -27,3 +32,4 @@ pub use options::{Options, promise};
 pub use scenario::{Cluster, cluster, seen, simulate};
 pub use seen::{Answer, Seen};
 pub use shadow::{Shadow, Written};
+pub use totals::Totals;

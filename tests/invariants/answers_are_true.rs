@@ -30,12 +30,12 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                         ));
                     }
                 }
-                Seen::Answered { operation, answer: Answer::Written(index) }
+                Seen::Answered { operation, answer: Answer::Written(index), .. }
                     if applied.get(operation) != Some(index) =>
                 {
                     return Err(format!("{operation:?} is acknowledged at {index}, where it is not"));
                 }
-                Seen::Answered { operation, answer: Answer::Failed(Outcome::NotDone) } => {
+                Seen::Answered { operation, answer: Answer::Failed(Outcome::NotDone), .. } => {
                     if let Some(index) = applied.get(operation) {
                         return Err(format!("{operation:?} failed as not done, but is applied at {index}"));
                     }

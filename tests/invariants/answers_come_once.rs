@@ -18,7 +18,7 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                 Seen::Invoked { operation, .. } => {
                     open.insert(*operation, node);
                 }
-                Seen::Answered { operation, answer } if open.remove(operation) != Some(node) => {
+                Seen::Answered { operation, answer, .. } if open.remove(operation) != Some(node) => {
                     return Err(format!(
                         "n{node} answers {operation:?} with {answer:?}, and nobody waits for it"
                     ));

@@ -1,40 +1,46 @@
 use std::collections::BTreeMap;
 
-use crate::raft::{Answer, Host, OperationId, Seen, seen};
 use quorate_raft::Index;
 use quorate_sim::{Step, World};
 
-/// Linearizability, of a list to which each write appends: what starts after an operation has been answered
-/// comes after it in the log.
+use crate::raft::{Answer, Host, Level, OperationId, Seen, seen};
+
+/// Each operation takes effect late enough in the log, which is one order for all nodes.
 ///
-/// The log is one order for all nodes, so real time is all that is left to check: a read sees at least, and a
-/// write comes after, the newest index that any client had been told of when it was asked. That what a read was
-/// told is what stood there then is for the checker of the whole history to find, at the end of the run.
+/// A write, a linearizable read and a lease read come after all that any client had been told when they were
+/// made. A sequential read comes after all that its client has seen, and is refused only with another cluster's
+/// token. The history checkers verify the values, at the end of the run.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut told: Index = 0;
-    let mut floors: BTreeMap<OperationId, Index> = BTreeMap::new();
+    // `None` for a read that must fail.
+    let mut floors: BTreeMap<OperationId, Option<Index>> = BTreeMap::new();
     move |world, step| {
         let node = step.node.unwrap_or_default();
         for seen in seen(world, step) {
             match seen {
-                Seen::Invoked { operation, .. } => {
-                    floors.insert(*operation, told);
+                Seen::Invoked { operation, read } => {
+                    let floor = match read {
+                        None => Some(told + 1),
+                        Some(Level::Linearizable | Level::Lease) => Some(told),
+                        Some(Level::Sequential { seen, .. }) => Some(*seen),
+                        Some(Level::Local) => Some(0),
+                        Some(Level::Foreign(_)) => None,
+                    };
+                    floors.insert(*operation, floor);
                 }
-                Seen::Answered { operation, answer } => {
-                    let floor = floors.remove(operation).unwrap_or_default();
-                    match answer {
-                        Answer::Read { index, .. } if *index < floor => {
+                Seen::Answered { operation, answer, .. } => {
+                    match (answer, floors.remove(operation).flatten()) {
+                        (Answer::Read { index, .. } | Answer::Written(index), Some(floor))
+                            if *index >= floor =>
+                        {
+                            told = told.max(*index);
+                        }
+                        (Answer::Failed(_), _) | (Answer::TokenRefused, None) => {}
+                        (_, floor) => {
                             return Err(format!(
-                                "n{node} reads as of {index} for {operation:?}, asked after {floor}"
+                                "n{node} answers {operation:?} with {answer:?}; the floor is {floor:?}"
                             ));
                         }
-                        Answer::Written(index) if *index <= floor => {
-                            return Err(format!(
-                                "n{node} writes {operation:?} at {index}, asked after {floor}"
-                            ));
-                        }
-                        Answer::Read { index, .. } | Answer::Written(index) => told = told.max(*index),
-                        Answer::Failed(_) => {}
                     }
                 }
                 _ => {}

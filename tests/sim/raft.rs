@@ -3,23 +3,49 @@
 //! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test integration raft_simulation::` runs many more seeds;
 //! `QUORATE_SEED=17 cargo test …` replays one.
 
-use quorate_sim::{Run, Seeds, Violation};
+use quorate_sim::{Run, Seeds, Violation, World};
 use quorate_tests::invariants;
-use quorate_tests::raft::{operate, simulate};
+use quorate_tests::raft::{Host, Totals, operate, simulate};
 
 fn scenario(run: &mut Run) -> Result<(), Violation> {
     simulate(run, invariants::register)
 }
 
+type Scenario = fn(&mut Run, &dyn Fn(&mut World<Host>)) -> Result<(), Violation>;
+
+/// Runs the seeds and prints their totals. In 300 seeds or more, everything in `expected` must have happened.
+fn check(replay: &str, scenario: Scenario, expected: &[&str]) {
+    let (seeds, totals) = (Seeds::from_env(0..300, replay).unwrap(), Totals::default());
+    seeds.check(|run| {
+        scenario(run, &|world| {
+            invariants::register(world);
+            totals.watch(world);
+        })
+    });
+    print!("{totals}");
+    if seeds.range().end - seeds.range().start >= 300 {
+        let missing: Vec<_> = expected.iter().filter(|name| totals.get(name) == 0).collect();
+        assert!(missing.is_empty(), "no run had {missing:?}");
+    }
+}
+
+const EXPECTED: &[&str] = &[
+    "reads under a lease",
+    "sequential reads",
+    "local reads",
+    "foreign tokens refused",
+    "snapshots installed",
+];
+
 #[test]
 fn raft_keeps_its_promises_under_faults() {
-    Seeds::from_env(0..300, REPLAY).unwrap().check(scenario);
+    check(REPLAY, |run, invariants| simulate(run, invariants), EXPECTED);
 }
 
 #[test]
 fn raft_survives_its_operator() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
-    Seeds::from_env(0..300, replay).unwrap().check(|run| operate(run, invariants::register));
+    check(replay, |run, invariants| operate(run, invariants), EXPECTED);
     // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade;
     // the address of a refused change shows in the member list.
     for seed in [748, 34_351, 22_591] {
@@ -66,7 +92,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["6176ce273d1f5dbd", "bee224f0573d512f", "371cbe3eb73c8b04", "1f350903313522e3"];
+const GOLDEN: [&str; 4] = ["a18e0a6d6147c407", "23c8cf474f1a2c5d", "75336c76a7148b22", "032529772172e28d"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

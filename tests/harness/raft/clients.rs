@@ -1,14 +1,75 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::Rng;
+use quorate_raft::{Index, ReadToken};
+use quorate_sim::check::Value;
 
 /// Names an operation of a client: unique in a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OperationId(pub u64);
 
+/// Who makes an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Client {
+    /// A client that makes only this operation.
+    Single,
+    /// A reader of one node's local state.
+    Local,
+    /// One of the clients that keep a read token.
+    Holder(usize),
+}
+
+/// The consistency level of a read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Level {
+    /// Confirmed by a quorum.
+    Linearizable,
+    /// Confirmed by a lease, if there is one.
+    Lease,
+    /// At or after a token.
+    Sequential {
+        /// The client's token.
+        token: ReadToken,
+        /// The newest index that the client has written or read.
+        seen: Index,
+    },
+    /// With another cluster's token.
+    Foreign(ReadToken),
+    /// Of whatever the node has applied.
+    Local,
+}
+
+impl Client {
+    pub(super) const HOLDERS: usize = 3;
+}
+
 impl OperationId {
-    /// The register that it reads or writes: one of `REGISTERS`.
+    pub(super) fn new(client: Client, number: u64) -> Self {
+        let client = match client {
+            Client::Single => 0,
+            Client::Local => 1,
+            Client::Holder(holder) => 2 + holder as u64,
+        };
+        Self(client * NUMBERS + number)
+    }
+
+    /// Who makes it.
+    pub fn client(self) -> Client {
+        match self.0 / NUMBERS {
+            0 => Client::Single,
+            1 => Client::Local,
+            holder => Client::Holder(holder as usize - 2),
+        }
+    }
+
+    /// The register that it reads or writes. The last two belong to the sequentially consistent history.
     pub fn register(self) -> usize {
-        self.0 as usize % REGISTERS
+        let shared = REGISTERS - 2;
+        if self.client() == Client::Single { self.0 as usize % shared } else { shared + self.0 as usize % 2 }
+    }
+
+    /// The register, for a history checker.
+    pub(super) fn key(self) -> Value {
+        (self.register() as i64).into()
     }
 
     /// A command that carries the name, padded to some length so that limits in bytes are met.
@@ -28,4 +89,6 @@ impl OperationId {
 }
 
 /// How many registers a state machine has.
-pub(super) const REGISTERS: usize = 4;
+pub(super) const REGISTERS: usize = 6;
+/// More than a run has operations.
+const NUMBERS: u64 = 1_000_000;

@@ -1,4 +1,4 @@
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -7,7 +7,8 @@ use quorate_core::Outcome as Effect;
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::{Recorder, Step, StepKind, Ticket, Trace, Violation, World};
 
-use super::clients::OperationId;
+use super::clients::{Level, OperationId};
+use super::holders::Holders;
 use super::host::Host;
 use super::seen::{Answer, Seen};
 
@@ -17,6 +18,7 @@ pub struct History {
     operations: Rc<RefCell<BTreeMap<OperationId, Operation>>>,
     /// The same for the checker: reads and writes of registers.
     recorder: Recorder,
+    holders: Rc<RefCell<Holders>>,
 }
 
 #[derive(Debug)]
@@ -44,28 +46,34 @@ impl History {
             let open = operations.values_mut().filter(|op| op.node == node && op.outcome == Outcome::Open);
             // Its ticket stays: whether it had an effect is unknown.
             open.for_each(|operation| operation.outcome = Outcome::Lost);
+            self.holders().crashed(node);
         }
         for seen in super::seen(world, step) {
             match seen {
-                Seen::Invoked { operation, writes } => {
-                    let call = if *writes { Call::Write(value(*operation)) } else { Call::Read };
-                    let register = (operation.register() as i64).into();
+                Seen::Invoked { operation, read } => {
+                    let call = match read {
+                        None => Some(Call::Write(value(*operation))),
+                        Some(Level::Linearizable | Level::Lease) => Some(Call::Read),
+                        Some(_) => None,
+                    };
                     // Each operation has a client of its own, which may be anywhere.
-                    let ticket = Some(self.recorder.invoke(operation.0, register, call));
+                    let ticket = call.map(|call| self.recorder.invoke(operation.0, operation.key(), call));
                     operations.insert(*operation, Operation { node, outcome: Outcome::Open, ticket });
                 }
-                Seen::Answered { operation, answer } => {
-                    let Some(open) = operations.get_mut(operation) else { continue };
-                    let Some(ticket) = open.ticket.take().filter(|_| open.outcome == Outcome::Open) else {
-                        continue;
-                    };
+                Seen::Answered { operation, answer, token } => {
+                    let open = operations.get_mut(operation).filter(|open| open.outcome == Outcome::Open);
+                    let Some(open) = open else { continue };
                     open.outcome = Outcome::Answered(*answer);
+                    self.holders().answered(node, *operation, *answer, *token);
+                    let Some(ticket) = open.ticket.take() else { continue };
                     match answer {
                         Answer::Written(_) => self.recorder.returned(ticket, Value::Nil),
                         Answer::Read { value: read, .. } => {
                             self.recorder.returned(ticket, read.map_or(Value::Nil, value));
                         }
-                        Answer::Failed(Effect::NotDone) => self.recorder.failed(ticket),
+                        Answer::Failed(Effect::NotDone) | Answer::TokenRefused => {
+                            self.recorder.failed(ticket)
+                        }
                         Answer::Failed(_) => drop(ticket),
                     }
                 }
@@ -74,13 +82,19 @@ impl History {
         }
     }
 
-    /// Checks that the registers were linearizable. What has no verdict within the budget is counted in the trace.
+    pub(super) fn holders(&self) -> RefMut<'_, Holders> {
+        self.holders.borrow_mut()
+    }
+
+    /// Checks writes, linearizable reads and lease reads for linearizability, and token holders and local reads
+    /// for sequential consistency. What has no verdict within the budget is counted in the trace.
     ///
     /// # Errors
     ///
     /// A part of the history that no order explains.
     pub fn check(&self, trace: &Trace) -> Result<(), Violation> {
-        self.recorder.demand_linearizable(&Register::default(), &BUDGET, trace)
+        self.recorder.demand_linearizable(&Register::default(), &BUDGET, trace)?;
+        self.holders().check(trace)
     }
 
     /// The first operation that still waits for its answer.
@@ -107,9 +121,9 @@ impl History {
 }
 
 /// What a write of this operation leaves: its own number, so that no two write the same.
-fn value(operation: OperationId) -> Value {
+pub(super) fn value(operation: OperationId) -> Value {
     (operation.0 as i64).into()
 }
 
 /// Registers to which each value is written once take no search; where one is needed, it ends.
-const BUDGET: Budget = Budget { configurations: 200_000, bytes: 64 << 20 };
+pub(super) const BUDGET: Budget = Budget { configurations: 200_000, bytes: 64 << 20 };

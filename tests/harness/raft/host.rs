@@ -5,15 +5,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
-use quorate_raft::engine::{AdminRequest, EngineInput, EngineOutput, Envelope};
+use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope, ReadLevel};
 use quorate_raft::{
-    Committed, EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ProposalId, ReadId,
-    RoleKind, SnapshotMeta, Status, StorageError, WriteId,
+    Committed, EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ProposalId,
+    ReadError, ReadId, RoleKind, SnapshotMeta, Status, StorageError, WriteId,
 };
 use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation};
 use quorate_wal::{Chances, CrashFates, SimulatedDisk};
 
-use super::clients::OperationId;
+use super::clients::{Client, Level, OperationId};
 use super::disk::{Disk, Job, Ledger};
 use super::lines;
 use super::machine::Machine;
@@ -77,7 +77,7 @@ pub enum Task {
     /// A client proposes a command.
     Propose(OperationId),
     /// A client reads.
-    Read(OperationId),
+    Read(OperationId, Level),
     /// The operator makes a request.
     Admin(u64, AdminRequest),
     /// A message has passed a slow link.
@@ -141,7 +141,12 @@ impl Host {
     }
 
     pub(super) fn members(&self) -> Option<Members> {
-        self.raft.members()
+        self.raft.engine().map(Engine::members)
+    }
+
+    /// When its lease ends by its own clock, if it has one and the clocks keep to their bounds.
+    pub fn lease_expiry(&self) -> Option<Time> {
+        self.raft.engine().filter(|_| self.options.features.clocks_are_bounded)?.lease_expiry()
     }
 
     pub(super) fn has_open_requests(&self) -> bool {
@@ -224,7 +229,7 @@ impl Host {
                 }
             }
             Task::Propose(operation) => {
-                self.seen.push(Seen::Invoked { operation, writes: true });
+                self.seen.push(Seen::Invoked { operation, read: None });
                 let command = operation.command(&mut self.rng, self.options.command_padding);
                 self.input(now, Input::Propose { id: ProposalId(operation.0), command });
             }
@@ -233,13 +238,40 @@ impl Host {
                 self.input(now, EngineInput::Admin { id, request });
             }
             Task::Transmit(to, envelope) => self.actions.push_back(Action::Send { to, message: *envelope }),
-            Task::Read(operation) => {
-                self.seen.push(Seen::Invoked { operation, writes: false });
-                self.input(now, Input::Read { id: ReadId(operation.0) });
-            }
+            Task::Read(operation, level) => self.read(now, operation, level),
         }
         self.go_on();
         Ok(())
+    }
+
+    fn read(&mut self, now: Time, operation: OperationId, level: Level) {
+        self.seen.push(Seen::Invoked { operation, read: Some(level) });
+        if level == Level::Lease && self.lease_expiry().is_some_and(|expiry| now < expiry) {
+            self.count("reads under a lease");
+        }
+        let id = ReadId(operation.0);
+        let level = match level {
+            Level::Linearizable => return self.input(now, Input::Read { id }),
+            Level::Local => return self.applier.push_back(Apply::Read(id)),
+            Level::Lease => ReadLevel::Lease,
+            Level::Sequential { token, .. } | Level::Foreign(token) => ReadLevel::Sequential(token),
+        };
+        self.input(now, EngineInput::Read { id, level });
+    }
+
+    fn answer(&mut self, operation: OperationId, answer: Answer) {
+        let token = self.raft.engine().map(Engine::read_token).unwrap_or_default();
+        self.seen.push(Seen::Answered { operation, answer, token });
+        match (answer, operation.client()) {
+            (Answer::Read { .. }, Client::Holder(_)) => self.count("sequential reads"),
+            (Answer::Read { .. }, Client::Local) => self.count("local reads"),
+            (Answer::TokenRefused, _) => self.count("foreign tokens refused"),
+            _ => {}
+        }
+    }
+
+    fn count(&mut self, name: &'static str) {
+        self.seen.push(Seen::Counted(name));
     }
 
     /// Lets the disk fail by chance in what is to be done now: where the faults are loose, and the node may go down.
@@ -299,7 +331,7 @@ impl Host {
             Apply::Read(id) => {
                 let operation = OperationId(id.0);
                 let (index, value) = (self.machine.last.index, self.machine.read(operation));
-                self.seen.push(Seen::Answered { operation, answer: Answer::Read { index, value } });
+                self.answer(operation, Answer::Read { index, value });
             }
         }
         Ok(())
@@ -315,8 +347,7 @@ impl Host {
         self.trace.mix(history);
         self.seen.push(Seen::Applied { id, history, operation, proposal });
         if let Some(proposal) = proposal {
-            let answer = Answer::Written(id.index);
-            self.seen.push(Seen::Answered { operation: OperationId(proposal.0), answer });
+            self.answer(OperationId(proposal.0), Answer::Written(id.index));
         }
     }
 
@@ -382,12 +413,13 @@ impl Host {
             Output::ReadReady { id } => self.applier.push_back(Apply::Read(id)),
             Output::ProposalFailed { id, error } => {
                 self.trace.line(|| format!("n{}        failed    #{}: {error}", self.id, id.0));
-                let answer = Answer::Failed(error.outcome());
-                self.seen.push(Seen::Answered { operation: OperationId(id.0), answer });
+                self.answer(OperationId(id.0), Answer::Failed(error.outcome()));
+            }
+            Output::ReadFailed { id, error: ReadError::ForeignToken } => {
+                self.answer(OperationId(id.0), Answer::TokenRefused)
             }
             Output::ReadFailed { id, error } => {
-                let answer = Answer::Failed(error.outcome());
-                self.seen.push(Seen::Answered { operation: OperationId(id.0), answer });
+                self.answer(OperationId(id.0), Answer::Failed(error.outcome()))
             }
             Output::Event(event) => {
                 self.trace.line(|| format!("n{}        event     {event:?}", self.id));
@@ -400,6 +432,11 @@ impl Host {
                     }
                     _ => false,
                 };
+                match event {
+                    quorate_raft::Event::MembersChanged(_) => self.count("configurations learned"),
+                    quorate_raft::Event::SnapshotInstalled { .. } => self.count("snapshots installed"),
+                    _ => {}
+                }
                 if is_false {
                     self.false_alarm(&event);
                 }

@@ -55,7 +55,7 @@ struct Operator {
 /// The violated invariant.
 pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
     let swarm = &mut run.swarm;
-    let mut options = Options::draw(swarm);
+    let mut options = Options::draw(swarm).with_features(swarm);
     (options.wipe, options.faults.disks.lost_max) = (None, 0);
     options.config.bootstrap_requires_all = true;
     options.config.bootstrap_wait = Duration::ZERO;

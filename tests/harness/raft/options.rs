@@ -6,6 +6,7 @@ use quorate_core::NodeId;
 use quorate_raft::Config;
 use quorate_sim::{Coup, DiskPromise, Faults, Promise, Swarm};
 
+use super::features::Features;
 use super::operator::Deployment;
 
 /// What a run of the raft simulation is made of, drawn from its seed.
@@ -56,6 +57,8 @@ pub struct Options {
     pub bandwidth: u32,
     /// Whether the operator upgrades from format 1. A late message in that format may then look foreign.
     pub upgrades: bool,
+    /// The optional features that are on.
+    pub features: Features,
     /// What the operator has prepared for the hosts.
     pub deployment: RefCell<Deployment>,
 }
@@ -117,12 +120,19 @@ impl Options {
             in_chaos: Cell::new(true),
             bandwidth: 0,
             upgrades: false,
+            features: Features::default(),
             deployment: RefCell::default(),
             wipe,
             late: ms(swarm.pick("late_ms", &[0, 0, 700, 3_000])),
             tail: swarm.pick("tail", &[0, 5, 40]),
             faults,
         }
+    }
+
+    /// Turns on some of the optional features.
+    pub(super) fn with_features(mut self, swarm: &mut Swarm) -> Self {
+        self.features = Features::draw(swarm, &mut self.faults);
+        self
     }
 
     /// How many bytes are added to the snapshot of a state: the same on all nodes.

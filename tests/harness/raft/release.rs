@@ -1,6 +1,6 @@
 use quorate_core::{Core, Time};
 use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope};
-use quorate_raft::{Input, Members, Output, Raft, Status};
+use quorate_raft::{Input, Output, Raft, Status};
 
 /// The software that a host runs.
 pub(super) enum Release {
@@ -17,10 +17,10 @@ impl Release {
         }
     }
 
-    pub(super) fn members(&self) -> Option<Members> {
+    pub(super) fn engine(&self) -> Option<&Engine> {
         match self {
             Self::Old(_) => None,
-            Self::New(engine) => Some(engine.members()),
+            Self::New(engine) => Some(engine),
         }
     }
 }

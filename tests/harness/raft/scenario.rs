@@ -5,7 +5,7 @@ use quorate_core::{NodeId, Outcome, Rng, Time};
 use quorate_raft::{RoleKind, Term};
 use quorate_sim::{Network, Run, Step, StepKind, Violation, World};
 
-use super::clients::OperationId;
+use super::clients::{Client, Level, OperationId};
 use super::history::History;
 use super::host::{Host, Task};
 use super::options::Options;
@@ -18,7 +18,7 @@ pub struct Cluster {
     /// What the clients asked, and what they were told.
     pub history: History,
     pub(super) options: Rc<Options>,
-    rng: Rng,
+    pub(super) rng: Rng,
     operations: u64,
 }
 
@@ -44,7 +44,13 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
 ///
 /// The promise that was broken.
 pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
-    let options = Options::draw(&mut run.swarm);
+    let mut options = Options::draw(&mut run.swarm).with_features(&mut run.swarm);
+    // Format 1 has no leases, sessions or tokens, so most runs use format 2.
+    if !run.swarm.chance("format_1", 150_000) {
+        options.deployment.get_mut().upgraded = (1..=options.nodes).map(NodeId::new).collect();
+        options.config.bootstrap_requires_all = true;
+        options.config.bootstrap_wait = Duration::ZERO;
+    }
     let mut cluster = cluster(run, options, invariants);
     cluster.start()?;
     cluster.chaos()?;
@@ -94,10 +100,13 @@ impl Cluster {
             if nodes.is_empty() {
                 continue;
             }
+            if self.rng.chance(300_000) {
+                let node = nodes[self.rng.index(nodes.len())];
+                self.strain_clock(node);
+            }
             for _ in 0..self.rng.range(1..self.options.burst_max + 1) {
                 let node = nodes[self.rng.index(nodes.len())];
-                let reads = self.rng.chance(300_000);
-                self.ask(node, if reads { Task::Read } else { Task::Propose });
+                self.ask_anything(node);
             }
         }
         Ok(())
@@ -145,7 +154,8 @@ impl Cluster {
         let nodes: Vec<_> = self.world.nodes().collect();
         // What shrinking leaves out was never asked, and has no answer.
         let proposals: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, Task::Propose)).collect();
-        let reads: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, Task::Read)).collect();
+        let read = |operation| Task::Read(operation, Level::Linearizable);
+        let reads: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, read)).collect();
         self.converge(&[&proposals[..], &reads[..]].concat())?;
         // A follower that gets a snapshot instead of entries can't tell what became of its proposals.
         let keeps_few = self.options.config.snapshot_keep_entries < 50;
@@ -221,8 +231,17 @@ impl Cluster {
 
     /// Has a client ask a node for something, now. `None` if the node is down, or if shrinking leaves the question out.
     pub fn ask(&mut self, node: NodeId, what: impl FnOnce(OperationId) -> Task) -> Option<OperationId> {
+        self.ask_as(Client::Single, node, what)
+    }
+
+    pub(super) fn ask_as(
+        &mut self,
+        client: Client,
+        node: NodeId,
+        what: impl FnOnce(OperationId) -> Task,
+    ) -> Option<OperationId> {
         self.operations += 1;
-        let operation = OperationId(self.operations);
+        let operation = OperationId::new(client, self.operations);
         self.world.task(node, Duration::ZERO, what(operation)).then_some(operation)
     }
 }

@@ -1,7 +1,7 @@
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{EntryId, Event, Index, ProposalId, Term};
+use quorate_raft::{EntryId, Event, Index, ProposalId, ReadToken, Term};
 
-use super::clients::OperationId;
+use super::clients::{Level, OperationId};
 
 /// What a host did in the event that it handled last, for the invariants to judge.
 #[derive(Clone, Debug)]
@@ -58,8 +58,8 @@ pub enum Seen {
     Invoked {
         /// What.
         operation: OperationId,
-        /// Whether it is a write.
-        writes: bool,
+        /// The level of a read, or `None` for a write.
+        read: Option<Level>,
     },
     /// A client got its answer.
     Answered {
@@ -67,7 +67,11 @@ pub enum Seen {
         operation: OperationId,
         /// What it was told.
         answer: Answer,
+        /// The node's read token at that moment.
+        token: ReadToken,
     },
+    /// Something to count in the [`Totals`](super::Totals).
+    Counted(&'static str),
 }
 
 /// What a client is told.
@@ -84,4 +88,6 @@ pub enum Answer {
     },
     /// An error, with what it says of the outcome.
     Failed(Outcome),
+    /// The read's token was taken for another cluster's.
+    TokenRefused,
 }

@@ -45,6 +45,7 @@ impl Host {
         let shadow = Shadow::recovered(&recovered, &entries);
         let mut config = options.config.clone();
         config.node = id;
+        options.features.configure(&mut config, &mut rng);
         let is_upgraded = deployment.upgraded.contains(&id);
         if let Some(list) = deployment.edited_lists.get(&id) {
             config = config.bootstrap(list.iter().copied());
