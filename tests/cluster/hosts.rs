@@ -182,10 +182,15 @@ async fn the_released_cluster_is_upgraded_one_node_at_a_time() {
         hosts.ports.insert(id, reserve(&addresses[&id]));
         hosts.serve(id, &peers).await;
         assert_eq!(ask(hosts.load.port(id), "EXISTS absent").await, ":0");
+        if id < 3 {
+            let refused = ask(hosts.load.port(id), "SET session 1 EX 1000").await;
+            assert!(refused.starts_with("-ERR") && refused.contains("upgrade all nodes"), "{refused}");
+        }
         hosts.load.progress().await;
     }
     hosts.serve(4, &peers).await;
     hosts.admin(2, &format!("change --add {} --remove 1", hosts.list([4]))).await;
+    assert_eq!(ask(hosts.load.port(4), "SET session 1 NX EX 1000").await, "+OK");
     hosts.stop(1, "TERM").await;
     hosts.stop(2, "KILL").await;
     hosts.load.check(4).await;

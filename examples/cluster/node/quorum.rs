@@ -22,8 +22,8 @@ use self::reach::Reach;
 use super::{Member, NodeError, tell};
 use crate::cli::{LevelName, NodeOptions};
 use crate::control;
-use crate::resp::{Backend, Found, Query, Refused, Report};
-use crate::store::{Answer, Batch, Op};
+use crate::resp::{Backend, Report};
+use crate::store::{Answer, Batch, Found, Op, Query, Refused};
 
 /// Each command goes to the keyspace that the key's name says.
 #[derive(Clone)]
@@ -90,6 +90,8 @@ impl Member for Leaderless {
 }
 
 impl Backend for Leaderless {
+    const NO_TRANSACTIONS: Option<&str> = Some(NO_TRANSACTIONS);
+
     /// Operations on different keys run side by side; one on a key that was named before waits until that is done.
     async fn write(&self, Batch(ops): Batch) -> Vec<Result<Answer, Refused>> {
         let (mut answers, mut wave, mut named) = (Vec::with_capacity(ops.len()), Vec::new(), BTreeSet::new());
@@ -115,6 +117,10 @@ impl Backend for Leaderless {
         together(queries.into_iter().map(find).collect()).await
     }
 
+    async fn transact(&self, _: Vec<Op>) -> Result<Vec<Answer>, Refused> {
+        Err(Refused::unsuited(NO_TRANSACTIONS))
+    }
+
     async fn report(&self) -> Report {
         let status = self.store.status();
         let fields = vec![
@@ -133,10 +139,12 @@ fn keys_of(op: &Op) -> Vec<Bytes> {
         Op::Set { key, .. } | Op::Add { key, .. } | Op::Append { key, .. } => vec![key.clone()],
         Op::SetMany(pairs) => pairs.iter().map(|(key, _)| key.clone()).collect(),
         Op::Delete(keys) => keys.clone(),
-        Op::Clear => Vec::new(),
+        _ => Vec::new(),
     }
 }
 
+const NO_TRANSACTIONS: &str =
+    "transactions require --store raft; with redis-py, use pipeline(transaction=False)";
 /// Where in its directory a node keeps its records, and in which keyspaces.
 pub(crate) const RECORDS_FILE: &str = "records.redb";
 pub(crate) const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
@@ -148,7 +156,7 @@ mod tests {
     use quorate_transport::MemoryNetwork;
 
     use super::*;
-    use crate::resp::Obstacle;
+    use crate::store::Obstacle;
 
     #[tokio::test]
     async fn a_key_with_several_values_takes_nothing_from_others() {

@@ -13,8 +13,10 @@ use quorate_transport::Transport;
 use super::{Member, NodeError, tell};
 use crate::cli::NodeOptions;
 use crate::control;
-use crate::resp::{Backend, Found, Obstacle, Query, Refused, Report, Token};
-use crate::store::{Answer, Batch, COMMAND_BYTES_MAX, Store};
+use crate::resp::{Backend, FULL, Report, Token};
+use crate::store::{
+    Answer, Batch, COMMAND_BYTES_MAX, Found, Obstacle, Op, Query, Refused, SWEEP_KEYS_MAX, Store, wall_clock,
+};
 
 /// Writes go through the log, reads are linearizable, on whichever node they come in.
 #[derive(Clone)]
@@ -43,10 +45,79 @@ impl Replicated {
         directory: PathBuf,
         transport: Arc<dyn Transport>,
     ) -> Result<Self, NodeError> {
-        config.command_bytes_max = COMMAND_BYTES_MAX;
+        config.command_bytes_max = COMMAND_BYTES_MAX + STAMP_BYTES_MAX;
         let log =
             tokio::task::spawn_blocking(move || Log::open(directory)).await.map_err(io::Error::other)??;
-        Ok(Self { node: Node::start(config, log, Store::default(), transport).await? })
+        let replica = Self { node: Node::start(config, log, Store::default(), transport).await? };
+        tokio::spawn(replica.clone().sweep());
+        Ok(replica)
+    }
+
+    /// While this node leads, frees the expired keys that no write comes to free. Ends with the node.
+    async fn sweep(self) {
+        while self.node.wait(|status| status.role == RoleKind::Leader).await.is_ok() {
+            let answers = match self.node.local(|store| store.has_expired_keys(wall_clock())).await {
+                Ok(true) => self.propose(vec![Op::Sweep]).await.unwrap_or_default(),
+                Err(ReadError::Stopped) => return,
+                _ => Vec::new(),
+            };
+            if answers != [Answer::Integer(SWEEP_KEYS_MAX as i64)] {
+                tokio::time::sleep(SWEEP_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Whether all members can decode the operations. A member of release 0.1.0 would stop at a newer one.
+    async fn is_decodable(&self, ops: &[Op]) -> Result<bool, Refused> {
+        let is_upgraded = || self.node.status().format_version >= 2;
+        if is_upgraded() || ops.iter().all(Op::is_format_1) {
+            return Ok(true);
+        }
+        // A node also reports format 1 until it has joined its cluster.
+        self.node.read(|_| ()).await?;
+        Ok(is_upgraded())
+    }
+
+    /// Writes the operations that format 1 can express, and refuses the others.
+    async fn write_format_1(&self, ops: Vec<Op>) -> Vec<Result<Answer, Refused>> {
+        let ops: Vec<_> = ops.into_iter().map(Op::without_expiry).collect();
+        let written = self.propose(ops.iter().flatten().cloned().collect()).await;
+        let mut answers = each(written, ops.len()).into_iter();
+        let answer = |op: Option<Op>| op.and_then(|_| answers.next());
+        ops.into_iter()
+            .map(answer)
+            .map(|answer| answer.unwrap_or(Err(Refused::unsuited(NEEDS_UPGRADE))))
+            .collect()
+    }
+
+    async fn propose(&self, ops: Vec<Op>) -> Result<Vec<Answer>, Refused> {
+        let (batch, mut tries) = (Batch(ops), 1);
+        loop {
+            match self.node.propose(batch.clone()).await {
+                // It was certainly not committed, so it can't be done twice.
+                Err(ProposeError::LeaderChanged) if tries < TRIES_MAX => tries += 1,
+                answers => return Ok(answers?),
+            }
+        }
+    }
+
+    /// Runs the queries on one state, linearizably.
+    async fn find(&self, queries: Vec<Query>) -> Result<Vec<Found>, Refused> {
+        let find_all = |queries: Vec<Query>, store: &Store, clock| {
+            queries.into_iter().map(|query| query.find(store, clock)).collect()
+        };
+        let unless_due = move |store: &Store| {
+            let clock = wall_clock();
+            let is_due = queries.iter().any(|query| query.needs_fresh_time(store, clock));
+            if is_due { Err(queries) } else { Ok(find_all(queries, store, clock)) }
+        };
+        let queries = match self.node.read(unless_due).await? {
+            Ok(found) => return Ok(found),
+            Err(queries) => queries,
+        };
+        // An empty batch advances the store's clock. It changes no value, so its outcome does not matter.
+        self.propose(Vec::new()).await.map_err(|refused| Refused { outcome: Outcome::NotDone, ..refused })?;
+        Ok(self.node.local(move |store| find_all(queries, store, 0)).await?)
     }
 }
 
@@ -84,31 +155,33 @@ impl Member for Replicated {
 }
 
 impl Backend for Replicated {
-    async fn write(&self, batch: Batch) -> Vec<Result<Answer, Refused>> {
-        let count = batch.0.len();
-        let mut tries = 1;
-        loop {
-            match self.node.propose(batch.clone()).await {
-                Ok(answers) => return answers.into_iter().map(Ok).collect(),
-                // It was certainly not committed, so it can't be done twice.
-                Err(ProposeError::LeaderChanged) if tries < TRIES_MAX => tries += 1,
-                Err(error) => {
-                    let down = matches!(
-                        error,
-                        ProposeError::NoLeader | ProposeError::NotRunning | ProposeError::Misconfigured(_)
-                    );
-                    return refused(count, down, error.outcome(), &error);
-                }
-            }
-        }
+    async fn write(&self, Batch(ops): Batch) -> Vec<Result<Answer, Refused>> {
+        let count = ops.len();
+        let written = match self.is_decodable(&ops).await {
+            Ok(true) => self.propose(ops).await,
+            Ok(false) => return self.write_format_1(ops).await,
+            Err(refused) => Err(refused),
+        };
+        each(written, count)
     }
 
     async fn read(&self, queries: Vec<Query>) -> Vec<Result<Found, Refused>> {
         let count = queries.len();
-        let find = |store: &Store| queries.into_iter().map(|query| Ok(query.find(store))).collect();
-        self.node.read(find).await.unwrap_or_else(|error| {
-            refused(count, !matches!(error, ReadError::Overloaded), Outcome::NotDone, &error)
-        })
+        each(self.find(queries).await, count)
+    }
+
+    async fn transact(&self, mut ops: Vec<Op>) -> Result<Vec<Answer>, Refused> {
+        let query = |op: &Op| if let Op::Read(query) = op { Some(query.clone()) } else { None };
+        if let Some(queries) = ops.iter().map(query).collect() {
+            return Ok(self.find(queries).await?.into_iter().map(Answer::Found).collect());
+        }
+        ops.insert(0, Op::Reserve(ops.iter().map(Op::growth_max).sum()));
+        if !self.is_decodable(&ops).await? {
+            let ops: Option<_> = ops.into_iter().skip(1).map(Op::without_expiry).collect();
+            return self.propose(ops.ok_or_else(|| Refused::unsuited(NEEDS_UPGRADE))?).await;
+        }
+        let mut answers = self.propose(ops).await?;
+        if answers.remove(0) == Answer::Full { Err(Refused::unsuited(FULL)) } else { Ok(answers) }
     }
 
     async fn raft(&self, words: &[Bytes]) -> Token {
@@ -116,8 +189,8 @@ impl Backend for Replicated {
     }
 
     async fn report(&self) -> Report {
-        let (keys, bytes) =
-            self.node.local(|store| (store.len() as u64, store.bytes())).await.unwrap_or_default();
+        let sizes = |store: &Store| (store.len() as u64, store.expiring() as u64, store.bytes());
+        let (keys, expiring, bytes) = self.node.local(sizes).await.unwrap_or_default();
         let status = self.node.status();
         let fields = vec![
             ("raft_node", status.node.get().to_string()),
@@ -131,14 +204,35 @@ impl Backend for Replicated {
             ("raft_voter", u8::from(status.voter).to_string()),
             ("raft_format", status.format_version.to_string()),
         ];
-        Report { keys, bytes, section: "Raft", fields }
+        Report { keys, expiring, bytes, section: "Raft", fields }
     }
 }
 
 /// What goes through the log together is refused together.
-fn refused<T>(count: usize, down: bool, outcome: Outcome, why: &impl ToString) -> Vec<Result<T, Refused>> {
-    let obstacle = if down { Obstacle::Down } else { Obstacle::Busy };
-    (0..count).map(|_| Err(Refused { outcome, obstacle, text: why.to_string() })).collect()
+fn each<T>(all: Result<Vec<T>, Refused>, count: usize) -> Vec<Result<T, Refused>> {
+    match all {
+        Ok(all) => all.into_iter().map(Ok).collect(),
+        Err(refused) => (0..count).map(|_| Err(refused.clone())).collect(),
+    }
+}
+
+impl From<ProposeError> for Refused {
+    fn from(error: ProposeError) -> Self {
+        let obstacle = match error {
+            ProposeError::NoLeader | ProposeError::NotRunning | ProposeError::Misconfigured(_) => {
+                Obstacle::Down
+            }
+            _ => Obstacle::Busy,
+        };
+        Self { outcome: error.outcome(), obstacle, text: error.to_string() }
+    }
+}
+
+impl From<ReadError> for Refused {
+    fn from(error: ReadError) -> Self {
+        let obstacle = if error == ReadError::Overloaded { Obstacle::Busy } else { Obstacle::Down };
+        Self { outcome: error.outcome(), obstacle, text: error.to_string() }
+    }
 }
 
 const fn role(role: RoleKind) -> &'static str {
@@ -152,3 +246,67 @@ const fn role(role: RoleKind) -> &'static str {
 
 /// How often a write is proposed while it is certain that it was not committed.
 const TRIES_MAX: u32 = 4;
+/// Room for the leader's time stamp on a command.
+const STAMP_BYTES_MAX: usize = 64;
+/// How often the leader looks for expired keys.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+const NEEDS_UPGRADE: &str = "expiry, and transactions that both read and write, need Raft format 2; \
+                             upgrade all nodes first (INFO shows raft_format)";
+
+#[cfg(test)]
+mod tests {
+    use quorate_transport::MemoryNetwork;
+
+    use super::*;
+    use crate::store::{Condition, Deadline, Expiry, Previous};
+
+    async fn single(format_version: u8) -> (Replicated, tempfile::TempDir) {
+        let (mut config, dir) = (Config::new(1).bootstrap([1]), tempfile::tempdir().unwrap());
+        config.format_version = format_version;
+        let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+        (Replicated::start(config, dir.path().into(), transport).await.unwrap(), dir)
+    }
+
+    fn set(key: &'static str, value: Bytes, expiry: Expiry) -> Op {
+        Op::Set { key: key.into(), value, condition: Condition::Always, previous: Previous::Keep, expiry }
+    }
+
+    #[tokio::test]
+    async fn format_1_refuses_only_what_an_old_node_cannot_decode() {
+        let (replica, _dir) = single(1).await;
+        let (expiring, refused) = (Expiry::Set(Deadline::After(9000)), Refused::unsuited(NEEDS_UPGRADE));
+        let ops = [("a", Expiry::Never), ("no", expiring), ("b", Expiry::Keep)];
+        let answers =
+            replica.write(Batch(ops.map(|(key, expiry)| set(key, "1".into(), expiry)).into())).await;
+        assert_eq!(answers, [Ok(Answer::Done), Err(refused.clone()), Ok(Answer::Done)]);
+
+        let (add, count) =
+            (|key: &'static str| Op::Add { key: key.into(), delta: 1 }, Op::Read(Query::Count));
+        assert_eq!(replica.transact(vec![add("a"), add("a")]).await, Ok([2, 3].map(Answer::Integer).into()));
+        for newer in [count.clone(), Op::Persist("a".into())] {
+            assert_eq!(replica.transact(vec![add("no"), newer]).await, Err(refused.clone()));
+        }
+        assert_eq!(replica.transact(vec![count]).await, Ok(vec![Answer::Found(Found::Integer(2))]));
+        replica.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn a_new_cluster_takes_expiry_and_the_largest_command_at_once() {
+        let (replica, _dir) = single(2).await;
+        let expiry = Expiry::Set(Deadline::After(1));
+        let room = COMMAND_BYTES_MAX
+            - crate::store::BATCH_HEADER_BYTES
+            - set("a", Bytes::new(), expiry).encoded_len();
+        assert_eq!(
+            replica.write(Batch(vec![set("a", vec![0; room].into(), expiry)])).await,
+            [Ok(Answer::Done)]
+        );
+        let expired = wall_clock() + 2;
+        while wall_clock() <= expired {
+            tokio::task::yield_now().await;
+        }
+        // The last stamp is the write's, so the read has to get a new one.
+        assert_eq!(replica.find(vec![Query::Length("a".into())]).await, Ok(vec![Found::Integer(0)]));
+        replica.shutdown().await;
+    }
+}

@@ -11,6 +11,7 @@ use super::info::{self, settings};
 use super::reply::{Protocol, Token};
 use super::server::Shared;
 use super::table::{Admin, COMMANDS, Spec, find, wrong_arity};
+use super::transaction::Transaction;
 use crate::store::{integer, matches};
 
 /// What belongs to one connection.
@@ -20,6 +21,9 @@ pub(super) struct Session {
     address: SocketAddr,
     name: Bytes,
     pub(super) protocol: Protocol,
+    pub(super) transaction: Option<Transaction>,
+    /// Whether a WATCH was refused since the last transaction. The next one must not run unguarded.
+    pub(super) watch_refused: bool,
 }
 
 /// Whether a connection goes on.
@@ -33,7 +37,14 @@ type Tokens = Vec<Token>;
 
 impl Session {
     pub(super) const fn new(id: u64, address: SocketAddr) -> Self {
-        Self { id, address, name: Bytes::new(), protocol: Protocol::Resp2 }
+        Self {
+            id,
+            address,
+            name: Bytes::new(),
+            protocol: Protocol::Resp2,
+            transaction: None,
+            watch_refused: false,
+        }
     }
 
     pub(super) async fn answer<B: Backend>(
@@ -44,6 +55,7 @@ impl Session {
     ) -> (Tokens, Flow) {
         let tokens = match kind {
             Admin::Ping => match args {
+                [_] => vec![Token::Simple("PONG")],
                 [_, text] => vec![Token::Bulk(text.clone())],
                 _ => error(wrong_arity("ping")),
             },
@@ -69,6 +81,10 @@ impl Session {
             Admin::Reset => {
                 *self = Self::new(self.id, self.address);
                 vec![Token::Simple("RESET")]
+            }
+            Admin::Unwatch => {
+                self.watch_refused = false;
+                ok()
             }
             Admin::Quit => return (ok(), Flow::Close),
         };

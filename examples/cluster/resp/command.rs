@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::backend::Query;
-use super::table::{Admin, ErrorText, Request, wrong_arity};
+use super::expiry;
+use super::table::{Admin, Control, ErrorText, Request, wrong_arity};
 use crate::store::{BATCH_HEADER_BYTES, COMMAND_BYTES_MAX, Condition, KEY_BYTES_MAX, Op, Previous};
-use crate::store::{VALUE_BYTES_MAX, integer};
+use crate::store::{Expiry, Query, VALUE_BYTES_MAX, integer};
 
-type Parsed = Result<Request, ErrorText>;
+pub(super) type Parsed = Result<Request, ErrorText>;
 
 pub(super) fn get(args: Vec<Bytes>) -> Parsed {
     let [_, key] = exactly(args)?;
@@ -62,28 +62,42 @@ pub(super) fn scan(args: Vec<Bytes>) -> Parsed {
 
 pub(super) fn set(args: Vec<Bytes>) -> Parsed {
     let (mut condition, mut previous) = (Condition::Always, Previous::Keep);
-    for option in &args[3..] {
-        let once = condition == Condition::Always;
-        if option.eq_ignore_ascii_case(b"nx") && (once || condition == Condition::Absent) {
-            condition = Condition::Absent;
-        } else if option.eq_ignore_ascii_case(b"xx") && (once || condition == Condition::Present) {
-            condition = Condition::Present;
-        } else if option.eq_ignore_ascii_case(b"get") {
-            previous = Previous::Tell;
-        } else if [&b"ex"[..], b"px", b"exat", b"pxat"].iter().any(|name| option.eq_ignore_ascii_case(name)) {
-            return Err("ERR keys that expire are not supported".into());
-        } else if !option.eq_ignore_ascii_case(b"keepttl") {
-            return Err(SYNTAX.into());
+    // An option may be repeated, but not combined with its alternatives.
+    let mut lifetime: Option<(Vec<u8>, Option<&Bytes>)> = None;
+    let mut options = args[3..].iter();
+    while let Some(option) = options.next() {
+        let option = option.to_ascii_lowercase();
+        let may_expire = lifetime.as_ref().is_none_or(|(earlier, _)| *earlier == option);
+        match &option[..] {
+            b"nx" if condition != Condition::Present => condition = Condition::Absent,
+            b"xx" if condition != Condition::Absent => condition = Condition::Present,
+            b"get" => previous = Previous::Tell,
+            b"keepttl" if may_expire => lifetime = Some((option, None)),
+            b"ex" | b"px" | b"exat" | b"pxat" if may_expire => {
+                lifetime = Some((option, Some(options.next().ok_or(SYNTAX)?)));
+            }
+            _ => return Err(SYNTAX.into()),
         }
     }
+    let expiry = match lifetime {
+        None => Expiry::Never,
+        Some((_, None)) => Expiry::Keep,
+        Some((option, Some(time))) => expiry::of_set("set", &option, time)?,
+    };
     let mut args = args.into_iter().skip(1);
     let (Some(key), Some(value)) = (args.next(), args.next()) else { return Err(SYNTAX.into()) };
-    write(Op::Set { key, value, condition, previous })
+    write(Op::Set { key, value, condition, previous, expiry })
 }
 
 pub(super) fn getset(args: Vec<Bytes>) -> Parsed {
     let [_, key, value] = exactly(args)?;
-    write(Op::Set { key, value, condition: Condition::Always, previous: Previous::Tell })
+    write(Op::Set {
+        key,
+        value,
+        condition: Condition::Always,
+        previous: Previous::Tell,
+        expiry: Expiry::Never,
+    })
 }
 
 pub(super) fn mset(args: Vec<Bytes>) -> Parsed {
@@ -146,31 +160,45 @@ macro_rules! admin {
 
 admin! {
     ping Ping echo Echo hello Hello auth Auth client Client command Command config Config info Info
-    select Select reset Reset quit Quit raft Raft
+    select Select reset Reset quit Quit raft Raft unwatch Unwatch
 }
 
-/// Checks what the log and the store can take.
-fn write(op: Op) -> Parsed {
+macro_rules! control {
+    ($($name:ident $kind:ident)*) => {$(
+        pub(super) fn $name(_: Vec<Bytes>) -> Parsed {
+            Ok(Request::Control(Control::$kind))
+        }
+    )*};
+}
+
+control! { multi Multi exec Exec discard Discard watch Watch }
+
+/// Rejects a write that the log or the store cannot hold.
+pub(super) fn check_size(op: &Op) -> Result<(), ErrorText> {
     let fits = |key: &Bytes, value: &Bytes| {
         if key.len() > KEY_BYTES_MAX {
             return Err(ErrorText::from(format!("ERR key is larger than {KEY_BYTES_MAX} bytes")));
         }
         if value.len() > VALUE_BYTES_MAX { Err(TOO_LONG.into()) } else { Ok(()) }
     };
-    match &op {
+    match op {
         Op::Set { key, value, .. } | Op::Append { key, value } => fits(key, value)?,
         Op::SetMany(pairs) => pairs.iter().try_for_each(|(key, value)| fits(key, value))?,
         Op::Add { key, .. } => fits(key, &Bytes::new())?,
-        Op::Delete(_) | Op::Clear => {}
+        _ => {}
     }
     if BATCH_HEADER_BYTES + op.encoded_len() > COMMAND_BYTES_MAX {
         return Err(format!("ERR the command takes more than {COMMAND_BYTES_MAX} bytes in the log").into());
     }
+    Ok(())
+}
+
+pub(super) fn write(op: Op) -> Parsed {
     Ok(Request::Write(op))
 }
 
 // The table's arity makes the error impossible; it is still one rather than a panic.
-fn exactly<const N: usize>(args: Vec<Bytes>) -> Result<[Bytes; N], ErrorText> {
+pub(super) fn exactly<const N: usize>(args: Vec<Bytes>) -> Result<[Bytes; N], ErrorText> {
     args.try_into().map_err(|_| ErrorText::from(SYNTAX))
 }
 
@@ -187,5 +215,5 @@ pub(super) const SYNTAX: &str = "ERR syntax error";
 pub(super) const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 pub(super) const TOO_LONG: &str = "ERR string exceeds maximum allowed size (proto-max-bulk-len)";
-pub(super) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 const PATTERN_BYTES_MAX: usize = 1024;

@@ -12,13 +12,15 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::admin::{Flow, Session};
-use super::backend::{Backend, Found, Obstacle, Query, Refused};
+use super::backend::Backend;
 use super::command::{FULL, NOT_INTEGER, OVERFLOW, TOO_LONG};
+use super::group::{Group, Slot, Work};
 use super::parser::Parser;
 use super::reply::Token;
 use super::server::Shared;
-use super::table::{Admin, Request, request};
-use crate::store::{Answer, BATCH_HEADER_BYTES, Batch, Op, matches};
+use super::table::{Admin, Control, Request, request};
+use super::transaction::{Step, Transaction};
+use crate::store::{Answer, Batch, Found, Obstacle, Op, READ_BYTES_MAX, Refused, matches};
 
 /// Serves a client: requests are answered in their order, and have their effects in it.
 ///
@@ -78,33 +80,112 @@ impl<B: Backend> Connection<B> {
                 }
             };
             self.shared.count_command();
-            group.bytes += args.iter().map(|arg| arg.len() + ARG_BYTES).sum::<usize>();
-            match request(args) {
-                Err(text) => group.slots.push(Slot::Ready(Token::Error(text))),
-                Ok(Request::Write(op)) => {
-                    if !group.has_room_for_write(&op) {
-                        self.settle(&mut group).await?;
-                    }
-                    group.push_write(op);
-                }
-                Ok(Request::Read(query)) => {
-                    if !group.has_room_for_read() {
-                        self.settle(&mut group).await?;
-                    }
-                    group.push_read(query);
-                }
-                Ok(Request::Admin(kind, args)) => {
-                    if self.administrate(&mut group, kind, args).await? == Flow::Close {
-                        return Ok(Flow::Close);
-                    }
-                }
+            group.count(&args);
+            if self.dispatch(&mut group, args).await? == Flow::Close {
+                return Ok(Flow::Close);
             }
-            if group.slots.len() >= GROUP_REQUESTS_MAX || group.bytes >= GROUP_BYTES_MAX {
+            if group.is_full() {
                 self.settle(&mut group).await?;
             }
         }
         self.settle(&mut group).await?;
         Ok(Flow::Go)
+    }
+
+    async fn dispatch(&mut self, group: &mut Group, mut args: Vec<Bytes>) -> io::Result<Flow> {
+        if self.session.transaction.is_some() {
+            // A queued slice would keep a whole read buffer in memory.
+            args.iter_mut().for_each(|arg| *arg = Bytes::copy_from_slice(arg));
+        }
+        let is_named = |name: &[u8]| args.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
+        let (is_exec, is_watch) = (is_named(b"exec"), is_named(b"watch"));
+        // Also for a WATCH that is malformed.
+        self.session.watch_refused |= is_watch && self.session.transaction.is_none();
+        let reply = match (request(args), &mut self.session.transaction) {
+            (Ok(Request::Control(control)), _) => {
+                self.control(group, control).await?;
+                return Ok(Flow::Go);
+            }
+            (Ok(Request::Admin(kind @ (Admin::Quit | Admin::Reset), args)), _)
+            | (Ok(Request::Admin(kind, args)), None) => return self.administrate(group, kind, args).await,
+            (Ok(Request::Write(op)), None) => {
+                if !group.has_room_for_write(&op) {
+                    self.settle(group).await?;
+                }
+                group.push_write(op);
+                return Ok(Flow::Go);
+            }
+            (Ok(Request::Read(query)), None) => {
+                if !group.has_room_for_read() {
+                    self.settle(group).await?;
+                }
+                group.push_read(query);
+                return Ok(Flow::Go);
+            }
+            (Err(text), transaction) if is_exec => {
+                *transaction = None;
+                discarded(text.trim_start_matches("ERR "))
+            }
+            (Ok(Request::Invalid(text)) | Err(text), None) => Token::Error(text),
+            (Ok(Request::Write(op)), Some(open)) => open.push_op(op),
+            (Ok(Request::Read(query)), Some(open)) => open.push_op(Op::Read(query)),
+            (Ok(Request::Admin(kind, args)), Some(open)) => open.push_admin(kind, args),
+            (Ok(Request::Invalid(text)), Some(open)) => open.push_invalid(text),
+            (Err(text), Some(open)) => open.reject(text),
+        };
+        group.slots.push(Slot::Ready(reply));
+        Ok(Flow::Go)
+    }
+
+    async fn control(&mut self, group: &mut Group, control: Control) -> io::Result<()> {
+        let error = |text: &'static str| Token::Error(text.into());
+        let reply = match (control, self.session.transaction.take()) {
+            (Control::Multi, None) => {
+                let after_watch = std::mem::take(&mut self.session.watch_refused).then_some(AFTER_WATCH);
+                self.session.transaction = Some(Transaction::new(B::NO_TRANSACTIONS.or(after_watch)));
+                Token::Simple("OK")
+            }
+            (Control::Multi, open @ Some(_)) => {
+                self.session.transaction = open;
+                error("ERR MULTI calls can not be nested")
+            }
+            (Control::Watch, Some(open)) => {
+                self.session.transaction.insert(open).reject("ERR WATCH inside MULTI is not allowed".into())
+            }
+            (Control::Watch, None) => error(NO_WATCH),
+            (Control::Exec, None) => error("ERR EXEC without MULTI"),
+            (Control::Discard, None) => error("ERR DISCARD without MULTI"),
+            (Control::Discard, Some(_)) => Token::Simple("OK"),
+            (Control::Exec, Some(open)) => {
+                self.settle(group).await?;
+                return self.exec(open).await;
+            }
+        };
+        group.slots.push(Slot::Ready(reply));
+        Ok(())
+    }
+
+    async fn exec(&mut self, transaction: Transaction) -> io::Result<()> {
+        let (ops, steps) = match transaction.finish() {
+            Ok(queued) => queued,
+            Err(aborted) => return self.put(aborted).await,
+        };
+        let mut answers = match self.shared.backend().transact(ops).await {
+            Ok(answers) => answers.into_iter(),
+            Err(refused) if refused.obstacle == Obstacle::Unsuited => {
+                return self.put(discarded(&refused.text)).await;
+            }
+            Err(refused) => return self.put(refusal("transaction", &refused)).await,
+        };
+        self.put(Token::Array(steps.len())).await?;
+        for step in steps {
+            match step {
+                Step::Store => self.put_answer(answers.next().map(Ok)).await?,
+                Step::Invalid(text) => self.put(Token::Error(text)).await?,
+                Step::Admin(kind, args) => _ = self.put_admin(kind, &args).await?,
+            }
+        }
+        Ok(())
     }
 
     async fn administrate(&mut self, group: &mut Group, kind: Admin, args: Vec<Bytes>) -> io::Result<Flow> {
@@ -114,7 +195,11 @@ impl<B: Backend> Connection<B> {
             return Ok(Flow::Go);
         }
         self.settle(group).await?;
-        let (tokens, flow) = self.session.answer(kind, &args, &self.shared).await;
+        self.put_admin(kind, &args).await
+    }
+
+    async fn put_admin(&mut self, kind: Admin, args: &[Bytes]) -> io::Result<Flow> {
+        let (tokens, flow) = self.session.answer(kind, args, &self.shared).await;
         for token in tokens {
             self.put(token).await?;
         }
@@ -135,15 +220,10 @@ impl<B: Backend> Connection<B> {
             Work::Writes { ops, .. } => {
                 let mut answers = self.shared.backend().write(Batch(ops)).await.into_iter();
                 for slot in slots {
-                    let token = match slot {
-                        Slot::Ready(token) => token,
-                        Slot::Work => match answers.next() {
-                            Some(Ok(done)) => answer(done),
-                            Some(Err(refused)) => refusal("write", &refused),
-                            None => MISSING,
-                        },
-                    };
-                    self.put(token).await?;
+                    match slot {
+                        Slot::Ready(token) => self.put(token).await?,
+                        Slot::Work => self.put_answer(answers.next()).await?,
+                    }
                 }
             }
             Work::Reads(queries) => {
@@ -161,6 +241,26 @@ impl<B: Backend> Connection<B> {
             }
         }
         Ok(())
+    }
+
+    async fn put_answer(&mut self, answer: Option<Result<Answer, Refused>>) -> io::Result<()> {
+        let token = match answer {
+            Some(Ok(Answer::Found(found))) => return self.put_found(found).await,
+            Some(Ok(Answer::Done)) => Token::Simple("OK"),
+            Some(Ok(Answer::Absent)) => Token::Null,
+            Some(Ok(Answer::Value(value))) => Token::Bulk(value),
+            Some(Ok(Answer::Integer(number))) => Token::Integer(number),
+            Some(Ok(Answer::NotInteger)) => Token::Error(NOT_INTEGER.into()),
+            Some(Ok(Answer::Overflow)) => Token::Error(OVERFLOW.into()),
+            Some(Ok(Answer::TooLong)) => Token::Error(TOO_LONG.into()),
+            Some(Ok(Answer::Full)) => Token::Error(FULL.into()),
+            Some(Ok(Answer::ReadLimit)) => {
+                Token::Error(format!("ERR the transaction has read more than {READ_BYTES_MAX} bytes").into())
+            }
+            Some(Err(refused)) => refusal("write", &refused),
+            None => MISSING,
+        };
+        self.put(token).await
     }
 
     async fn put_found(&mut self, found: Found) -> io::Result<()> {
@@ -218,80 +318,8 @@ pub(super) async fn closed(closing: &mut watch::Receiver<bool>) {
     let _ = closing.wait_for(|closing| *closing).await;
 }
 
-/// Requests that are answered together.
-#[derive(Default)]
-struct Group {
-    work: Work,
-    slots: Vec<Slot>,
-    // What its requests take in memory.
-    bytes: usize,
-}
-
-#[derive(Default)]
-enum Work {
-    #[default]
-    None,
-    Writes {
-        ops: Vec<Op>,
-        // What they take in the log.
-        bytes: usize,
-    },
-    Reads(Vec<Query>),
-}
-
-/// A place in the order of the replies.
-enum Slot {
-    /// A reply that needs no work.
-    Ready(Token),
-    /// The next reply of the group's work.
-    Work,
-}
-
-impl Group {
-    fn has_room_for_write(&self, op: &Op) -> bool {
-        match &self.work {
-            Work::None => true,
-            Work::Writes { bytes, .. } => bytes + op.encoded_len() <= GROUP_BYTES_MAX,
-            Work::Reads(_) => false,
-        }
-    }
-
-    fn has_room_for_read(&self) -> bool {
-        !matches!(self.work, Work::Writes { .. })
-    }
-
-    fn push_write(&mut self, op: Op) {
-        let len = op.encoded_len();
-        match &mut self.work {
-            Work::Writes { ops, bytes } => {
-                ops.push(op);
-                *bytes += len;
-            }
-            work => *work = Work::Writes { ops: vec![op], bytes: BATCH_HEADER_BYTES + len },
-        }
-        self.slots.push(Slot::Work);
-    }
-
-    fn push_read(&mut self, query: Query) {
-        match &mut self.work {
-            Work::Reads(queries) => queries.push(query),
-            work => *work = Work::Reads(vec![query]),
-        }
-        self.slots.push(Slot::Work);
-    }
-}
-
-fn answer(answer: Answer) -> Token {
-    match answer {
-        Answer::Done => Token::Simple("OK"),
-        Answer::Absent => Token::Null,
-        Answer::Value(value) => Token::Bulk(value),
-        Answer::Integer(number) => Token::Integer(number),
-        Answer::NotInteger => Token::Error(NOT_INTEGER.into()),
-        Answer::Overflow => Token::Error(OVERFLOW.into()),
-        Answer::TooLong => Token::Error(TOO_LONG.into()),
-        Answer::Full => Token::Error(FULL.into()),
-    }
+fn discarded(why: &str) -> Token {
+    Token::Error(format!("EXECABORT Transaction discarded because of: {why}").into())
 }
 
 /// The code tells a program what it may do next: after TRYAGAIN and CLUSTERDOWN the request may be repeated,
@@ -311,15 +339,11 @@ fn refusal(what: &str, refused: &Refused) -> Token {
     Token::Error(format!("{code} the {what} was not {done}: {refused}").into())
 }
 
+const AFTER_WATCH: &str = "the transaction is discarded because a WATCH before it was refused";
+const NO_WATCH: &str =
+    "ERR WATCH is not supported; the next transaction is discarded unless you send UNWATCH";
 const MISSING: Token = Token::Error(std::borrow::Cow::Borrowed("UNKNOWN the store gave no answer"));
 
-/// How many requests make a group at most.
-const GROUP_REQUESTS_MAX: usize = 1024;
-/// How many bytes of requests make a group at most, and of writes one command of the log, unless a single
-/// one has more.
-const GROUP_BYTES_MAX: usize = 128 << 10;
-/// What an argument counts beside its bytes: its place in memory.
-const ARG_BYTES: usize = 32;
 /// How much room there is at least for what arrives, in bytes.
 const READ_BYTES: usize = 16 << 10;
 /// How many bytes of replies gather before they are written.

@@ -41,7 +41,7 @@ fn sections(
     let number = |number: u64| number.to_string();
     let mut keyspace = Vec::new();
     if report.keys > 0 {
-        keyspace.push(("db0", format!("keys={},expires=0,avg_ttl=0", report.keys)));
+        keyspace.push(("db0", format!("keys={},expires={},avg_ttl=0", report.keys, report.expiring)));
     }
     vec![
         (

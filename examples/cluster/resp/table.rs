@@ -4,9 +4,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use super::backend::Query;
-use super::command as parse;
-use crate::store::Op;
+use super::{command as parse, expiry};
+use crate::store::{Op, Query};
 
 /// What a client asks for.
 #[derive(Debug, PartialEq, Eq)]
@@ -17,6 +16,18 @@ pub(super) enum Request {
     Read(Query),
     /// Something that the connection answers by itself.
     Admin(Admin, Vec<Bytes>),
+    /// A command that begins or ends a transaction.
+    Control(Control),
+    /// A known command with invalid arguments. A transaction queues it, and gives the error in its place.
+    Invalid(ErrorText),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Control {
+    Multi,
+    Exec,
+    Discard,
+    Watch,
 }
 
 /// What the connection answers by itself.
@@ -34,6 +45,7 @@ pub(super) enum Admin {
     Reset,
     Quit,
     Raft,
+    Unwatch,
 }
 
 /// The text of an error reply, from its code on.
@@ -54,13 +66,19 @@ pub(super) struct Spec {
 }
 
 /// Makes a request of the arguments, of which the first names the command.
+///
+/// Fails for an unknown command, a wrong number of arguments or an oversized write. These abort a transaction.
 pub(super) fn request(args: Vec<Bytes>) -> Result<Request, ErrorText> {
     let Some(spec) = args.first().and_then(|name| find(name)) else { return Err(unknown(&args)) };
     let count = args.len() as i64;
     if count != spec.arity && (spec.arity > 0 || count < -spec.arity) {
         return Err(wrong_arity(spec.name));
     }
-    (spec.parse)(args)
+    let request = (spec.parse)(args).unwrap_or_else(Request::Invalid);
+    if let Request::Write(op) = &request {
+        parse::check_size(op)?;
+    }
+    Ok(request)
 }
 
 pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
@@ -102,6 +120,8 @@ const COUNT: (&str, &[&str]) = ("string", &["write", "denyoom", "fast"]);
 const READ: (&str, &[&str]) = ("string", &["readonly", "fast"]);
 const REMOVE: (&str, &[&str]) = ("generic", &["write"]);
 const KEYS: (&str, &[&str]) = ("generic", &["readonly"]);
+const EXPIRY: (&str, &[&str]) = ("generic", &["write", "fast"]);
+const TRANSACTION: (&str, &[&str]) = ("transactions", &["noscript", "loading", "stale"]);
 const CONNECTION: (&str, &[&str]) = ("connection", &["noscript", "loading", "stale", "fast"]);
 const SERVER: (&str, &[&str]) = ("server", &["loading", "stale"]);
 const CLEAR: (&str, &[&str]) = ("server", &["write"]);
@@ -122,11 +142,27 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("ping", -1, CONNECTION, NONE, ("1.0.0", "Checks that the server responds."), parse::ping),
     spec("del", -2, REMOVE, ALL, ("1.0.0", "Removes keys."), parse::del),
     spec("exists", -2, KEYS, ALL, ("1.0.0", "Counts the given keys that exist."), parse::exists),
+    spec("multi", 1, TRANSACTION, NONE, ("1.2.0", "Starts a transaction."), parse::multi),
+    spec("exec", 1, TRANSACTION, NONE, ("1.2.0", "Executes the queued commands."), parse::exec),
+    spec("setex", 4, WRITE, ONE, ("2.0.0", "Sets a key that expires, in seconds."), expiry::setex),
+    spec("expire", -3, EXPIRY, ONE, ("1.0.0", "Sets a time to live in seconds."), expiry::expire),
+    spec("ttl", 2, KEYS, ONE, ("1.0.0", "Returns the time to live in seconds."), expiry::ttl),
     spec("incrby", 3, COUNT, ONE, ("1.0.0", "Adds to a number."), parse::incrby),
     spec("decr", 2, COUNT, ONE, ("1.0.0", "Subtracts one from a number."), parse::decr),
     spec("decrby", 3, COUNT, ONE, ("1.0.0", "Subtracts from a number."), parse::decrby),
     spec("append", 3, COUNT, ONE, ("2.0.0", "Appends to a value."), parse::append),
     spec("getset", 3, COUNT, ONE, ("1.0.0", "Sets a key, returns its former value."), parse::getset),
+    spec("psetex", 4, WRITE, ONE, ("2.6.0", "Sets a key that expires, in milliseconds."), expiry::setex),
+    spec("pexpire", -3, EXPIRY, ONE, ("2.6.0", "Sets a time to live in milliseconds."), expiry::expire),
+    spec("expireat", -3, EXPIRY, ONE, ("1.2.0", "Sets an expiry in Unix seconds."), expiry::expire),
+    spec("pexpireat", -3, EXPIRY, ONE, ("2.6.0", "Sets an expiry in Unix milliseconds."), expiry::expire),
+    spec("persist", 2, EXPIRY, ONE, ("2.2.0", "Removes the expiry of a key."), expiry::persist),
+    spec("pttl", 2, KEYS, ONE, ("2.6.0", "Returns the time to live in milliseconds."), expiry::ttl),
+    spec("expiretime", 2, KEYS, ONE, ("7.0.0", "Returns the expiry in Unix seconds."), expiry::expiretime),
+    spec("pexpiretime", 2, KEYS, ONE, ("7.0.0", "Returns the expiry in milliseconds."), expiry::expiretime),
+    spec("discard", 1, TRANSACTION, NONE, ("2.0.0", "Discards the queued commands."), parse::discard),
+    spec("watch", -2, TRANSACTION, ALL, ("2.2.0", "Is refused, with its transaction."), parse::watch),
+    spec("unwatch", 1, TRANSACTION, NONE, ("2.2.0", "Forgets a refused WATCH."), parse::unwatch),
     spec("siblings", 2, READ, ONE, ("1.0.0", "Returns all concurrent values of a key."), parse::siblings),
     spec("strlen", 2, READ, ONE, ("2.2.0", "Returns the length of a value."), parse::strlen),
     spec("scan", -2, KEYS, NONE, ("2.8.0", "Walks over the keys, a page at a time."), parse::scan),

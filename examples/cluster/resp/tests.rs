@@ -1,4 +1,6 @@
-use std::sync::atomic::{AtomicUsize, Ordering};
+mod transactions;
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
@@ -9,41 +11,48 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::backend::{Backend, Found, Obstacle, Query, Refused, Report};
 use super::*;
-use crate::store::{Answer, Batch, Store};
+use crate::store::{Answer, Batch, Found, Obstacle, Op, Query, Refused, Store};
 
 /// One store in memory, which counts how often it is asked and can be told to refuse.
 #[derive(Clone, Default)]
 struct Single {
     store: Arc<Mutex<Store>>,
+    /// Unix milliseconds.
+    clock: Arc<AtomicU64>,
     writes: Arc<AtomicUsize>,
     reads: Arc<AtomicUsize>,
     refusal: Arc<Mutex<Option<Refused>>>,
 }
 
 impl Single {
-    fn check(&self) -> Result<(), Refused> {
-        self.refusal.lock().unwrap().clone().map_or(Ok(()), Err)
+    fn execute(&self, ops: Vec<Op>) -> Result<Vec<Answer>, Refused> {
+        self.refusal.lock().unwrap().clone().map_or(Ok(()), Err)?;
+        Ok(self.store.lock().unwrap().execute_batch(Batch(ops), self.clock.load(Ordering::Relaxed)))
     }
 }
 
 impl Backend for Single {
     async fn write(&self, batch: Batch) -> Vec<Result<Answer, Refused>> {
         self.writes.fetch_add(1, Ordering::Relaxed);
-        let mut store = self.store.lock().unwrap();
-        batch.0.into_iter().map(|op| self.check().map(|()| store.execute(op))).collect()
+        batch.0.into_iter().map(|op| Ok(self.execute(vec![op])?.remove(0))).collect()
+    }
+
+    async fn transact(&self, ops: Vec<Op>) -> Result<Vec<Answer>, Refused> {
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        self.execute(ops)
     }
 
     async fn read(&self, queries: Vec<Query>) -> Vec<Result<Found, Refused>> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let store = self.store.lock().unwrap();
-        queries.into_iter().map(|query| self.check().map(|()| query.find(&store))).collect()
+        let find =
+            |query: Query| self.execute(Vec::new()).map(|_| query.find(&self.store.lock().unwrap(), 0));
+        queries.into_iter().map(find).collect()
     }
 
     async fn report(&self) -> Report {
         let fields = vec![("raft_node", "7".to_owned()), ("raft_role", "leader".to_owned())];
-        Report { keys: 1, bytes: 0, section: "Raft", fields }
+        Report { keys: 1, expiring: 0, bytes: 0, section: "Raft", fields }
     }
 }
 
@@ -216,7 +225,7 @@ async fn commands_answer_as_redis_does() {
         ("SET k w XX GET", "$1\r\nv\r\n"),
         ("SET other w XX", "$-1\r\n"),
         ("SET k w NX XX", "-ERR syntax error\r\n"),
-        ("SET k w EX 10", "-ERR keys that expire are not supported\r\n"),
+        ("SET k w EX 10", "+OK\r\n"),
         ("SET k", "-ERR wrong number of arguments for 'set' command\r\n"),
         ("GETSET k v", "$1\r\nw\r\n"),
         ("STRLEN k", ":1\r\n"),
@@ -255,7 +264,7 @@ async fn commands_answer_as_redis_does() {
         ("CLIENT NO-EVICT on", "+OK\r\n"),
         ("CLIENT ID x", "-ERR wrong number of arguments for 'client|id' command\r\n"),
         ("CLIENT NOSUCH", "-ERR unknown subcommand 'NOSUCH'. Try CLIENT HELP.\r\n"),
-        ("COMMAND COUNT", ":29\r\n"),
+        ("COMMAND COUNT", ":45\r\n"),
         ("COMMAND INFO nosuch", "*1\r\n$-1\r\n"),
         ("CONFIG GET save", "*2\r\n$4\r\nsave\r\n$0\r\n\r\n"),
         ("CONFIG GET nosuch", "*0\r\n"),

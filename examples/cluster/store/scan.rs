@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Key, Store};
+use super::Store;
 
 impl Store {
     /// The keys from `cursor` on, about `count` of them, and the cursor of the next page.
@@ -10,19 +10,20 @@ impl Store {
     /// A scan starts at cursor 0 and ends when 0 is returned. It returns each key that exists throughout
     /// exactly once. Keys added or removed during the scan may be omitted. Cursors are valid on every node.
     pub fn scan(&self, cursor: u64, count: usize) -> Page {
-        let from = Key { hash: cursor, bytes: Bytes::new() };
         let mut page = Page { cursor: 0, keys: Vec::new() };
         let (mut bytes, mut last) = (0, None);
-        for key in self.entries.range(from..).map(|(key, _)| key) {
+        for (seen, entry) in self.keyspace.range_from(cursor).enumerate() {
             // A page never ends between two keys of the same hash, since the cursor can't tell them apart.
-            let full = page.keys.len() >= count.clamp(1, SCAN_COUNT_MAX) || bytes >= SCAN_PAGE_BYTES;
-            if full && last != Some(key.hash) {
-                page.cursor = key.hash;
+            let full = seen >= count.clamp(1, SCAN_COUNT_MAX) || bytes >= SCAN_PAGE_BYTES;
+            if full && last != Some(entry.hash) {
+                page.cursor = entry.hash;
                 break;
             }
-            last = Some(key.hash);
-            bytes += key.bytes.len();
-            page.keys.push(key.bytes.clone());
+            last = Some(entry.hash);
+            if entry.deadline >= self.now {
+                bytes += entry.key().len();
+                page.keys.push(Bytes::copy_from_slice(entry.key()));
+            }
         }
         page
     }

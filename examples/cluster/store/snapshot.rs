@@ -2,70 +2,124 @@
 //!
 //! Eight bytes of magic with the version, the number of entries and their length in bytes (`u64` each), then
 //! the entries in the store's order: length of the key, length of the value (`u32` each), key, value. All
-//! little-endian. Only this canonical encoding is accepted, so snapshots can be compared byte for byte.
-//! Storage and transport provide the checksums.
+//! little-endian. Storage and transport provide the checksums.
+//!
+//! Version 2 adds the store's clock to the header and a deadline after each entry's lengths (`u64` each). It
+//! is written only if a key has a deadline, so release 0.1.0 can read the snapshots of a rolling upgrade.
 
-use std::collections::BTreeMap;
+use std::io::{self, BufReader, Read, Write};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Buf;
+use quorate_raft::RestoreError;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Key, Store, cost};
+use super::keyspace::{NEVER, Shard};
+use super::{ENTRY_BYTES, Store};
 
-pub(super) fn encode(store: &Store) -> Bytes {
-    let len: usize = store.entries.iter().map(|(key, value)| 8 + key.bytes.len() + value.len()).sum();
-    let mut out = BytesMut::with_capacity(HEADER_BYTES + len);
-    out.put_slice(MAGIC);
-    out.put_u64_le(store.entries.len() as u64);
-    out.put_u64_le(len as u64);
-    for (key, value) in &store.entries {
-        out.put_u32_le(key.bytes.len() as u32);
-        out.put_u32_le(value.len() as u32);
-        out.put_slice(&key.bytes);
-        out.put_slice(value);
-    }
-    out.freeze()
+/// The store at one moment. It shares the data with the store.
+pub(super) struct View {
+    header: Vec<u8>,
+    has_deadlines: bool,
+    shards: Vec<Shard>,
 }
 
-pub(super) fn decode(snapshot: &[u8]) -> Result<Store, SnapshotError> {
-    let mut rest = snapshot;
-    if rest.len() < HEADER_BYTES {
-        return Err(SnapshotError::Short { len: rest.len() });
+impl View {
+    pub(super) fn of(store: &Store) -> Self {
+        let (count, has_deadlines) = (store.len() as u64, store.expiring() > 0);
+        let (magic, each) = if has_deadlines { (MAGIC_V2, 16) } else { (MAGIC_V1, 8) };
+        let len = store.bytes() - count * (ENTRY_BYTES - each);
+        let mut header = [*magic, count.to_le_bytes(), len.to_le_bytes()].concat();
+        if has_deadlines {
+            header.extend(store.now.to_le_bytes());
+        }
+        Self { header, has_deadlines, shards: store.keyspace.shards() }
     }
-    if &rest[..MAGIC.len()] != MAGIC {
+
+    pub(super) fn write(self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&self.header)?;
+        // Each shard is dropped once it is written, which frees the values that were overwritten meanwhile.
+        for shard in self.shards {
+            for entry in shard.iter() {
+                out.write_all(&(entry.key().len() as u32).to_le_bytes())?;
+                out.write_all(&(entry.value().len() as u32).to_le_bytes())?;
+                if self.has_deadlines {
+                    out.write_all(&entry.deadline.to_le_bytes())?;
+                }
+                out.write_all(entry.key())?;
+                out.write_all(entry.value())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn read(input: impl Read) -> Result<Store, SnapshotError> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    let (mut store, mut buffer) = (Store::default(), Vec::new());
+    if !fill(&mut input, HEADER_BYTES, &mut buffer)? {
+        return Err(SnapshotError::Short { len: buffer.len() });
+    }
+    let (magic, mut header) = buffer.split_at(MAGIC_V1.len());
+    let has_deadlines = magic == MAGIC_V2;
+    if !has_deadlines && magic != MAGIC_V1 {
         return Err(SnapshotError::Unknown);
     }
-    rest.advance(MAGIC.len());
-    let (count, len) = (rest.get_u64_le(), rest.get_u64_le());
-    if len != rest.len() as u64 {
-        return Err(SnapshotError::Length { stated: len, there: rest.len() });
+    let (count, stated) = (header.get_u64_le(), header.get_u64_le());
+    if has_deadlines {
+        if !fill(&mut input, 8, &mut buffer)? {
+            return Err(SnapshotError::Short { len: HEADER_BYTES as usize + buffer.len() });
+        }
+        store.now = buffer.as_slice().get_u64_le();
     }
-    let mut entries = BTreeMap::new();
-    let mut bytes = 0;
+    // The limit only counts the bytes.
+    let mut body = input.take(u64::MAX);
+    let entries = read_entries(&mut body, count, has_deadlines, &mut store);
+    let trailing = io::copy(&mut body, &mut io::sink())?;
+    match (entries, u64::MAX - body.limit()) {
+        (Err(error @ SnapshotError::Io(_)), _) => Err(error),
+        (_, there) if there != stated => Err(SnapshotError::Length { stated, there }),
+        (Ok(()), _) if trailing > 0 => Err(SnapshotError::Trailing { len: trailing }),
+        (entries, _) => entries.map(|()| store),
+    }
+}
+
+fn read_entries(
+    input: &mut impl Read,
+    count: u64,
+    has_deadlines: bool,
+    store: &mut Store,
+) -> Result<(), SnapshotError> {
+    let (mut buffer, mut last_key, mut last_hash) = (Vec::new(), Vec::new(), 0);
     for number in 0..count {
-        let (key, value) = take_entry(&mut rest).ok_or(SnapshotError::Entry { number })?;
-        if entries.last_key_value().is_some_and(|(last, _)| *last >= key) {
+        if !fill(input, if has_deadlines { 16 } else { 8 }, &mut buffer)? {
+            return Err(SnapshotError::Entry { number });
+        }
+        let mut fields = buffer.as_slice();
+        let (key_len, value_len) = (fields.get_u32_le(), fields.get_u32_le());
+        let deadline = if has_deadlines { fields.get_u64_le() } else { NEVER };
+        if !fill(input, u64::from(key_len) + u64::from(value_len), &mut buffer)? {
+            return Err(SnapshotError::Entry { number });
+        }
+        let (key, value) = buffer.split_at(key_len as usize);
+        let hash = xxh3_64(key);
+        if number > 0 && (last_hash, last_key.as_slice()) >= (hash, key) {
             return Err(SnapshotError::Order { number });
         }
-        bytes += cost(key.bytes.len(), value.len());
-        entries.insert(key, value);
+        store.keyspace.insert(key, value, deadline);
+        key.clone_into(&mut last_key);
+        last_hash = hash;
     }
-    if !rest.is_empty() {
-        return Err(SnapshotError::Trailing { len: rest.len() });
-    }
-    Ok(Store { entries, bytes })
+    Ok(())
 }
 
-fn take_entry(rest: &mut &[u8]) -> Option<(Key, Bytes)> {
-    let (lengths, tail) = rest.split_at_checked(8)?;
-    let (mut key_len, mut value_len) = (&lengths[..4], &lengths[4..]);
-    let (key, tail) = tail.split_at_checked(key_len.get_u32_le() as usize)?;
-    let (value, tail) = tail.split_at_checked(value_len.get_u32_le() as usize)?;
-    *rest = tail;
-    Some((Key::new(Bytes::copy_from_slice(key)), Bytes::copy_from_slice(value)))
+/// Replaces the buffer with the next `len` bytes, or returns `false`. It grows only as bytes arrive.
+fn fill(input: &mut impl Read, len: u64, buffer: &mut Vec<u8>) -> io::Result<bool> {
+    buffer.clear();
+    Ok(input.take(len).read_to_end(buffer)? as u64 == len)
 }
 
-/// An error decoding a snapshot. The store is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// An error decoding a snapshot.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The input is shorter than the header.
@@ -83,7 +137,7 @@ pub enum SnapshotError {
         /// What the header states.
         stated: u64,
         /// How many follow.
-        there: usize,
+        there: u64,
     },
     /// An entry reaches past the end.
     #[error("snapshot entry {number} is truncated")]
@@ -101,9 +155,20 @@ pub enum SnapshotError {
     #[error("snapshot has {len} trailing bytes")]
     Trailing {
         /// How many.
-        len: usize,
+        len: u64,
     },
+    /// The stream failed.
+    #[error("cannot read the snapshot: {0}")]
+    Io(#[from] io::Error),
 }
 
-const MAGIC: &[u8; 8] = b"quokv\0\0\x01";
-const HEADER_BYTES: usize = 24;
+impl From<SnapshotError> for RestoreError {
+    fn from(error: SnapshotError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+const MAGIC_V1: &[u8; 8] = b"quokv\0\0\x01";
+const MAGIC_V2: &[u8; 8] = b"quokv\0\0\x02";
+const HEADER_BYTES: u64 = 24;
+const BUFFER_BYTES: usize = 64 << 10;

@@ -1,10 +1,11 @@
+mod expiry;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_raft::{Command, StateMachine};
 
-use super::op::COMMAND_BYTES_MAX;
 use super::*;
 
 type Naive = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -15,7 +16,7 @@ fn text(text: &str) -> Bytes {
 
 fn set(key: &str, value: &str) -> Op {
     let (condition, previous) = (Condition::Always, Previous::Keep);
-    Op::Set { key: text(key), value: text(value), condition, previous }
+    Op::Set { key: text(key), value: text(value), condition, previous, expiry: Expiry::Never }
 }
 
 fn filled(keys: impl IntoIterator<Item = String>) -> Store {
@@ -28,7 +29,7 @@ fn filled(keys: impl IntoIterator<Item = String>) -> Store {
 fn naive(map: &mut Naive, op: &Op) -> Answer {
     let number = |map: &Naive, key: &Bytes| map.get(&key[..]).map_or(Some(0), |value| integer(value));
     match op {
-        Op::Set { key, value, condition, previous } => {
+        Op::Set { key, value, condition, previous, .. } => {
             let old = map.get(&key[..]).cloned();
             let hold = match condition {
                 Condition::Always => true,
@@ -68,6 +69,7 @@ fn naive(map: &mut Naive, op: &Op) -> Answer {
             map.clear();
             Answer::Done
         }
+        op => panic!("the model in `expiry` covers {op:?}"),
     }
 }
 
@@ -90,7 +92,7 @@ fn any_op() -> impl Strategy<Value = Op> {
     let previous = prop_oneof![Just(Previous::Keep), Just(Previous::Tell)];
     prop_oneof![
         6 => (any_key(), any_value(), condition, previous)
-            .prop_map(|(key, value, condition, previous)| Op::Set { key, value, condition, previous }),
+            .prop_map(|(key, value, condition, previous)| Op::Set { key, value, condition, previous, expiry: Expiry::Never }),
         2 => proptest::collection::vec((any_key(), any_value()), 0..4).prop_map(Op::SetMany),
         2 => proptest::collection::vec(any_key(), 0..4).prop_map(Op::Delete),
         4 => (any_key(), any::<i64>()).prop_map(|(key, delta)| Op::Add { key, delta }),
@@ -200,7 +202,13 @@ proptest! {
 #[test]
 fn the_layouts_are_frozen() {
     let everything = Batch(vec![
-        Op::Set { key: text("k"), value: text("v"), condition: Condition::Present, previous: Previous::Tell },
+        Op::Set {
+            key: text("k"),
+            value: text("v"),
+            condition: Condition::Present,
+            previous: Previous::Tell,
+            expiry: Expiry::Never,
+        },
         Op::SetMany(vec![(text("a"), text("1"))]),
         Op::Delete(vec![text("d")]),
         Op::Add { key: text("n"), delta: -2 },
@@ -290,13 +298,15 @@ fn a_value_grows_to_its_bound_and_no_further() {
 #[test]
 fn the_longest_key_and_value_fit_in_a_command() {
     let (key, value) = (vec![0; KEY_BYTES_MAX].into(), vec![0; VALUE_BYTES_MAX].into());
-    let op = Op::Set { key, value, condition: Condition::Always, previous: Previous::Keep };
+    let op =
+        Op::Set { key, value, condition: Condition::Always, previous: Previous::Keep, expiry: Expiry::Never };
     assert!(Batch(vec![op]).encode().unwrap().len() <= COMMAND_BYTES_MAX);
 }
 
 #[test]
 fn a_full_store_refuses_growth_and_allows_shrinking() {
-    let mut store = Store { bytes: STORE_BYTES_MAX, ..filled(["key".to_owned()]) };
+    let mut store = filled(["key".to_owned()]);
+    store.keyspace.bytes = STORE_BYTES_MAX;
     assert_eq!(store.execute(set("other", "value")), Answer::Full);
     assert_eq!(store.execute(set("key", "longer value")), Answer::Full);
     assert_eq!(store.execute(Op::SetMany(vec![(text("other"), text(""))])), Answer::Full);
@@ -310,7 +320,13 @@ fn stored_bytes_do_not_hold_the_command_in_memory() {
     let whole = Bytes::from(vec![b'x'; 4096]);
     let mut store = Store::default();
     let (condition, previous) = (Condition::Always, Previous::Keep);
-    store.execute(Op::Set { key: whole.slice(..1), value: whole.slice(1..2), condition, previous });
+    store.execute(Op::Set {
+        key: whole.slice(..1),
+        value: whole.slice(1..2),
+        condition,
+        previous,
+        expiry: Expiry::Never,
+    });
     assert!(whole.is_unique());
 }
 

@@ -9,8 +9,9 @@ use quorate_replication::{
     Causal, Consensus, Error, KeyspaceError, KeyspaceId, LastWriter, Level, Siblings, Store, StoreError,
 };
 
-use crate::resp::{Found, Obstacle, Query, Refused};
-use crate::store::{Answer, Condition, Op, Previous, VALUE_BYTES_MAX, integer};
+use crate::store::{
+    Answer, Condition, Found, Obstacle, Op, Previous, Query, Refused, VALUE_BYTES_MAX, integer,
+};
 
 /// The three ways in which keys are kept. A key's name says which is its own, so that no key is ever kept in two.
 #[derive(Clone)]
@@ -53,12 +54,12 @@ impl Keyspaces {
 
     /// Carries out one change.
     pub(super) async fn execute(self, op: Op) -> Result<Answer, Refused> {
-        match op {
-            Op::Set { key, value, condition: Condition::Always, previous: Previous::Keep } => {
+        match op.without_expiry().ok_or_else(|| Refused::unsuited(NO_EXPIRY))? {
+            Op::Set { key, value, condition: Condition::Always, previous: Previous::Keep, .. } => {
                 self.set(key, value).await?;
                 Ok(Answer::Done)
             }
-            Op::Set { key, value, condition, previous } => {
+            Op::Set { key, value, condition, previous, .. } => {
                 self.change(key, |old| set(old, &value, condition, previous)).await
             }
             Op::SetMany(pairs) => {
@@ -82,7 +83,10 @@ impl Keyspaces {
             }
             Op::Add { key, delta } => self.change(key, |old| add(old, delta)).await,
             Op::Append { key, value } => self.change(key, |old| append(old, &value)).await,
-            Op::Clear => Err(unsuited("FLUSHALL requires --store raft: no quorum node knows every key")),
+            Op::Clear => {
+                Err(Refused::unsuited("FLUSHALL requires --store raft: no quorum node knows every key"))
+            }
+            _ => Err(Refused::unsuited("this command requires --store raft")),
         }
     }
 
@@ -129,7 +133,9 @@ impl Keyspaces {
     /// Changes a strong key by a function of its value, which is asked again if somebody else was quicker.
     async fn change(&self, key: Bytes, step: impl Fn(Option<&Bytes>) -> Step) -> Result<Answer, Refused> {
         if Kept::of(&key) != Kept::Strong {
-            return Err(unsuited("read-modify-write commands require a key with the prefix strong:"));
+            return Err(Refused::unsuited(
+                "read-modify-write commands require a key with the prefix strong:",
+            ));
         }
         let mut held = self.strong.get(key.clone()).await?;
         for _ in 0..TRIES_MAX {
@@ -167,8 +173,11 @@ impl Keyspaces {
             Query::Length(key) => {
                 Found::Integer(self.value(key).await?.map_or(0, |value| value.len()) as i64)
             }
+            Query::TimeToLive(..) | Query::ExpireTime(..) => return Err(Refused::unsuited(NO_EXPIRY)),
             Query::Count | Query::Scan { .. } => {
-                return Err(unsuited("this command requires --store raft: no quorum node knows every key"));
+                return Err(Refused::unsuited(
+                    "this command requires --store raft: no quorum node knows every key",
+                ));
             }
         })
     }
@@ -212,11 +221,7 @@ impl Keyspaces {
 type Step = Result<(Option<Bytes>, Answer), Answer>;
 
 fn set(old: Option<&Bytes>, value: &Bytes, condition: Condition, previous: Previous) -> Step {
-    let wanted = match condition {
-        Condition::Always => true,
-        Condition::Absent => old.is_none(),
-        Condition::Present => old.is_some(),
-    };
+    let wanted = condition.holds(old.is_some());
     let answer = match (previous, old) {
         (Previous::Tell, Some(old)) => Answer::Value(old.clone()),
         (Previous::Tell, None) => Answer::Absent,
@@ -283,10 +288,6 @@ fn whole<T>(parts: Vec<Result<T, Refused>>) -> Result<Vec<T>, Refused> {
     }
 }
 
-fn unsuited(text: &str) -> Refused {
-    Refused { outcome: Outcome::NotDone, obstacle: Obstacle::Unsuited, text: text.to_owned() }
-}
-
 impl From<StoreError> for Refused {
     fn from(error: StoreError) -> Self {
         let obstacle = match &error {
@@ -303,5 +304,6 @@ impl From<StoreError> for Refused {
 pub(super) const LATEST: KeyspaceId = KeyspaceId::new(1);
 pub(super) const CAUSAL: KeyspaceId = KeyspaceId::new(2);
 pub(super) const STRONG: KeyspaceId = KeyspaceId::new(3);
+const NO_EXPIRY: &str = "expiry requires --store raft: quorum replicas share no clock";
 /// How often a change is tried while others are quicker.
 const TRIES_MAX: u32 = 64;
