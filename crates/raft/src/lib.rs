@@ -33,6 +33,9 @@
 
 mod config;
 pub mod conformance;
+#[cfg(all(feature = "driver", feature = "typed"))]
+#[cfg_attr(docsrs, doc(cfg(all(feature = "driver", feature = "typed"))))]
+pub mod coordination;
 #[cfg(feature = "driver")]
 mod driver;
 pub mod engine;
@@ -113,6 +116,7 @@ pub use typed::Typed;
 
 #[cfg(all(doctest, feature = "driver", feature = "wal", feature = "typed"))]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/locks.md")]
 #[doc = include_str!("../docs/operations.md")]
 #[doc = include_str!("../docs/reads.md")]
 struct Pages;

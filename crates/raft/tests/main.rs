@@ -2,6 +2,8 @@
 
 mod catalogue;
 mod conformance;
+#[cfg(all(feature = "driver", feature = "typed"))]
+mod coordination;
 mod core;
 #[cfg(feature = "driver")]
 mod driver;

@@ -1,0 +1,207 @@
+//! The task that acquires, renews and releases one claim. It outlives its caller, which makes calls cancel-safe.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::lease::{Interest, Releasing};
+use super::table::{Reply, Request};
+use super::{Coordinator, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX};
+use crate::{Misconfiguration, Outcome, ProposeError};
+
+/// Whether a claim waits for a lock that is taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    InQueue,
+    No,
+}
+
+pub(super) async fn acquire(
+    coordinator: &Coordinator,
+    name: &str,
+    value: &str,
+    ttl: Duration,
+    wait: Wait,
+) -> Result<Option<Lease>, LockError> {
+    if !TTL.contains(&ttl) {
+        return Err(LockError::InvalidTtl(ttl));
+    }
+    for (field, len, max) in [("name", name.len(), NAME_BYTES_MAX), ("value", value.len(), VALUE_BYTES_MAX)] {
+        if len > max {
+            return Err(LockError::TooLong { field, len, max });
+        }
+    }
+    let mut id = [0; 16];
+    getrandom::fill(&mut id).map_err(|error| LockError::Random(error.to_string()))?;
+    let (name, value, id) = (name.to_owned(), value.to_owned(), u128::from_le_bytes(id));
+    let claim = Claim { coordinator: coordinator.clone(), name, id, value, ttl, wait };
+    let (interest, dropped) = Interest::new(coordinator.clone());
+    let (answer, answered) = oneshot::channel();
+    let task = tokio::spawn(claim.run(answer, dropped));
+    let granted = answered.await.unwrap_or(Err(ProposeError::Stopped.into()))?;
+    Ok(granted.map(|(token, valid_until)| Lease { token, valid_until, interest, task }))
+}
+
+struct Claim {
+    coordinator: Coordinator,
+    name: String,
+    id: u128,
+    value: String,
+    ttl: Duration,
+    wait: Wait,
+}
+
+type Answer = Result<Option<(u64, watch::Receiver<Instant>)>, LockError>;
+
+impl Claim {
+    async fn run(
+        self,
+        answer: oneshot::Sender<Answer>,
+        mut dropped: oneshot::Receiver<Releasing>,
+    ) -> Result<(), LockError> {
+        let _releasing = match race(&mut dropped, self.hold(answer)).await {
+            Ok(releasing) => releasing,
+            Err(Left::Nothing) => return Ok(()),
+            // Releasing a lost lease before it is dropped would cut short the holder's time to stop.
+            Err(Left::Claim) => dropped.await,
+        };
+        timeout(self.ttl, self.release()).await.unwrap_or(Err(ProposeError::TimedOut.into()))
+    }
+
+    /// Acquires the lock, answers the caller, and renews the lease until it is lost.
+    async fn hold(&self, answer: oneshot::Sender<Answer>) -> Left {
+        let (token, sent) = match self.acquire().await {
+            Ok(Some(granted)) => granted,
+            Ok(None) => {
+                let _ = answer.send(Ok(None));
+                return Left::Nothing;
+            }
+            Err(error) => {
+                let _ = answer.send(Err(error));
+                return Left::Claim;
+            }
+        };
+        let (extend, valid_until) = watch::channel(sent + self.validity());
+        let _ = answer.send(Ok(Some((token, valid_until))));
+        let _ = race(self.coordinator.node().stopped(), self.renew(token, sent, &extend)).await;
+        tracing::warn!(name = self.name, token, "the lease cannot be renewed and may be lost");
+        Left::Claim
+    }
+
+    /// Returns the token, and when the request that last extended the lease was sent.
+    async fn acquire(&self) -> Result<Option<(u64, Instant)>, LockError> {
+        let Self { name, value, .. } = self;
+        let (id, ttl, wait) = (self.id, self.ttl, self.wait == Wait::InQueue);
+        let request = Request::Acquire { name: name.clone(), id, value: value.clone(), ttl, wait };
+        let started = Instant::now();
+        loop {
+            let sent = Instant::now();
+            match self.send(request.clone()).await {
+                Ok(Reply::Held { token }) => return Ok(Some((token, sent))),
+                Ok(Reply::Waiting) => _ = timeout_at(sent + self.interval(), self.granted()).await,
+                Ok(Reply::Absent) => return Ok(None),
+                Ok(Reply::Full) => return Err(LockError::Full),
+                Ok(Reply::NoClock) => return Err(LockError::NoClock),
+                Err(error) if is_transient(&error) && (wait || started.elapsed() < TRY_MAX) => {
+                    sleep(RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Returns when this node's table shows the claim as the holder, or the node has stopped.
+    async fn granted(&self) {
+        let mut handovers = self.coordinator.0.handovers.clone();
+        loop {
+            handovers.mark_unchanged();
+            let (name, id) = (self.name.clone(), self.id);
+            let is_held = self.coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
+            if is_held == Ok(true) || handovers.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns when the lease can no longer be extended.
+    async fn renew(&self, token: u64, sent: Instant, extend: &watch::Sender<Instant>) {
+        let mut next = sent + self.interval();
+        while Instant::now() < *extend.borrow() {
+            sleep_until(next).await;
+            let sent = Instant::now();
+            let reply = self.send(Request::Renew { name: self.name.clone(), id: self.id }).await;
+            next = match reply {
+                Ok(reply) if reply == Reply::Held { token } => sent + self.interval(),
+                Ok(_) => return,
+                Err(_) => Instant::now() + RETRY_PAUSE,
+            };
+            extend.send_if_modified(|valid_until| {
+                let extends = reply.is_ok() && Instant::now() < *valid_until;
+                if extends {
+                    *valid_until = sent + self.validity();
+                }
+                extends
+            });
+        }
+    }
+
+    async fn release(&self) -> Result<(), LockError> {
+        loop {
+            match self.send(Request::Release { name: self.name.clone(), id: self.id }).await {
+                Ok(_) => return Ok(()),
+                Err(error) if is_transient(&error) => sleep(RETRY_PAUSE).await,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Gives up early enough for a retry to save the lease, in case a message was lost.
+    async fn send(&self, request: Request) -> Result<Reply, ProposeError> {
+        let reply = timeout(self.interval(), self.coordinator.node().propose(request)).await;
+        reply.unwrap_or(Err(ProposeError::TimedOut))
+    }
+
+    fn interval(&self) -> Duration {
+        self.ttl / 4
+    }
+
+    /// How long the holder trusts a request, from when it was sent. The table counts the whole `ttl` from the
+    /// leader's stamp, which is later. The difference covers clock drift and the time to stop.
+    fn validity(&self) -> Duration {
+        self.ttl - self.ttl / 5
+    }
+}
+
+/// What may remain in the table.
+enum Left {
+    Claim,
+    Nothing,
+}
+
+fn is_transient(error: &ProposeError) -> bool {
+    match error {
+        // The members of a new cluster start one after another.
+        ProposeError::Misconfigured(problem) => {
+            matches!(problem, Misconfiguration::InitialMembersMissing { .. })
+        }
+        ProposeError::NoLeader | ProposeError::Overloaded(_) | ProposeError::LeaderChanged => true,
+        error => error.outcome() == Outcome::Unknown,
+    }
+}
+
+/// Returns the output of the future that ends first: `Ok` for `first`, which wins a tie.
+async fn race<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) -> Result<A, B> {
+    let (mut first, mut second) = (pin!(first), pin!(second));
+    poll_fn(|cx| match first.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Ok(output)),
+        Poll::Pending => second.as_mut().poll(cx).map(Err),
+    })
+    .await
+}
+
+/// How long `try_lock` starts new attempts without a quorum.
+const TRY_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,51 @@
+use std::time::Duration;
+
+use quorate_core::Outcome;
+
+use super::CLAIMS_MAX;
+use crate::{ProposeError, ReadError};
+
+/// A failed lock or election call. After any of these, the caller does not hold the lock.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LockError {
+    /// The time to live is out of range.
+    #[error("not acquired: ttl must be from 100 ms to 24 hours, but is {0:?}")]
+    InvalidTtl(Duration),
+    /// The name or the value is too long.
+    #[error("not acquired: {field} must have at most {max} bytes, but has {len}")]
+    #[non_exhaustive]
+    TooLong {
+        /// `name` or `value`.
+        field: &'static str,
+        /// Its length in bytes.
+        len: usize,
+        /// The limit in bytes.
+        max: usize,
+    },
+    /// The cluster has 10,000 holders and waiters.
+    #[error("not acquired: the cluster has {CLAIMS_MAX} holders and waiters; retry with backoff")]
+    Full,
+    /// The cluster uses format 1, which has no replicated clock to expire leases by.
+    #[error("not acquired: leases need Raft format 2; check Config::format_version on every node")]
+    NoClock,
+    /// The operating system's random number generator failed.
+    #[error("not acquired: the system's random number generator failed: {0}")]
+    Random(String),
+    /// A write failed. A claim that it left in the table expires after its time to live.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// A read failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+impl LockError {
+    /// Whether the call changed the lock: not done, or unknown. Retrying is safe in both cases.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Propose(error) => error.outcome(),
+            _ => Outcome::NotDone,
+        }
+    }
+}

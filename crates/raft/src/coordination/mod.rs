@@ -1,0 +1,175 @@
+//! Leader election and distributed locks with leases and fencing tokens, on a Raft group of their own.
+//!
+//! Start a [`Coordinator`] in each process. The crate's `docs/locks.md` gives the guarantees and limits.
+//!
+#![cfg_attr(feature = "wal", doc = concat!("```no_run\n", include_str!("../../examples/election.rs"), "```"))]
+
+mod claim;
+mod error;
+mod lease;
+mod monitor;
+mod observer;
+mod table;
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_transport::Transport;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use self::claim::Wait;
+pub use self::error::LockError;
+pub use self::lease::Lease;
+pub use self::observer::{Holder, Observer};
+pub use self::table::LockTable;
+use crate::{Config, Node, StartError, StopReason, Storage};
+
+/// A member of a lock and election service. Clones are handles to the same member.
+///
+/// Any member grants leases while a majority is reachable. Locks and elections share one set of names: an
+/// election is a lock whose holder publishes a value.
+#[doc(alias("distributed lock", "mutex", "leader election"))]
+#[derive(Clone, Debug)]
+pub struct Coordinator(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    node: Node<LockTable>,
+    /// Changes when a lock changes hands in this node's table.
+    handovers: watch::Receiver<u64>,
+    /// Each release in progress holds a receiver.
+    releasing: watch::Sender<()>,
+    monitor: AbortHandle,
+}
+
+impl Coordinator {
+    /// Starts a member. The arguments are those of [`Node::start`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops any tasks that it started.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Node::start`].
+    pub async fn start(
+        config: Config,
+        storage: impl Storage,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, StartError> {
+        Ok(Self::new(Node::start(config, storage, LockTable::default(), transport).await?))
+    }
+
+    /// Wraps a node from [`Node::start_with`], for example to share a transport with other Raft groups.
+    ///
+    /// Wrap every node of the group: the one that leads it expires the leases.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    pub fn new(node: Node<LockTable>) -> Self {
+        let (publish, handovers) = watch::channel(0);
+        let monitor = tokio::spawn(monitor::run(node.clone(), publish)).abort_handle();
+        Self(Arc::new(Shared { node, handovers, releasing: watch::Sender::new(()), monitor }))
+    }
+
+    /// Waits for the lock. Waiters are served in order of arrival, and the lock is not reentrant.
+    ///
+    /// `ttl` is how long the lock outlives a holder that has crashed, from 100 ms to 24 hours. Make it several
+    /// times `election_timeout_max`, so that the lease survives a Raft election.
+    ///
+    /// The call also waits while there is no quorum. Use `tokio::time::timeout` to limit it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the queue, or releases the lock if it was just granted.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError`] for an invalid argument, a full table, or a node that is stopped or misconfigured.
+    pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lease, LockError> {
+        self.campaign(name, "", ttl).await
+    }
+
+    /// Takes the lock if it is free, and returns `None` otherwise.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`lock`](Self::lock).
+    ///
+    /// # Errors
+    ///
+    /// As for [`lock`](Self::lock), and [`LockError::Propose`] without a quorum.
+    pub async fn try_lock(&self, name: &str, ttl: Duration) -> Result<Option<Lease>, LockError> {
+        claim::acquire(self, name, "", ttl, Wait::No).await
+    }
+
+    /// Waits to become the leader of the election `name`. It is [`lock`](Self::lock) with a `value` for
+    /// observers, such as the caller's address.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`lock`](Self::lock).
+    ///
+    /// # Errors
+    ///
+    /// As for [`lock`](Self::lock).
+    pub async fn campaign(&self, name: &str, value: &str, ttl: Duration) -> Result<Lease, LockError> {
+        let lease = claim::acquire(self, name, value, ttl, Wait::InQueue).await?;
+        Ok(lease.expect("a claim that waits is not turned away"))
+    }
+
+    /// Returns the current leader or lock holder, with a linearizable read.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Read`] without a quorum.
+    #[doc(alias = "leader")]
+    pub async fn holder(&self, name: &str) -> Result<Option<Holder>, LockError> {
+        let name = name.to_owned();
+        Ok(self.node().read(move |table| table.holder(&name)).await?)
+    }
+
+    /// Follows the leader of an election, or the holder of a lock.
+    pub fn observe(&self, name: &str) -> Observer {
+        Observer::new(self.clone(), name)
+    }
+
+    /// The Raft node, for status, membership changes and backups.
+    pub fn node(&self) -> &Node<LockTable> {
+        &self.0.node
+    }
+
+    /// Waits up to 5 s for dropped leases to be released, and then [stops the node](Node::shutdown).
+    ///
+    /// A lease that is still held reports its loss, and expires after its `ttl`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the node may keep running.
+    pub async fn shutdown(&self) -> StopReason {
+        let _ = tokio::time::timeout(RELEASE_WAIT, self.0.releasing.closed()).await;
+        self.node().shutdown().await
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.monitor.abort();
+    }
+}
+
+const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(24 * 60 * 60);
+const NAME_BYTES_MAX: usize = 1024;
+const VALUE_BYTES_MAX: usize = 4096;
+/// The most holders and waiters in the cluster. Replicas must agree on it.
+const CLAIMS_MAX: usize = 10_000;
+const RELEASE_WAIT: Duration = Duration::from_secs(5);
+/// The pause before a failed call is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -1,0 +1,60 @@
+use tokio::time::sleep;
+
+use super::{Coordinator, LockError, LockTable, RETRY_PAUSE};
+use crate::ReadError;
+
+/// The leader of an election, or the holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The value given to [`Coordinator::campaign`]. It is empty for a lock.
+    pub value: String,
+    /// The holder's [fencing token](super::Lease::token).
+    pub token: u64,
+}
+
+/// Follows the holder of one name, from [`Coordinator::observe`].
+#[derive(Debug)]
+pub struct Observer {
+    coordinator: Coordinator,
+    name: String,
+    /// The last result of `next`.
+    seen: Option<Option<Holder>>,
+}
+
+impl Observer {
+    pub(super) fn new(coordinator: Coordinator, name: &str) -> Self {
+        Self { coordinator, name: name.to_owned(), seen: None }
+    }
+
+    /// Returns the current holder on the first call, and afterwards waits for a change. `None` means vacant.
+    ///
+    /// Holders come in order, but one that lasted briefly may be skipped. Without a quorum the call keeps
+    /// waiting, so the last result may be stale.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no change.
+    ///
+    /// # Errors
+    ///
+    /// [`LockError::Read`] once the node has stopped.
+    pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
+        let (node, mut handovers) = (self.coordinator.node(), self.coordinator.0.handovers.clone());
+        loop {
+            handovers.mark_unchanged();
+            let name = self.name.clone();
+            let find = move |table: &LockTable| table.holder(&name);
+            // A node that has just started replays old holders, so the first read must be linearizable.
+            let found = if self.seen.is_none() { node.read(find).await } else { node.local(find).await };
+            match found {
+                Ok(holder) if self.seen.as_ref() == Some(&holder) => {
+                    handovers.changed().await.map_err(|_| ReadError::Stopped)?;
+                }
+                Ok(holder) => return Ok(self.seen.insert(holder).clone()),
+                Err(ReadError::Stopped) => return Err(ReadError::Stopped.into()),
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+}
