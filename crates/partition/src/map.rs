@@ -258,12 +258,16 @@ impl PartitionMap {
             return Err(Error::DeltaGap { since: delta.since, version: self.version });
         }
         check_runs(&delta.entries, |bound| bound.is_none_or(|bound| self.at(bound).start() == bound))?;
-        let moved = |new: &&Partition| self.starts.get(&new.id).is_some_and(|start| *start != new.start);
-        if let Some(partition) = delta.partitions().find(moved) {
-            return Err(Error::Inconsistent {
-                partition: partition.id,
-                reason: "its ID is in use elsewhere",
-            });
+        for new in delta.partitions() {
+            let old = self.at(new.start());
+            let reason = if self.starts.get(&new.id).is_some_and(|start| *start != new.start) {
+                "its ID is in use elsewhere"
+            } else if new.epoch <= old.epoch && new != old {
+                "it does not descend from the partition that it replaces"
+            } else {
+                continue;
+            };
+            return Err(Error::Inconsistent { partition: new.id, reason });
         }
         self.install(delta);
         Ok(())

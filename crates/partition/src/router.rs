@@ -31,7 +31,7 @@
 //! # }
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -131,6 +131,8 @@ struct Cache {
     hints: VecDeque<Partition>,
     /// The node to try first, where it is not the first replica.
     preferred: BTreeMap<PartitionId, NodeId>,
+    /// Partitions whose last replica has failed a request since the map changed. Nodes that are gone send no redirects.
+    suspects: BTreeSet<PartitionId>,
     fetches: u64,
     last_fetch: Result<(), RefreshError>,
     rng: Rng,
@@ -149,6 +151,7 @@ impl<S: MapSource> Router<S> {
             map: Arc::new(map),
             hints: VecDeque::new(),
             preferred: BTreeMap::new(),
+            suspects: BTreeSet::new(),
             fetches: 0,
             last_fetch: Ok(()),
             rng: Rng::from_seed(config.seed),
@@ -169,7 +172,7 @@ impl<S: MapSource> Router<S> {
     /// Calls `send` with the key's route, and again with a better route after each [`Redirect`].
     ///
     /// `send` must bound its own wait. It returns a redirect only if the request was certainly not executed. After any
-    /// other error, later calls try the next replica. To scan key ranges, call with a cursor, and continue from the
+    /// other error, later calls try the next replica, and refresh the map after the last one. To scan key ranges, call with a cursor, and continue from the
     /// [`end`](Partition::end) of the route that was served.
     ///
     /// Dropping the future drops the attempt in flight and does not affect other calls.
@@ -185,12 +188,16 @@ impl<S: MapSource> Router<S> {
         let (mut backoff, mut refresh, mut redirects) = (None, None, 0_u32);
         let mut tried = Vec::new();
         let mut route = self.route(key);
+        if self.cache().suspects.remove(&route.partition.id) {
+            refresh = self.refresh().await.err();
+            route = self.route(key);
+        }
         loop {
             let last = match send(route.clone()).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(redirect)) => redirect,
                 Err(error) => {
-                    self.cache().skip(&route);
+                    self.cache().fail(&route);
                     return Err(CallError::Request(error));
                 }
             };
@@ -256,10 +263,11 @@ impl<S: MapSource> Router<S> {
     ///
     /// The errors of [`PartitionMap::apply`].
     pub fn apply(&self, delta: &Delta) -> Result<(), Error> {
-        let Cache { map, hints, preferred, .. } = &mut *self.cache();
+        let Cache { map, hints, preferred, suspects, .. } = &mut *self.cache();
         let version = map.version();
         Arc::make_mut(map).apply(delta)?;
         if map.version() > version {
+            suspects.clear();
             hints.retain(|hint| hint.epoch > map.at(hint.start()).epoch);
             preferred.retain(|id, _| map.get(*id).is_some() || hints.iter().any(|hint| hint.id == *id));
         }
@@ -320,6 +328,13 @@ impl Cache {
         let excess = self.hints.len().saturating_sub(HINTS_MAX);
         self.hints.drain(..excess);
         excess > 0
+    }
+
+    fn fail(&mut self, route: &Route) {
+        self.skip(route);
+        if route.partition.replicas.last() == Some(&route.node) {
+            self.suspects.insert(route.partition.id);
+        }
     }
 
     /// Prefers the replica after the route's, unless another call has already chosen a different one.

@@ -27,6 +27,9 @@ impl Step {
     ) -> Result<Self, Error> {
         let partition = map.require(operation.partitions()[0])?;
         Ok(match *operation {
+            Operation::Move { from, .. } if !partition.replicas.contains(&from) => {
+                return Err(Error::NotReplica { partition: partition.id, node: from });
+            }
             Operation::Move { to, .. } | Operation::AddReplica { to, .. } => {
                 Self::AddReplica { partition: partition.with(to)?, node: to }
             }

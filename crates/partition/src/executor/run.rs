@@ -33,9 +33,9 @@ impl<'a, C: Cluster> Run<'a, C> {
     }
 
     pub(super) async fn finish(mut self, mut cancelled: watch::Receiver<()>) -> Result<Progress, RunError> {
-        let map_version = self.session.catalog.plan().map_version();
+        self.session.superseded = false;
         loop {
-            if self.session.catalog.plan().map_version() != map_version {
+            if self.session.superseded {
                 return Err(RunError::Superseded);
             }
             if self.session.catalog.is_idle() {

@@ -11,17 +11,26 @@ use crate::{BoxError, Catalog, Command};
 pub(super) struct Session<'a, C> {
     executor: &'a Executor<C>,
     pub(super) catalog: Catalog,
+    /// Whether a load has found another plan.
+    pub(super) superseded: bool,
     /// Consecutive commits after which the catalog had not changed.
     retries: Retries,
 }
 
 impl<'a, C: Cluster> Session<'a, C> {
     pub(super) async fn open(executor: &'a Executor<C>) -> Result<Self, RunError> {
-        Ok(Self { executor, catalog: load(executor, 0).await?, retries: Retries::new(&executor.config) })
+        Ok(Self {
+            executor,
+            catalog: load(executor, 0).await?,
+            superseded: false,
+            retries: Retries::new(&executor.config),
+        })
     }
 
     pub(super) async fn reload(&mut self) -> Result<(), RunError> {
-        self.catalog = load(self.executor, self.catalog.revision()).await?;
+        let catalog = load(self.executor, self.catalog.revision()).await?;
+        self.superseded |= catalog.plan() != self.catalog.plan();
+        self.catalog = catalog;
         Ok(())
     }
 

@@ -1,0 +1,188 @@
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_partition::router::{CallError, Config, MapSource, Route, Router};
+use quorate_partition::{BoxError, ClusterId, Delta, Error, NodeId, PartitionMap, Redirect};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{map_on, n, p};
+
+struct Authority {
+    map: Mutex<PartitionMap>,
+    delay: Duration,
+    fetches: AtomicU32,
+}
+
+struct Source(Arc<Authority>);
+
+impl MapSource for Source {
+    async fn fetch(&self, since: u64) -> Result<Delta, BoxError> {
+        self.0.fetches.fetch_add(1, SeqCst);
+        let delta = self.0.map.lock().unwrap().delta_since(since);
+        sleep(self.0.delay).await;
+        Ok(delta)
+    }
+}
+
+fn router(map: &PartitionMap, delay_ms: u64) -> (Router<Source>, Arc<Authority>) {
+    let delay = Duration::from_millis(delay_ms);
+    let authority = Arc::new(Authority { map: Mutex::new(map.clone()), delay, fetches: AtomicU32::new(0) });
+    (Router::new(map.clone(), Source(authority.clone()), Config::default()).unwrap(), authority)
+}
+
+/// Returns the nodes that were asked. The last one served the request.
+async fn call(
+    router: &Router<Source>,
+    key: &[u8],
+    serve: impl Fn(&Route) -> Result<(), Redirect>,
+) -> Result<Vec<u64>, CallError<Infallible>> {
+    let mut asked = Vec::new();
+    let send = |route: Route| {
+        asked.push(route.node.get());
+        std::future::ready(Ok(serve(&route)))
+    };
+    router.call(key, send).await.map(|()| asked)
+}
+
+fn only(owner: u64, otherwise: Redirect) -> impl Fn(&Route) -> Result<(), Redirect> {
+    move |route| if route.node == n(owner) { Ok(()) } else { Err(otherwise.clone()) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn redirect_with_a_descriptor_works_before_the_authority_knows() {
+    let mut map = map_on([[1]]);
+    let (router, authority) = router(&map, 0);
+    map.split(p(1), b"m").unwrap();
+    map.set_replicas(p(2), [2]).unwrap();
+    let serve = |route: &Route| map.check(route.node, b"z", route.partition.epoch()).map(drop);
+    assert_eq!(call(&router, b"z", serve).await.unwrap(), [1, 2]);
+    assert_eq!(authority.fetches.load(SeqCst), 0);
+    router.refresh().await.unwrap();
+    assert_eq!(call(&router, b"z", serve).await.unwrap(), [2]);
+    assert_eq!(router.route(b"a").node, n(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_descriptors_and_deltas_are_ignored() {
+    let mut map = map_on([[1]]);
+    let (router, _) = router(&map, 0);
+    let (old, old_delta) = (map.lookup(b"").clone(), map.set_replicas(p(1), [4]).unwrap());
+    map.set_replicas(p(1), [2, 3]).unwrap();
+    router.apply(&map.delta_since(0)).unwrap();
+    router.apply(&old_delta).unwrap();
+    assert_eq!(call(&router, b"k", only(3, Redirect::Stale(vec![old]))).await.unwrap(), [2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_stale_calls_share_one_fetch() {
+    let (router, authority) = router(&map_on([[1]]), 50);
+    authority.map.lock().unwrap().set_replicas(p(1), [2]).unwrap();
+    let calls = (0..500).map(|_| router.clone());
+    let calls = calls
+        .map(|router| async move { call(&router, b"k", only(2, Redirect::Stale(vec![]))).await.unwrap() });
+    assert_eq!(JoinSet::from_iter(calls).join_all().await, [[1, 2]; 500]);
+    assert_eq!(authority.fetches.load(SeqCst), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_redirects_lead_to_a_refresh() {
+    let (router, authority) = router(&map_on([[1]; 100]), 0);
+    let mut map = map_on([[1]; 100]);
+    (1..=100).for_each(|id| drop(map.set_replicas(p(id), [2]).unwrap()));
+    *authority.map.lock().unwrap() = map.clone();
+    for key in 0..100 {
+        call(&router, &[key], |route| map.check(route.node, &[key], route.partition.epoch()).map(drop))
+            .await
+            .unwrap();
+    }
+    assert_eq!((&*router.map(), authority.fetches.load(SeqCst)), (&map, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetches_keep_their_distance() {
+    let (router, _) = router(&map_on([[1]]), 0);
+    let start = Instant::now();
+    for _ in 0..11 {
+        router.refresh().await.unwrap();
+    }
+    assert_eq!(start.elapsed(), Duration::from_millis(100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_takes_over_a_dropped_fetch() {
+    let (router, authority) = router(&map_on([[1]]), 50);
+    authority.map.lock().unwrap().set_replicas(p(1), [2]).unwrap();
+    let waiter = async {
+        sleep(Duration::from_millis(1)).await;
+        router.refresh().await
+    };
+    let (dropped, waited) = tokio::join!(timeout(Duration::from_millis(20), router.refresh()), waiter);
+    assert!(dropped.is_err() && waited.is_ok());
+    assert_eq!(router.route(b"k").node, n(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_is_followed_and_remembered() {
+    let (router, authority) = router(&map_on([[1, 2, 3]]), 0);
+    let start = Instant::now();
+    assert_eq!(call(&router, b"k", only(3, Redirect::NotLeader(Some(n(3))))).await.unwrap(), [1, 3]);
+    assert_eq!(call(&router, b"k", only(3, Redirect::Unavailable)).await.unwrap(), [3]);
+    assert_eq!(call(&router, b"k", only(2, Redirect::NotLeader(Some(n(9))))).await.unwrap(), [3, 1, 2]);
+    assert_eq!((start.elapsed(), authority.fetches.load(SeqCst)), (Duration::ZERO, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_replicas_lead_to_a_refresh() {
+    let (router, authority) = router(&map_on([[1, 2]]), 0);
+    authority.map.lock().unwrap().set_replicas(p(1), [3]).unwrap();
+    assert_eq!(call(&router, b"k", only(3, Redirect::Unavailable)).await.unwrap(), [1, 2, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn redirect_loop_backs_off_and_ends() {
+    let (router, _) = router(&map_on([[1, 2]]), 0);
+    let start = Instant::now();
+    let result = call(&router, b"k", |route| Err(Redirect::NotLeader(Some(n(3 - route.node.get()))))).await;
+    assert!(matches!(result, Err(CallError::Redirects { redirects: 17, refresh: None, .. })));
+    assert!((2..5).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_or_foreign_source_is_reported() {
+    for (delay_ms, cluster, cause) in [(1 << 40, 0, "deadline"), (0, 7, "cluster")] {
+        let (router, authority) = router(&map_on([[1]]), delay_ms);
+        *authority.map.lock().unwrap() = map_on([[1]]).with_cluster(ClusterId::new(cluster));
+        let result = call(&router, b"k", only(2, Redirect::Stale(vec![]))).await;
+        let Err(CallError::Redirects { refresh: Some(error), .. }) = result else { panic!("{result:?}") };
+        assert!(std::error::Error::source(&error).unwrap().to_string().contains(cause));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_with_unknown_outcome_is_not_sent_again() {
+    let (router, _) = router(&map_on([[1, 2]]), 0);
+    for node in [1, 2] {
+        let result = router.call(b"k", |route| async move { Err::<Result<(), _>, NodeId>(route.node) }).await;
+        assert!(matches!(result, Err(CallError::Request(failed)) if failed == n(node)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_requests_do_not_pin_an_outdated_map() {
+    let (router, authority) = router(&map_on([[1]]), 0);
+    authority.map.lock().unwrap().set_replicas(p(1), [2]).unwrap();
+    let send = |route: Route| async move { if route.node == n(2) { Ok(Ok(())) } else { Err("timed out") } };
+    assert!(router.call(b"k", send).await.is_err());
+    assert!(router.call(b"k", send).await.is_ok());
+}
+
+#[test]
+fn invalid_config_names_its_field() {
+    let (mut config, (_, authority)) = (Config::default(), router(&map_on([[1]]), 0));
+    config.backoff_max = Duration::ZERO;
+    let error = Router::new(map_on([[1]]), Source(authority), config).unwrap_err();
+    assert!(matches!(error, Error::Config { field: "backoff_max", .. }));
+}
