@@ -3,31 +3,20 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_net::Endpoint;
-use quorate_raft::{Bytes, Config, Log, Node, RestoreError, StateMachine, Typed};
+use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
 
 const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102"), (3, "127.0.0.1:7103")];
 
+#[derive(serde::Serialize, serde::Deserialize)]
 struct Counter(u64);
 
-impl StateMachine for Counter {
-    type Command = Typed<u64>;
+impl SerdeStateMachine for Counter {
+    type Command = u64;
     type Response = u64;
 
-    fn apply(&mut self, batch: Vec<Typed<u64>>) -> Vec<u64> {
-        let add = |Typed(amount)| {
-            self.0 = self.0.saturating_add(amount);
-            self.0
-        };
-        batch.into_iter().map(add).collect()
-    }
-
-    fn snapshot(&self) -> Bytes {
-        self.0.to_le_bytes().to_vec().into()
-    }
-
-    fn restore(&mut self, bytes: Bytes) -> Result<(), RestoreError> {
-        self.0 = u64::from_le_bytes(bytes[..].try_into().map_err(|_| RestoreError("not 8 bytes".into()))?);
-        Ok(())
+    fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
+        self.0 = self.0.saturating_add(amount);
+        self.0
     }
 }
 

@@ -10,6 +10,7 @@
 //! cargo add quorate-raft --path "$QUORATE/crates/raft"
 //! cargo add quorate-net --path "$QUORATE/crates/net"
 //! cargo add tokio --features macros,rt-multi-thread,time
+//! cargo add serde --features derive
 //! ```
 //!
 //! This is one node of a durable three-node TCP service:

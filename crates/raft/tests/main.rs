@@ -7,9 +7,15 @@ mod coordination;
 mod core;
 #[cfg(feature = "driver")]
 mod driver;
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod group;
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod large_state;
 mod model;
 #[cfg(feature = "driver")]
 mod operations;
 mod regressions;
 mod scripts;
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod sessions;
 mod wire;

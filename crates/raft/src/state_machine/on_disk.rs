@@ -10,7 +10,7 @@ use crate::engine::Checkpoint;
 ///
 /// The database stores a [`Checkpoint`], which holds the applied index, in the same transaction as the commands'
 /// changes. After a restart the node replays only the later entries. It copies the database only when a follower
-/// needs a snapshot. `examples/redb_store.rs` is a complete implementation.
+/// needs a snapshot. `examples/redb_store` is a complete implementation.
 ///
 /// The methods may block. An error stops the node.
 #[doc(alias("persistent state machine", "applied index", "IOnDiskStateMachine"))]

@@ -1,0 +1,73 @@
+//! A group of nodes with any state machine, on simulated disks and a paused clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_raft::{BootId, Config, Draws, Log, MemoryHub, Node, StartError, StateMachine};
+use quorate_wal::{CrashFates, SimulatedDisk};
+
+use crate::driver::cluster::soon;
+
+pub(crate) struct Group<S: StateMachine> {
+    pub(crate) hub: MemoryHub,
+    pub(crate) disks: BTreeMap<u64, SimulatedDisk>,
+    pub(crate) nodes: BTreeMap<u64, Node<S>>,
+    pub(crate) tune: fn(&mut Config),
+    boots: u64,
+}
+
+pub(crate) fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
+    let mut config = quorate_wal::Config::default();
+    config.segment_bytes = 1 << 20;
+    config.record_bytes_max = 256 << 10;
+    config.stage_bytes_max = 512 << 10;
+    Log::with_disk(disk.clone(), config).expect("the log opens")
+}
+
+impl<S: StateMachine> Group<S> {
+    /// Starts nodes 1 to 3, and makes node 1 the leader.
+    pub(crate) async fn new(tune: fn(&mut Config), machine: impl Fn(u64) -> S) -> Self {
+        let (disks, nodes) = Default::default();
+        let mut group = Self { hub: MemoryHub::new(), disks, nodes, tune, boots: 0 };
+        // Groups with different IDs draw different cluster instances.
+        let mut config = Config::new(1);
+        tune(&mut config);
+        group.boots = config.group * 100;
+        for id in 1..=3 {
+            group.start(id, machine(id)).await.expect("the node starts");
+        }
+        for node in group.nodes.values() {
+            soon(node.wait(|status| status.applied > 0)).await.expect("the node runs");
+        }
+        if group[1].status().format_version == 2 {
+            group[1].transfer_leadership(1).await.expect("node 1 leads");
+        }
+        group
+    }
+
+    pub(crate) async fn start(&mut self, id: u64, machine: S) -> Result<(), StartError> {
+        self.boots += 1;
+        let mut config = Config::new(id).bootstrap([1, 2, 3]);
+        (self.tune)(&mut config);
+        let log = open(self.disks.entry(id).or_insert(SimulatedDisk::new(self.boots)));
+        let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
+        self.nodes
+            .insert(id, Node::start_with(config, log, machine, Arc::new(self.hub.links(id)), draws).await?);
+        Ok(())
+    }
+
+    /// Stops a node, and drops what its disk has not synced.
+    pub(crate) async fn stop(&mut self, id: u64) {
+        self.nodes.remove(&id).expect("the node runs").shutdown().await;
+        self.disks[&id].crash(CrashFates::LoseAll);
+        self.disks[&id].restart();
+    }
+}
+
+impl<S: StateMachine> std::ops::Index<u64> for Group<S> {
+    type Output = Node<S>;
+
+    fn index(&self, id: u64) -> &Node<S> {
+        &self.nodes[&id]
+    }
+}

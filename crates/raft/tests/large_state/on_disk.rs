@@ -1,0 +1,106 @@
+//! The redb example as an on-disk state machine.
+
+#[path = "../../examples/redb_store/store.rs"]
+mod store;
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate_raft::{Config, DiskStateMachine, Misconfiguration, OnDisk, StartError, Typed};
+use tempfile::TempDir;
+
+use self::store::Store;
+use super::{parts, small_parts};
+use crate::group::Group;
+
+type Stores = Group<OnDisk<Store>>;
+
+fn store(directory: impl AsRef<Path>, name: impl ToString) -> OnDisk<Store> {
+    OnDisk::new(Store::open(directory.as_ref().join(name.to_string()), 1 << 20).unwrap())
+}
+
+async fn stores(tune: fn(&mut Config), keys: u8) -> (Stores, TempDir) {
+    let directory = tempfile::tempdir().unwrap();
+    let group = Group::new(tune, |id| store(&directory, id)).await;
+    fill(&group, 0..keys).await;
+    (group, directory)
+}
+
+async fn fill(group: &Stores, keys: std::ops::Range<u8>) {
+    for key in keys {
+        assert_eq!(group[1].propose((vec![key], vec![key; 1_000])).await, Ok(Typed(false)));
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+}
+
+async fn holds(group: &Stores, id: u64, keys: u8) -> bool {
+    let has = |store: &Store, key: u8| store.get(&[key]).unwrap() == Some(vec![key; 1_000]);
+    group[id].read(move |store| (0..keys).all(|key| has(store, key))).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_resumes_from_the_database_with_its_sessions() {
+    let (mut group, directory) = stores(small_parts, 30).await;
+    let session = group[1].open_session().await.unwrap();
+    assert_eq!(group[3].propose_once(session, 1, (vec![99], vec![])).await, Ok(Typed(false)));
+    assert!(group[3].status().first > 1, "the log is compacted");
+    assert_eq!(parts(&group.disks[&3]), [""; 0], "without a copy of the database");
+    group.stop(3).await;
+    group.hub.isolate(3);
+
+    let machine = store(&directory, 3);
+    let applied = machine.checkpoint().unwrap().unwrap().index();
+    group.start(3, machine).await.unwrap();
+    assert_eq!(group[3].status().applied, applied);
+    assert!(applied > group[3].status().snapshot.index);
+    group.hub.heal();
+    assert_eq!(group[3].propose_once(session, 1, (vec![99], vec![])).await, Ok(Typed(false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_gets_a_copy_that_is_made_for_it() {
+    let (mut group, directory) = stores(small_parts, 30).await;
+    group.stop(3).await;
+    group.disks.remove(&3);
+    group.start(3, store(&directory, "new")).await.unwrap();
+    assert!(holds(&group, 3, 30).await);
+    assert!(parts(&group.disks[&1]).len() > 10);
+
+    fill(&group, 30..70).await;
+    for id in 1..=3 {
+        assert_eq!(parts(&group.disks[&id]), [""; 0], "the next compaction removes the copy");
+    }
+    assert!(holds(&group, 3, 70).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_database_is_rebuilt_from_a_complete_log() {
+    let (mut group, directory) = stores(|_| {}, 5).await;
+    group.stop(2).await;
+    group.start(2, store(&directory, "new")).await.unwrap();
+    assert!(holds(&group, 2, 5).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_database_that_does_not_fit_the_log_is_refused_and_kept() {
+    let (mut group, directory) = stores(small_parts, 30).await;
+    let (mut staging, other) = stores(|config| config.group = 1, 0).await;
+    staging.stop(2).await;
+    group.stop(2).await;
+    let problem = |started| match started {
+        Err(StartError::Misconfigured(problem)) => problem,
+        started => panic!("{started:?}"),
+    };
+
+    let lost = problem(group.start(2, store(&directory, "empty")).await);
+    assert!(matches!(lost, Misconfiguration::StateMachineLost { .. }), "{lost}");
+    let foreign = problem(group.start(2, store(&other, 2)).await);
+    assert!(matches!(foreign, Misconfiguration::ForeignStateMachine { .. }), "{foreign}");
+    let log = group.disks.remove(&2).unwrap();
+    let ahead = problem(group.start(2, store(&directory, 2)).await);
+    assert!(matches!(ahead, Misconfiguration::ForeignStateMachine { .. }), "{ahead}");
+
+    group.disks.insert(2, log);
+    group.start(2, store(&directory, 2)).await.unwrap();
+    assert!(holds(&group, 2, 30).await);
+}
