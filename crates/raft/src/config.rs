@@ -135,6 +135,16 @@ pub struct Config {
     /// Whether `apply` runs on a thread of Tokio's blocking pool, so that a slow batch delays neither heartbeats nor
     /// timeouts. It costs two thread switches for each batch. Off by default; always on for an on-disk state machine.
     pub apply_on_thread: bool,
+    /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a simulation,
+    /// which a second thread would keep from replaying.
+    pub snapshot_on_thread: bool,
+    /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
+    /// with many groups; set it on all of them. It needs format 2. Default `None`.
+    ///
+    /// `TransportGroups` then sends one heartbeat to each peer for all groups, and wakes the
+    /// groups if a peer fails. On other links, a failed leader is noticed at the next call.
+    #[doc(alias("quiesce", "hibernate"))]
+    pub sleep_after: Option<Duration>,
     /// How long a session that this node opens lasts without a command. A retry must come within this time. Default
     /// 5 minutes.
     pub session_timeout: Duration,
@@ -184,6 +194,8 @@ impl Config {
             snapshot_keep_bytes: None,
             snapshot_part_bytes: 4 << 20,
             apply_on_thread: false,
+            snapshot_on_thread: true,
+            sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,
         }

@@ -75,6 +75,7 @@ pub(crate) fn start<S: StateMachine>(
     let snapshots = core.attach(&applier, storage.as_ref())?;
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
+    links.configure(config);
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
     let token = observer.token.subscribe();
@@ -87,6 +88,7 @@ pub(crate) fn start<S: StateMachine>(
         snapshots: snapshots.clone(),
         writers: JoinSet::new(),
         on_thread: config.apply_on_thread || applier.is_on_disk(),
+        inline: !config.snapshot_on_thread && !config.apply_on_thread && !applier.is_on_disk(),
         start: Instant::now(),
         check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
     };

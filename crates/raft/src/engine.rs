@@ -24,6 +24,7 @@ mod proposals;
 mod reads;
 mod reconfiguration;
 mod replication;
+mod sleep;
 mod snapshots;
 pub(crate) mod status;
 pub(crate) mod tasks;
@@ -53,6 +54,7 @@ use self::log::LogView;
 use self::outbox::Outbox;
 use self::proposals::Proposals;
 use self::reads::Reads;
+use self::sleep::Sleep;
 use crate::config::Config;
 use crate::entry::{Entry, EntryId, Index, Term};
 use crate::error::{ConfigError, Misconfiguration, StartError};
@@ -146,7 +148,8 @@ pub struct Engine {
     compaction: Compaction,
     proposals: Proposals,
     reads: Reads,
-    incoming: Option<Incoming>,
+    incoming: Option<Box<Incoming>>,
+    sleep: Sleep,
     outbox: Outbox,
     /// Something was handled since the last flush.
     dirty: bool,
@@ -249,6 +252,7 @@ impl Engine {
             proposals: Proposals::new(),
             reads: Reads::new(),
             incoming: None,
+            sleep: Sleep::default(),
             outbox: Outbox::new(boot),
             dirty: true,
             config,
@@ -356,7 +360,7 @@ impl Engine {
 
     fn input(&mut self, input: Input) {
         match input {
-            Input::Message { from, message } => self.envelope_received(from, message.into()),
+            Input::Message { from, message } => self.receive(from, message.into()),
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => self.propose(id, command),
             Input::Read { id } => self.read(id, ReadLevel::Linearizable),
@@ -415,15 +419,22 @@ impl Core for Engine {
     fn handle(&mut self, now: Time, input: EngineInput) {
         self.now = self.now.max(now);
         self.dirty = true;
+        if let EngineInput::Raft(Input::Propose { .. } | Input::Read { .. })
+        | EngineInput::Read { .. }
+        | EngineInput::Admin { .. } = input
+        {
+            self.wake(true);
+        }
         match input {
             _ if self.stopped => {}
             EngineInput::Raft(input) => self.input(input),
-            EngineInput::Received { from, envelope } => self.envelope_received(from, envelope),
+            EngineInput::Received { from, envelope } => self.receive(from, envelope),
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
             EngineInput::Read { id, level } => self.read(id, level),
             EngineInput::WallClock(time) => self.set_wall_clock(time),
             EngineInput::Snapshot(done) => self.snapshot_done(done),
+            EngineInput::Liveness { node, is_up } => self.liveness_changed(node, is_up),
         }
     }
 
@@ -443,7 +454,7 @@ impl Core for Engine {
         let hello = self.sends_hellos().then_some(self.hello_deadline);
         let deadlines =
             [role, hello, self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        deadlines.into_iter().flatten().min().filter(|_| !self.stopped)
+        deadlines.into_iter().flatten().min().filter(|_| !self.stopped && !self.is_asleep())
     }
 
     fn fingerprint(&self) -> u64 {

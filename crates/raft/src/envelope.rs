@@ -23,6 +23,13 @@ impl Envelope {
             Contents::Control(..) => None,
         }
     }
+
+    pub(crate) fn pulse(&self) -> Pulse {
+        match &self.0 {
+            Contents::Raft(Some(header), _) => header.pulse,
+            _ => Pulse::None,
+        }
+    }
 }
 
 /// Wraps a message of wire format 1.
@@ -51,6 +58,18 @@ pub(crate) struct Header {
     pub(crate) transfer: bool,
     /// The lease that a heartbeat asks for or its reply grants, in milliseconds. Zero for none.
     pub(crate) lease_ms: u32,
+    pub(crate) pulse: Pulse,
+}
+
+/// Marks the heartbeats of a group that may sleep, and their replies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum Pulse {
+    #[default]
+    None = 0,
+    /// No read waits for it, so the links may delay it briefly.
+    Periodic = 1,
+    /// The same, and the leader now sleeps.
+    Last = 2,
 }
 
 /// Whether the sender holds any entry.
@@ -90,6 +109,8 @@ pub(crate) enum Control {
     /// Asks a follower to stop forwarding proposals before a transfer.
     Drain,
     Drained,
+    /// Asks a sleeping leader for heartbeats.
+    Wake,
     /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends
     /// at this index.
     TimeoutNow(Index),

@@ -1,5 +1,6 @@
 //! The network interface of a node.
 
+mod heartbeats;
 mod memory;
 mod transport;
 mod tunnel;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use quorate_core::NodeId;
 
+use crate::config::Config;
 use crate::driver::RaftHost;
 use crate::engine::EngineInput;
 use crate::entry::Entry;
@@ -110,6 +112,10 @@ pub trait Links: Send + Sync + 'static {
 
     /// Learns where a peer listens. The default does nothing.
     fn set_address(&self, _node: NodeId, _address: &str) {}
+
+    /// Learns the node's settings, before [`start`](Links::start). The default does nothing. A wrapper of
+    /// [`TransportLinks`] should forward it, for [`Config::sleep_after`].
+    fn configure(&self, _config: &Config) {}
 }
 
 /// A node's queue of incoming messages. Clones share the queue.
@@ -142,6 +148,10 @@ impl Inbox {
         Self(Arc::new(inbox))
     }
 
+    fn liveness(&self, node: NodeId, is_up: bool) {
+        self.0.notify(EngineInput::Liveness { node, is_up });
+    }
+
     /// Delivers a message without blocking.
     ///
     /// # Errors
@@ -169,9 +179,15 @@ impl fmt::Debug for Inbox {
 
 trait Deliver: Send + Sync {
     fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError>;
+    /// For rare inputs that must not be dropped.
+    fn notify(&self, input: EngineInput);
 }
 
 impl<S: StateMachine> Deliver for quorate_driver::Inbox<RaftHost<S>> {
+    fn notify(&self, input: EngineInput) {
+        self.complete(input);
+    }
+
     fn deliver(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
         let bytes = message_bytes(&envelope);
         self.deliver(EngineInput::Received { from, envelope }, bytes).map_err(|error| match error {

@@ -18,4 +18,6 @@ mod regressions;
 mod scripts;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod sessions;
+#[cfg(feature = "driver")]
+mod sleep;
 mod wire;

@@ -36,6 +36,8 @@ pub(super) struct Worker<S: StateMachine> {
     pub(super) writers: JoinSet<()>,
     /// Whether applies, too, run on the blocking pool.
     pub(super) on_thread: bool,
+    /// Whether nothing does.
+    pub(super) inline: bool,
     /// The origin of deadlines, and how often to check them.
     pub(super) start: Instant,
     pub(super) check_interval: Duration,
@@ -113,7 +115,11 @@ impl<S: StateMachine> Worker<S> {
             Job::TakeSnapshot => {
                 let (applier, view) = self.aside(applier, none, Applier::view).await?;
                 let snapshots = self.snapshots.clone();
-                self.spawn_writer(move || snapshots.write(view).map(|taken| inbox.complete(taken)));
+                if snapshots.is_ready(&view) {
+                    inbox.complete(snapshots.write(view)?);
+                } else {
+                    self.spawn_writer(move || snapshots.write(view).map(|taken| inbox.complete(taken)));
+                }
                 applier
             }
             Job::Backup(lineage, reply, permit) => {
@@ -154,11 +160,11 @@ impl<S: StateMachine> Worker<S> {
     fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
         while self.writers.try_join_next().is_some() {}
         let inbox = self.inbox.clone();
-        self.writers.spawn_blocking(move || {
-            if let Err(reason) = guarded(write) {
-                inbox.stop(Stop::Failed(reason));
-            }
-        });
+        let write = move || guarded(write).unwrap_or_else(|reason| inbox.stop(Stop::Failed(reason)));
+        if self.inline {
+            return write();
+        }
+        self.writers.spawn_blocking(write);
     }
 
     /// Moves the state machine to the blocking pool for one operation, which `replies` wait for.
@@ -168,8 +174,11 @@ impl<S: StateMachine> Worker<S> {
         replies: &mut Replies<S>,
         work: impl FnOnce(&mut Applier<S>) -> Result<R, ApplyError> + Send + 'static,
     ) -> Result<(Box<Applier<S>>, R), StopReason> {
-        let task = spawn_blocking(move || guarded(|| work(&mut applier)).map(|result| (applier, result)));
-        self.expiring(task, replies).await.unwrap_or_else(|error| {
+        let work = move || guarded(|| work(&mut applier)).map(|result| (applier, result));
+        if self.inline {
+            return work();
+        }
+        self.expiring(spawn_blocking(work), replies).await.unwrap_or_else(|error| {
             // `guarded` does not cover the destructor of a failed state machine.
             Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
         })

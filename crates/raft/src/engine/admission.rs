@@ -28,6 +28,7 @@ impl Engine {
             acknowledged: EntryId::new(self.log.term(matched).unwrap_or(0), matched),
             transfer: false,
             lease_ms: 0,
+            pulse: crate::envelope::Pulse::None,
         }
     }
 

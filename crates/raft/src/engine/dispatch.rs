@@ -3,7 +3,7 @@
 use quorate_core::{NodeId, StoreId};
 
 use super::{Engine, EngineOutput, Event, TERM_MAX};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse};
 use crate::message::{Message, Payload};
 use crate::storage::Standing;
 
@@ -16,7 +16,10 @@ impl Engine {
             || (self.log.last() == 0 && self.contacts.get(to).is_some_and(|contact| !contact.format_1));
         let lease_ms =
             if let Payload::Heartbeat { .. } = message.payload { self.lease_request_ms() } else { 0 };
-        let header = format_2.then(|| Header { transfer, lease_ms, ..self.header(to) });
+        let is_heartbeat =
+            matches!(message.payload, Payload::Heartbeat { .. } | Payload::HeartbeatReply { .. });
+        let pulse = if is_heartbeat { self.sleep.pulse } else { Pulse::None };
+        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.header(to) });
         EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 

@@ -78,7 +78,7 @@ impl Engine {
         let is_new = self.incoming.is_none();
         let incoming = self.incoming.get_or_insert_with(|| {
             let buffer = BytesMut::new();
-            Incoming {
+            Box::new(Incoming {
                 from,
                 download,
                 meta,
@@ -87,7 +87,7 @@ impl Engine {
                 stored: 0,
                 is_storing: false,
                 buffer,
-            }
+            })
         });
         if offset == incoming.received() && !incoming.is_storing {
             incoming.buffer.extend_from_slice(&data);
@@ -123,7 +123,7 @@ impl Engine {
             (incoming.stored, incoming.is_storing) = (received, true);
             self.outbox.push(Task::Store { download, offset, data });
         } else if let Some(incoming) = self.incoming.take_if(|_| is_complete) {
-            self.install(incoming);
+            self.install(*incoming);
             self.promise(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });
         } else {
             self.promise_term(

@@ -99,6 +99,9 @@ impl Role {
 
 impl Engine {
     pub(super) fn check_deadlines(&mut self) {
+        if self.is_asleep() {
+            return;
+        }
         let now = self.now;
         match &self.role {
             Role::Leader(leader) if leader.quorum_deadline <= now => self.check_quorum(),
@@ -110,7 +113,7 @@ impl Engine {
             if leader.heartbeat_deadline <= now {
                 leader.heartbeat_deadline = now + self.config.heartbeat_interval;
                 self.date_round();
-                self.broadcast_heartbeat();
+                self.send_periodic_heartbeats();
             }
         }
         self.check_proposals();

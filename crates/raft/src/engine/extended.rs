@@ -126,7 +126,10 @@ impl Engine {
     pub(super) fn leader_uses_format_1(&self) -> bool {
         match self.leader.filter(|_| self.managed) {
             Some(leader) if leader == self.config.node => self.configuration().is_format_1(),
-            Some(leader) => self.contacts.get(leader).is_none_or(|contact| contact.format_1),
+            Some(leader) => {
+                self.configuration_at(self.commit).is_format_1()
+                    && self.contacts.get(leader).is_none_or(|contact| contact.format_1)
+            }
             None => false,
         }
     }

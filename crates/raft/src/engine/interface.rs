@@ -38,6 +38,14 @@ pub enum EngineInput {
     WallClock(SystemTime),
     /// A result from [`Snapshots`](super::Snapshots) or [`Applier::sync`](super::Applier::sync).
     Snapshot(SnapshotDone),
+    /// A peer's process has gone silent or is back. Optional: it lets a sleeping group replace its leader before the
+    /// next call, and lets a group sleep while that peer lags.
+    Liveness {
+        /// The peer.
+        node: NodeId,
+        /// Whether it is heard from.
+        is_up: bool,
+    },
     /// A read at any level, answered like [`Input::Read`].
     Read {
         /// Chosen by the driver, and unique within the process incarnation.

@@ -66,7 +66,7 @@ impl Engine {
     }
 
     /// A test without allocations, since it runs at each flush.
-    fn has_membership_work(&self) -> bool {
+    pub(super) fn has_membership_work(&self) -> bool {
         let (Role::Leader(leader), current) = (&self.role, self.configuration()) else { return false };
         let replaced = |(node, peer): (&NodeId, &Progress)| {
             current.voters.get(node).is_some_and(|bound| *bound != peer.store) && self.is_caught_up(peer)

@@ -1,19 +1,23 @@
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_transport::{
     AddressError, Body, Handler, Incoming, Lane, Message as Carried, NodeIdentity, ProtocolId, Registration,
     Transport,
 };
 
+use super::heartbeats::{self, Heartbeats};
 use super::{Inbox, Links};
-use crate::envelope::Envelope;
+use crate::config::Config;
+use crate::envelope::{Envelope, Pulse};
 use crate::error::StartError;
 use crate::message::{Message, Payload};
-use crate::wire;
+use crate::wire::{self, WireError};
 
 /// The transport protocol ID of Raft messages, in both formats.
 pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
@@ -22,6 +26,9 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 ///
 /// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. For a single group,
 /// use [`Node::start`](crate::Node::start).
+///
+/// Groups with [`Config::sleep_after`] share their heartbeats: each peer gets one message for all of them. That uses
+/// the `heartbeat_interval` and `election_timeout_max` of the first such group.
 ///
 /// `Register` is from the example on [`StateMachine`](crate::StateMachine).
 ///
@@ -64,7 +71,29 @@ pub struct TransportGroups(Arc<Groups>);
 struct Groups {
     transport: Arc<dyn Transport>,
     router: Arc<Router>,
+    /// Whether the task that sends the coalesced heartbeats was started.
+    coalesces: AtomicBool,
     _registration: Registration,
+}
+
+impl Groups {
+    fn send_batches(&self, batches: impl IntoIterator<Item = (NodeId, Bytes)>) {
+        for (to, batch) in batches {
+            // A refused batch counts as message loss.
+            let _ = self.transport.try_send(to, Carried::new(RAFT_PROTOCOL, batch).on_lane(Lane::Control));
+        }
+    }
+}
+
+async fn send_heartbeats(groups: Weak<Groups>, tick: Duration, timeout: Duration) {
+    let timeout = timeout.div_duration_f64(tick) as u32;
+    while let Some(groups) = groups.upgrade() {
+        let (batches, silent) = groups.router.heartbeats.tick(timeout);
+        groups.send_batches(batches);
+        silent.into_iter().for_each(|node| groups.router.announce(node));
+        drop(groups);
+        tokio::time::sleep(tick).await;
+    }
 }
 
 /// Routes messages to their group's inbox. It is separate from `Groups` to avoid a reference cycle with the
@@ -73,6 +102,7 @@ struct Groups {
 struct Router {
     inboxes: RwLock<BTreeMap<u64, Inbox>>,
     refused: AtomicU64,
+    heartbeats: Heartbeats,
 }
 
 impl TransportGroups {
@@ -86,7 +116,7 @@ impl TransportGroups {
         let registration = transport
             .register(RAFT_PROTOCOL, Arc::clone(&router) as Arc<dyn Handler>)
             .map_err(|error| StartError::Transport(error.to_string()))?;
-        Ok(Self(Arc::new(Groups { transport, router, _registration: registration })))
+        Ok(Self(Arc::new(Groups { transport, router, coalesces: false.into(), _registration: registration })))
     }
 
     /// Returns the links for a group. Pass the value of [`Config::group`](crate::Config::group).
@@ -120,8 +150,16 @@ impl Links for TransportLinks {
                 self.group
             )));
         }
+        self.groups.0.router.heartbeats.down().into_iter().for_each(|node| inbox.liveness(node, false));
         inboxes.insert(self.group, inbox);
         Ok(())
+    }
+
+    fn configure(&self, config: &Config) {
+        if config.sleep_after.is_some() && !self.groups.0.coalesces.swap(true, Ordering::Relaxed) {
+            let tick = (config.heartbeat_interval / heartbeats::TICKS).max(Duration::from_millis(1));
+            tokio::spawn(send_heartbeats(Arc::downgrade(&self.groups.0), tick, config.election_timeout_max));
+        }
     }
 
     fn send(&self, to: NodeId, message: Message) {
@@ -135,9 +173,16 @@ impl Links for TransportLinks {
     fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
         let lane = envelope.message().map_or(Lane::Control, |message| lane(&message.payload));
         let (header, slices) = wire::encode_envelope(&envelope);
+        let groups = &self.groups.0;
+        if envelope.pulse() != Pulse::None && groups.coalesces.load(Ordering::Relaxed) {
+            groups.send_batches(
+                groups.router.heartbeats.push(to, self.group, &header).map(|batch| (to, batch)),
+            );
+            return Ok(());
+        }
         let body = Body::with_slices(header, slices);
         let carried = Carried::new(RAFT_PROTOCOL, body).on_channel(self.group).on_lane(lane);
-        self.groups.0.transport.try_send(to, carried).map_err(|_| Box::new(envelope))
+        groups.transport.try_send(to, carried).map_err(|_| Box::new(envelope))
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
@@ -151,8 +196,9 @@ impl Links for TransportLinks {
     }
 
     fn stop(&self) {
-        let mut inboxes = self.groups.0.router.inboxes.write().unwrap_or_else(PoisonError::into_inner);
-        inboxes.remove(&self.group);
+        let groups = &self.groups.0;
+        groups.router.inboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
+        groups.send_batches(groups.router.heartbeats.stopped(self.group));
     }
 
     fn message_bytes_max(&self) -> usize {
@@ -160,23 +206,56 @@ impl Links for TransportLinks {
     }
 }
 
+impl Router {
+    fn inbox(&self, group: u64) -> Option<Inbox> {
+        self.inboxes.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
+    }
+
+    /// Tells all groups whether a peer is up. The exclusive lock keeps two changes in order.
+    fn announce(&self, node: NodeId) {
+        let mut inboxes = self.inboxes.write().unwrap_or_else(PoisonError::into_inner);
+        let is_up = !self.heartbeats.down().contains(&node);
+        inboxes.values_mut().for_each(|inbox| inbox.liveness(node, is_up));
+    }
+
+    fn route(&self, from: NodeId, group: u64, body: Bytes) -> Result<(), WireError> {
+        if let Some(inbox) = self.inbox(group) {
+            // A full inbox counts as message loss.
+            let _ = inbox.deliver_envelope(from, wire::decode_envelope(body)?);
+        }
+        Ok(())
+    }
+
+    fn route_batch(&self, from: NodeId, batch: Bytes) -> Result<(), WireError> {
+        if self.heartbeats.heard(from) {
+            self.announce(from);
+        }
+        for (group, body) in heartbeats::decode(batch)? {
+            if !body.is_empty() {
+                self.route(from, group, body)?;
+            } else if let Some(inbox) = self.inbox(group) {
+                // The peer has stopped this group, which must wake to notice.
+                inbox.liveness(from, true);
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Handler for Router {
     fn on_message(&self, from: NodeIdentity, incoming: Incoming) {
-        let inboxes = self.inboxes.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(inbox) = inboxes.get(&incoming.channel).cloned() else { return };
-        drop(inboxes);
-        match wire::decode_envelope(incoming.body) {
-            // A full inbox counts as message loss.
-            Ok(message) => drop(inbox.deliver_envelope(from.node, message)),
-            Err(error) => {
-                // Log at powers of two, so that a peer cannot flood the log.
-                let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
-                if refused.is_power_of_two() {
-                    tracing::warn!(
-                        peer = %from.node, %error, refused,
-                        "dropped a Raft message that failed to decode; check the peer's version"
-                    );
-                }
+        let routed = match incoming.body.first() {
+            Some(&heartbeats::TAG) => self.route_batch(from.node, incoming.body),
+            _ => self.route(from.node, incoming.channel, incoming.body),
+        };
+        if let Err(error) = routed {
+            // Log at powers of two, so that a peer cannot flood the log.
+            let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
+            if refused.is_power_of_two() {
+                tracing::warn!(
+                    peer = %from.node, %error, refused,
+                    "dropped a Raft message that failed to decode; check the peer's version"
+                );
             }
         }
     }

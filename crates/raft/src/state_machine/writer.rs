@@ -47,6 +47,14 @@ impl SnapshotWriter {
         }
     }
 
+    /// The snapshot, if it is already serialized.
+    pub(crate) fn serialized(&self) -> Option<&Bytes> {
+        match &self.0 {
+            Source::Bytes(bytes) => Some(bytes),
+            Source::Stream(_) => None,
+        }
+    }
+
     pub(crate) fn write_to(self, out: &mut dyn io::Write) -> io::Result<()> {
         match self.0 {
             Source::Bytes(bytes) => out.write_all(&bytes),

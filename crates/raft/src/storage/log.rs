@@ -99,6 +99,11 @@ impl<D: Disk> Log<D> {
         Self::on(Arc::clone(&self.wal), self.limits, group)
     }
 
+    /// The groups that have stored data, in order.
+    pub fn groups(&self) -> Vec<u64> {
+        lock(&self.wal).streams().map(StreamId::get).collect()
+    }
+
     /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the group:
     /// afterwards the group's storage is like a new disk. The call blocks. If it is interrupted, repeat it.
     ///

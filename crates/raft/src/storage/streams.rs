@@ -78,9 +78,10 @@ impl Snapshots {
     ///
     /// [`ApplyError`] if the storage or the state machine fails.
     pub fn write(&self, view: SnapshotView) -> Result<EngineInput, ApplyError> {
-        let SnapshotView { last, format_2, writer } = view;
+        let files = self.files_for(&view);
+        let SnapshotView { last, writer, .. } = view;
         let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
-        let Some(files) = self.files.as_ref().filter(|_| format_2) else {
+        let Some(files) = files else {
             return writer.into_bytes().map(inline).map_err(ApplyError::machine);
         };
         let parts = Parts::new(files, Manifest::new(format!("w{:x}.{:x}", self.boot.get(), last.index)));
@@ -95,6 +96,17 @@ impl Snapshots {
         out.parts.manifest.save(files.store()?, last)?;
         files.lock().is_empty = false;
         Ok(done(Completion::Taken { last, data: IN_FILES, bytes: out.parts.manifest.len() }))
+    }
+
+    /// Whether [`write`](Self::write) has nothing to serialize or store.
+    #[cfg(feature = "driver")]
+    pub(crate) fn is_ready(&self, view: &SnapshotView) -> bool {
+        view.writer.serialized().is_some() && self.files_for(view).is_none()
+    }
+
+    fn files_for(&self, view: &SnapshotView) -> Option<&Arc<Files>> {
+        let is_small = view.writer.serialized().is_some_and(|bytes| bytes.len() <= self.part_bytes);
+        self.files.as_ref().filter(|_| view.format_2 && !is_small)
     }
 
     /// Opens the snapshot for [`Output::Restore`](crate::Output::Restore). Call it in order with the writes.

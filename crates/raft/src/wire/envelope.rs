@@ -7,7 +7,7 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
 use crate::message::{Message, Payload};
@@ -53,6 +53,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         acknowledged: reader.id()?,
         transfer: reader.flag("transfer flag")?,
         lease_ms: reader.u32()?,
+        pulse: reader.one_of(&[Pulse::None, Pulse::Periodic, Pulse::Last], "heartbeat mark")?,
     };
     if kind != Kind::Control {
         let checksum = (kind == Kind::Chunk).then(|| reader.u32()).transpose()?;
@@ -88,6 +89,7 @@ fn put_header(out: &mut BytesMut, header: &Header, kind: Kind) {
     put_id(out, header.acknowledged);
     out.put_u8(header.transfer.into());
     out.put_u32_le(header.lease_ms);
+    out.put_u8(header.pulse as u8);
 }
 
 fn put_control(out: &mut BytesMut, control: &Control) {
@@ -129,6 +131,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
         }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
+        Control::Wake => out.put_u8(10),
         Control::TimeoutNow(last) => {
             out.put_u8(8);
             out.put_u64_le(*last);
@@ -172,6 +175,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         7 => Control::Drained,
         8 => Control::TimeoutNow(reader.u64()?),
         9 => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        10 => Control::Wake,
         _ => return Err(WireError::Field("kind")),
     })
 }

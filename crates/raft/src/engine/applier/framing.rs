@@ -13,6 +13,9 @@ use crate::storage::streams::MAGIC;
 use crate::wire::reader::Reader;
 
 pub(super) fn frame(ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
+    if ledger.is_empty() && state.serialized().is_some_and(|bytes| !bytes.starts_with(MAGIC)) {
+        return state;
+    }
     SnapshotWriter::new(move |out| {
         let mut framed = Framed { out, pending: Some((ledger, Vec::new())) };
         state.write_to(&mut framed)?;
