@@ -1,6 +1,6 @@
 //! Raft consensus: a replicated log with linearizable reads, leader election and membership changes.
 //!
-//! Implement [`StateMachine`], list the members in a [`Config`], and start a `Node` on each host. Any node
+//! Implement `SerdeStateMachine` or [`StateMachine`], list the members in a [`Config`], and start a `Node` on each host. Any node
 //! accepts writes, reads and administrative calls. [`engine::Engine`] is the same protocol as a sans-IO state
 //! machine.
 //!
@@ -24,7 +24,7 @@
 //! |---|---|---|
 //! | `driver` | yes | `Node` on Tokio, `Links`, backup and recovery |
 //! | `wal` | yes | `Log`, the durable storage |
-//! | `typed` | yes | `Typed`, for commands that derive serde |
+//! | `typed` | yes | `SerdeStateMachine` and `Typed`, for types that derive serde |
 //! | `metrics` | no | gauges and counters through the `metrics` facade |
 //!
 //! The crate's `README.md` lists guarantees and limits. `docs/operations.md` explains how to grow, repair,
@@ -117,7 +117,10 @@ pub use typed::Typed;
 
 #[cfg(all(doctest, feature = "driver", feature = "wal", feature = "typed"))]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/groups.md")]
+#[doc = include_str!("../docs/large-state.md")]
 #[doc = include_str!("../docs/locks.md")]
+#[doc = include_str!("../docs/sessions.md")]
 #[doc = include_str!("../docs/operations.md")]
 #[doc = include_str!("../docs/reads.md")]
 struct Pages;
