@@ -1,0 +1,238 @@
+//! The unit of storage: the events of one append, and their JSON format.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_core::Outcome;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::{Aggregate, BoxError, Error, Event};
+
+/// Names the event stream of one aggregate instance.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct StreamId {
+    aggregate: String,
+    id: String,
+}
+
+impl StreamId {
+    /// The stream of instance `id` of the aggregate with this [`NAME`](crate::Aggregate::NAME).
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless each has 1 to 256 bytes. Any characters are allowed.
+    pub fn new(aggregate: &str, id: &str) -> Result<Self, Error> {
+        Error::check_name("aggregate", aggregate)?;
+        Error::check_name("id", id)?;
+        Ok(Self { aggregate: aggregate.to_owned(), id: id.to_owned() })
+    }
+
+    /// The name of the kind of aggregate.
+    pub fn aggregate(&self) -> &str {
+        &self.aggregate
+    }
+
+    /// The instance's ID.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?}", self.aggregate, self.id)
+    }
+}
+
+/// The events of one append. They are stored, read and projected together or not at all. Clones are cheap.
+#[derive(Clone, Debug)]
+#[doc(alias("envelope", "recorded event"))]
+pub struct Commit {
+    position: u64,
+    body: Arc<Body>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Body {
+    format: u32,
+    id: u64,
+    stream: StreamId,
+    expected_version: u64,
+    event_version: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    command_id: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    metadata: BTreeMap<String, String>,
+    events: Vec<Box<RawValue>>,
+}
+
+impl Commit {
+    pub(crate) fn new<E: Event>(
+        stream: &StreamId,
+        expected_version: u64,
+        events: &[E],
+        command_id: Option<String>,
+        metadata: BTreeMap<String, String>,
+    ) -> Result<Self, Error> {
+        if events.is_empty() {
+            return Err(Error::Invalid { field: "events", reason: "the list is empty".to_owned() });
+        }
+        // An event that cannot be read back would block its aggregate and every projection for good.
+        let encode = |event| {
+            let json = serde_json::value::to_raw_value(event)?;
+            serde_json::from_str::<E>(json.get()).map(|_| json)
+        };
+        let body = Body {
+            format: FORMAT,
+            id: getrandom::u64().map_err(|error| Error::storage(Outcome::NotDone, error))?,
+            stream: stream.clone(),
+            expected_version,
+            event_version: E::VERSION,
+            command_id,
+            metadata,
+            events: events.iter().map(encode).collect::<Result<_, _>>().map_err(Error::encode)?,
+        };
+        Ok(Self { position: 0, body: Arc::new(body) })
+    }
+
+    /// The commit's place among all commits of the store. Positions count from 1, without gaps.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The stream that the events belong to.
+    pub fn stream(&self) -> &StreamId {
+        &self.body.stream
+    }
+
+    /// The number of events in the stream before this commit.
+    pub fn expected_version(&self) -> u64 {
+        self.body.expected_version
+    }
+
+    /// The number of events in the stream after this commit.
+    pub fn version(&self) -> u64 {
+        self.expected_version().saturating_add(self.body.events.len() as u64)
+    }
+
+    /// The [ID of the command](crate::CommandOptions::with_id) that caused the events.
+    pub fn command_id(&self) -> Option<&str> {
+        self.body.command_id.as_deref()
+    }
+
+    /// The command's [metadata](crate::CommandOptions::with_metadata).
+    pub fn metadata(&self) -> &BTreeMap<String, String> {
+        &self.body.metadata
+    }
+
+    /// The checkpoint of a projection that has applied this commit last.
+    pub fn checkpoint(&self) -> Checkpoint {
+        Checkpoint::new(self.position, self.body.id)
+    }
+
+    /// Decodes the events, [upcasting](Event::upcast) them if they are old.
+    ///
+    /// # Errors
+    /// [`Error::Decode`] if an event does not fit `E` or has a newer schema version.
+    pub fn events<E: Event>(&self) -> Result<Vec<E>, Error> {
+        let decode = |(json, number): (&RawValue, u64)| {
+            self.decode(json).map_err(|source| Error::Decode {
+                stream: self.stream().clone(),
+                version: self.expected_version().saturating_add(number),
+                source: source.into(),
+            })
+        };
+        self.body.events.iter().map(Box::as_ref).zip(1..).map(decode).collect()
+    }
+
+    /// Like [`events`](Self::events), but returns none for a commit of another kind of aggregate.
+    pub fn events_of<A: Aggregate>(&self) -> Result<Vec<A::Event>, Error> {
+        if self.stream().aggregate() == A::NAME { self.events() } else { Ok(Vec::new()) }
+    }
+
+    /// Encodes everything but the position, for a [`Backend`](crate::store::Backend) to store.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec(&*self.body).expect("numbers, strings and valid JSON can be serialized")
+    }
+
+    /// Decodes the result of [`to_bytes`](Self::to_bytes).
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] for other bytes or an unknown format version.
+    pub fn from_bytes(position: u64, bytes: &[u8]) -> Result<Self, Error> {
+        let reason = match serde_json::from_slice::<Body>(bytes) {
+            Ok(body) if body.format == FORMAT => return Ok(Self { position, body: Arc::new(body) }),
+            Ok(body) => format!("has format version {}, but this build reads {FORMAT}", body.format),
+            Err(error) => format!("is not a commit of format version {FORMAT}: {error}"),
+        };
+        Err(Error::Corrupt { reason: format!("the record at position {position} {reason}") })
+    }
+
+    pub(crate) fn at(self, position: u64) -> Self {
+        Self { position, ..self }
+    }
+
+    /// Fails unless a stream with version `actual` can take this commit.
+    pub(crate) fn check_version(&self, actual: u64) -> Result<(), Error> {
+        if actual == self.expected_version() { Ok(()) } else { Err(self.conflict(actual)) }
+    }
+
+    pub(crate) fn conflict(&self, actual: u64) -> Error {
+        Error::Conflict { stream: self.stream().clone(), expected: self.expected_version(), actual }
+    }
+
+    /// Fails unless this stored commit continues a stream with this version.
+    pub(crate) fn check_follows(&self, version: u64) -> Result<(), Error> {
+        if version == self.expected_version() {
+            return Ok(());
+        }
+        let (position, stream, expected) = (self.position, self.stream(), self.expected_version());
+        let reason =
+            format!("commit {position} continues version {expected} of {stream}, not version {version}");
+        Err(Error::Corrupt { reason })
+    }
+
+    fn decode<E: Event>(&self, json: &RawValue) -> Result<E, BoxError> {
+        let stored = self.body.event_version;
+        if stored > E::VERSION {
+            return Err(
+                format!("it has schema version {stored}, but this build reads up to {}", E::VERSION).into()
+            );
+        }
+        if stored == E::VERSION {
+            return Ok(serde_json::from_str(json.get())?);
+        }
+        let old = serde_json::from_str(json.get())?;
+        let current = (stored..E::VERSION).try_fold(old, |event, version| E::upcast(version, event))?;
+        Ok(serde_json::from_value(current)?)
+    }
+}
+
+/// The last commit that a projection has applied. The default is the start of the store.
+///
+/// It includes the commit's random ID, so that it matches no commit of a wiped, swapped or rewound store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    position: u64,
+    commit_id: u64,
+}
+
+impl Checkpoint {
+    /// Restores a checkpoint from its stored parts.
+    pub fn new(position: u64, commit_id: u64) -> Self {
+        Self { position, commit_id }
+    }
+
+    /// The commit's position, or 0 at the start.
+    pub fn position(self) -> u64 {
+        self.position
+    }
+
+    /// The commit's ID.
+    pub fn commit_id(self) -> u64 {
+        self.commit_id
+    }
+}
+
+const FORMAT: u32 = 1;

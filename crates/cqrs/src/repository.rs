@@ -1,0 +1,286 @@
+//! Loads aggregates and runs commands against them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use quorate_core::{Backoff, Jitter, Rng};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
+
+/// Runs commands with optimistic concurrency: it loads the aggregate, lets it decide, and appends the events with the
+/// loaded version as the expected one. After a conflict it starts again.
+///
+/// It caches nothing, so any number of repositories and processes can share a store. Clones are cheap.
+#[doc(alias("command handler", "command bus"))]
+pub struct Repository<A> {
+    store: EventStore,
+    attempts_max: u32,
+    snapshots: Option<Snapshots<A>>,
+}
+
+/// An aggregate's state at one version.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Versioned<A> {
+    /// The result of applying the events.
+    pub state: A,
+    /// The number of events. It is 0 for an aggregate that has none.
+    pub version: u64,
+    /// The position of the last commit, or 0. A view that has [reached](crate::Projector::wait_for) it includes all
+    /// of these events.
+    pub position: u64,
+}
+
+/// Options for [`Repository::execute_with`].
+#[derive(Clone, Debug, Default)]
+pub struct CommandOptions {
+    id: Option<String>,
+    expected_version: Option<u64>,
+    metadata: BTreeMap<String, String>,
+}
+
+impl CommandOptions {
+    /// No ID, no expected version and no metadata.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Makes the command idempotent. An ID has 1 to 256 bytes.
+    ///
+    /// The ID is stored in the same commit as the events. If it is among the aggregate's last 1,000 IDs, the command is
+    /// skipped and the current state is returned. A command that was rejected or caused no events stores no ID.
+    #[must_use]
+    #[doc(alias("idempotency key", "inbox"))]
+    pub fn with_id(self, id: impl Into<String>) -> Self {
+        Self { id: Some(id.into()), ..self }
+    }
+
+    /// Fails with [`Error::Conflict`] unless the aggregate has this version, like HTTP's `If-Match`.
+    #[must_use]
+    pub fn with_expected_version(self, version: u64) -> Self {
+        Self { expected_version: Some(version), ..self }
+    }
+
+    /// Stores a value with the events, such as a user, a time or a correlation ID.
+    #[must_use]
+    pub fn with_metadata(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.metadata.insert(key.into(), value.into());
+        self
+    }
+}
+
+impl<A: Aggregate> Repository<A> {
+    /// A repository without snapshots.
+    pub fn new(store: &EventStore) -> Self {
+        Self { store: store.clone(), attempts_max: 50, snapshots: None }
+    }
+
+    /// Sets how often a command is tried before its conflict is returned. Default: 50; 0 and 1 mean no retry.
+    ///
+    /// The pause between attempts is random, and grows to at most 100 ms.
+    #[must_use]
+    pub fn with_attempts_max(self, attempts_max: u32) -> Self {
+        Self { attempts_max, ..self }
+    }
+
+    /// Saves a snapshot after a command once `interval` events have followed the last one, so that a load reads only
+    /// the events since then. A short interval makes loads cheaper and costs more writes.
+    ///
+    /// Change `schema_version` whenever the state's fields or [`Aggregate::apply`] change. A snapshot is only a cache:
+    /// it is ignored if it has another schema version or cannot be read. A failure to save one is logged as a warning.
+    #[must_use]
+    pub fn with_snapshots(self, interval: u64, schema_version: u32) -> Self
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        let decode = |json: &str| serde_json::from_str(json);
+        Self { snapshots: Some(Snapshots { interval, schema_version, encode: to_raw_value, decode }), ..self }
+    }
+
+    /// Returns an aggregate's current state. An unknown ID gives the default state and version 0.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless `id` has 1 to 256 bytes, [`Error::Decode`], or an error of the store.
+    pub async fn load(&self, id: &str) -> Result<Versioned<A>, Error> {
+        Ok(self.replay(&StreamId::new(A::NAME, id)?).await?.into_versioned())
+    }
+
+    /// Runs a command, and returns the new state once its events are stored.
+    ///
+    /// # Errors
+    /// [`CommandError::Rejected`] from the aggregate, or as [`load`](Self::load) and [`EventStore::append`].
+    ///
+    /// # Cancel safety
+    /// A cancelled command appends all of its events or none.
+    pub async fn execute(
+        &self,
+        id: &str,
+        command: A::Command,
+    ) -> Result<Versioned<A>, CommandError<A::Error>> {
+        self.execute_with(id, command, CommandOptions::new()).await
+    }
+
+    /// Like [`execute`](Self::execute), with a command ID, an expected version or metadata.
+    pub async fn execute_with(
+        &self,
+        id: &str,
+        command: A::Command,
+        options: CommandOptions,
+    ) -> Result<Versioned<A>, CommandError<A::Error>> {
+        let stream = StreamId::new(A::NAME, id)?;
+        options.id.as_ref().map_or(Ok(()), |id| Error::check_name("command ID", id))?;
+        let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::Full, Rng::from_seed(0));
+        let mut attempts = 0;
+        loop {
+            let mut replay = self.replay(&stream).await?;
+            if options.id.as_ref().is_some_and(|id| replay.command_ids.contains(id)) {
+                return Ok(replay.into_versioned());
+            }
+            if let Some(expected) = options.expected_version.filter(|&expected| expected != replay.version) {
+                return Err(Error::Conflict { stream, expected, actual: replay.version }.into());
+            }
+            let events = replay.state.decide(&command).map_err(CommandError::Rejected)?;
+            if events.is_empty() {
+                return Ok(replay.into_versioned());
+            }
+            let commit =
+                Commit::new(&stream, replay.version, &events, options.id.clone(), options.metadata.clone())?;
+            let random = commit.checkpoint().commit_id();
+            attempts += 1;
+            match self.store.append_commit(commit).await {
+                Ok(commit) => {
+                    replay.advance(&commit, &events);
+                    if let Err(error) = self.save_snapshot(&stream, &mut replay).await {
+                        tracing::warn!(%stream, %error, "cannot save a snapshot");
+                    }
+                    return Ok(replay.into_versioned());
+                }
+                Err(Error::Conflict { .. }) if attempts < self.attempts_max => {}
+                Err(error) => return Err(error.into()),
+            }
+            tokio::time::sleep(backoff.next_at(random)).await;
+        }
+    }
+
+    async fn replay(&self, stream: &StreamId) -> Result<Replay<A>, Error> {
+        let snapshot = self.load_snapshot(stream).await.unwrap_or_else(|error| {
+            tracing::warn!(%stream, %error, "ignoring a snapshot");
+            None
+        });
+        let mut replay = snapshot.unwrap_or_default();
+        loop {
+            let commits = self.store.read_stream(stream, replay.last.position() + 1, PAGE).await?;
+            for commit in &commits {
+                commit.check_follows(replay.version)?;
+                replay.advance(commit, &commit.events()?);
+            }
+            if commits.len() < PAGE {
+                return Ok(replay);
+            }
+        }
+    }
+
+    async fn load_snapshot(&self, stream: &StreamId) -> Result<Option<Replay<A>>, Error> {
+        let Some(snapshots) = &self.snapshots else { return Ok(None) };
+        let Some(snapshot) = self.store.get::<Snapshot>(&snapshot_key(stream)).await? else {
+            return Ok(None);
+        };
+        if snapshot.schema_version != snapshots.schema_version {
+            return Ok(None);
+        }
+        let Snapshot { last, command_ids, state, .. } = snapshot;
+        let commit = self.store.read_stream(stream, last.position(), 1).await?.pop();
+        let Some(commit) = commit.filter(|commit| commit.checkpoint() == last) else { return Ok(None) };
+        let state = (snapshots.decode)(state.get()).map_err(Error::encode)?;
+        Ok(Some(Replay {
+            state,
+            version: commit.version(),
+            snapshot_version: commit.version(),
+            last,
+            command_ids,
+        }))
+    }
+
+    // The reference is unique so that the future is `Send` for a state that is not `Sync`.
+    async fn save_snapshot(&self, stream: &StreamId, replay: &mut Replay<A>) -> Result<(), Error> {
+        let age = replay.version - replay.snapshot_version;
+        let Some(snapshots) = self.snapshots.as_ref().filter(|snapshots| age >= snapshots.interval) else {
+            return Ok(());
+        };
+        let snapshot = Snapshot {
+            schema_version: snapshots.schema_version,
+            last: replay.last,
+            command_ids: replay.command_ids.clone(),
+            state: (snapshots.encode)(&replay.state).map_err(Error::encode)?,
+        };
+        self.store.put(&snapshot_key(stream), &snapshot).await
+    }
+}
+
+impl<A> Clone for Repository<A> {
+    fn clone(&self) -> Self {
+        let snapshots = self.snapshots.as_ref().map(|snapshots| Snapshots { ..*snapshots });
+        Self { store: self.store.clone(), attempts_max: self.attempts_max, snapshots }
+    }
+}
+
+impl<A: Aggregate> fmt::Debug for Repository<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Repository").field("aggregate", &A::NAME).finish_non_exhaustive()
+    }
+}
+
+/// The snapshot settings. The function pointers spare aggregates without snapshots the serde bounds.
+struct Snapshots<A> {
+    interval: u64,
+    schema_version: u32,
+    encode: fn(&A) -> serde_json::Result<Box<RawValue>>,
+    decode: fn(&str) -> serde_json::Result<A>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    schema_version: u32,
+    last: Checkpoint,
+    command_ids: VecDeque<String>,
+    state: Box<RawValue>,
+}
+
+/// An aggregate while its commits are applied.
+#[derive(Default)]
+struct Replay<A> {
+    state: A,
+    version: u64,
+    snapshot_version: u64,
+    last: Checkpoint,
+    command_ids: VecDeque<String>,
+}
+
+impl<A: Aggregate> Replay<A> {
+    fn advance(&mut self, commit: &Commit, events: &[A::Event]) {
+        events.iter().for_each(|event| self.state.apply(event));
+        (self.version, self.last) = (commit.version(), commit.checkpoint());
+        self.command_ids.extend(commit.command_id().map(str::to_owned));
+        if self.command_ids.len() > COMMAND_IDS_MAX {
+            self.command_ids.pop_front();
+        }
+    }
+
+    fn into_versioned(self) -> Versioned<A> {
+        Versioned { state: self.state, version: self.version, position: self.last.position() }
+    }
+}
+
+/// The length makes the key unambiguous. The `1` is the format version.
+fn snapshot_key(stream: &StreamId) -> String {
+    format!("snapshot1/{}/{}/{}", stream.aggregate().len(), stream.aggregate(), stream.id())
+}
+
+const PAGE: usize = 128;
+const COMMAND_IDS_MAX: usize = 1000;
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(100);

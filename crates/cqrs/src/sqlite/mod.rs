@@ -1,0 +1,138 @@
+//! Read models and an inbox on SQLite.
+//!
+//! Each keeps its progress in the same transaction as the application's changes, so a crash loses both or neither.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::Outcome;
+use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
+use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::{BoxError, Error};
+
+mod inbox;
+mod view;
+
+pub use inbox::Inbox;
+#[doc(no_inline)]
+pub use rusqlite;
+pub use view::View;
+
+/// A SQLite connection whose calls run on Tokio's blocking threads, one at a time. Clones share the connection.
+///
+/// It adds the tables `quorate_checkpoints_v1` and `quorate_inbox_v1` to the database. A call that is cancelled after
+/// it has started still runs to its end.
+#[derive(Clone, Debug)]
+pub struct Database {
+    connection: Arc<Mutex<Connection>>,
+}
+
+impl Database {
+    /// Opens or creates a database file in WAL mode, with a sync for each transaction.
+    ///
+    /// Several processes can open it. A write waits up to 5 s for that of another connection.
+    pub async fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let (path, start) = (path.as_ref().to_owned(), Instant::now());
+        let connection = blocking(move || Connection::open(path).map_err(not_done)).await?;
+        let database = Self { connection: Arc::new(Mutex::new(connection)) };
+        loop {
+            let connection = database.connection.clone().lock_owned().await;
+            let set_up = blocking(move || Ok(connection.execute_batch(&format!("{PRAGMAS}{TABLES}"))));
+            match set_up.await? {
+                // SQLite does not wait for the lock if two connections switch a new file to WAL mode at once.
+                Err(error)
+                    if error.sqlite_error_code() == Some(ErrorCode::DatabaseBusy)
+                        && start.elapsed() < BUSY_MAX =>
+                {
+                    sleep(BUSY_PAUSE).await;
+                }
+                result => return result.map(|()| database).map_err(not_done),
+            }
+        }
+    }
+
+    /// Takes over a connection with its settings. It blocks while it creates the tables.
+    pub fn new(connection: Connection) -> Result<Self, Error> {
+        connection.execute_batch(TABLES).map_err(not_done)?;
+        Ok(Self { connection: Arc::new(Mutex::new(connection)) })
+    }
+
+    /// Runs a closure in a transaction, which is committed if it returns `Ok` and rolled back otherwise.
+    ///
+    /// # Errors
+    /// [`Error::Handler`] with the closure's error, [`Error::Full`] or [`Error::Storage`].
+    pub async fn transaction<T: Send + 'static>(
+        &self,
+        body: impl FnOnce(&Transaction<'_>) -> Result<T, BoxError> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.write(|transaction| body(transaction).map_err(handler_failed)).await
+    }
+
+    /// Takes the write lock first, so that what the transaction reads cannot be outdated when it writes.
+    async fn write<T: Send + 'static>(
+        &self,
+        body: impl FnOnce(&Transaction<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.run(TransactionBehavior::Immediate, body).await
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        body: impl FnOnce(&Transaction<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.run(TransactionBehavior::Deferred, body).await
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        behavior: TransactionBehavior,
+        body: impl FnOnce(&Transaction<'_>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut connection = self.connection.clone().lock_owned().await;
+        blocking(move || {
+            let transaction = connection.transaction_with_behavior(behavior).map_err(not_done)?;
+            let result = body(&transaction)?;
+            transaction.commit().map_err(|error| convert(Outcome::Unknown, error))?;
+            Ok(result)
+        })
+        .await
+    }
+}
+
+/// A panic in `work` rolls its transaction back and becomes an error.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    spawn_blocking(work).await.map_err(|error| handler_failed(error.into()))?
+}
+
+fn handler_failed(source: BoxError) -> Error {
+    Error::Handler { source: source.into() }
+}
+
+fn not_done(error: rusqlite::Error) -> Error {
+    convert(Outcome::NotDone, error)
+}
+
+fn convert(outcome: Outcome, error: rusqlite::Error) -> Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DiskFull) => Error::Full { outcome },
+        _ => Error::storage(outcome, error),
+    }
+}
+
+const BUSY_MAX: Duration = Duration::from_secs(5);
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+const PRAGMAS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;";
+const TABLES: &str = "
+    CREATE TABLE IF NOT EXISTS quorate_checkpoints_v1 (
+        name TEXT PRIMARY KEY, position INTEGER NOT NULL, commit_id INTEGER NOT NULL
+    ) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS quorate_inbox_v1 (
+        name TEXT, message_id TEXT, received_at INTEGER NOT NULL, PRIMARY KEY (name, message_id)
+    ) WITHOUT ROWID;
+";

@@ -1,0 +1,108 @@
+//! The settings of the JetStream store and of its streams.
+
+use std::time::Duration;
+
+use async_nats::jetstream::stream::{Config, DiscardPolicy, Republish};
+
+use crate::Error;
+
+/// The settings of a [`JetStream`](super::JetStream) store.
+#[derive(Clone, Debug)]
+pub struct JetStreamConfig {
+    pub(super) name: String,
+    pub(super) timeout: Duration,
+    replicas: usize,
+}
+
+impl JetStreamConfig {
+    /// A store with this name: 1 to 64 of `a-z`, `A-Z`, `0-9` and `-`.
+    ///
+    /// It uses the JetStream streams `NAME` and `NAME_values`, and the subjects `cqrs.NAME.>`.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: 1 }
+    }
+
+    /// Sets the number of servers that store each commit: 1 to 5. Default: 1. With 3, one server can fail.
+    #[must_use]
+    pub fn with_replicas(self, replicas: usize) -> Self {
+        Self { replicas, ..self }
+    }
+
+    /// Sets how long a request is retried: above zero and up to an hour. Default: 30 s.
+    ///
+    /// With a timeout shorter than a leader election, which can take 10 s, calls fail during one.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    pub(super) fn validate(&self) -> Result<(), Error> {
+        let Self { name, timeout, replicas } = self;
+        let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        let (field, reason) = if !plain || !(1..=64).contains(&name.len()) {
+            ("name", format!("{name:?} is not 1 to 64 of a-z, A-Z, 0-9 and `-`"))
+        } else if !(1..=5).contains(replicas) {
+            ("replicas", format!("{replicas} is outside 1..=5"))
+        } else if timeout.is_zero() || *timeout > Duration::from_secs(3600) {
+            ("timeout", format!("{timeout:?} is zero or above an hour"))
+        } else {
+            return Ok(());
+        };
+        Err(Error::Invalid { field, reason })
+    }
+
+    pub(super) fn subject(&self, kind: &str, rest: &str) -> String {
+        format!("cqrs.{}.{kind}.{rest}", self.name)
+    }
+
+    pub(super) fn values_stream(&self) -> String {
+        format!("{}_values", self.name)
+    }
+
+    pub(super) fn streams(&self) -> [Config; 2] {
+        let stream = |name, kind| Config {
+            name,
+            description: Some(MARKER.to_owned()),
+            subjects: vec![self.subject(kind, ">")],
+            num_replicas: self.replicas,
+            ..Config::default()
+        };
+        let (source, destination) = (self.subject("events", ">"), self.subject("stored", ">"));
+        let events = Config {
+            discard: DiscardPolicy::New,
+            deny_delete: true,
+            deny_purge: true,
+            duplicate_window: Duration::from_secs(120),
+            republish: Some(Republish { source, destination, headers_only: true }),
+            ..stream(self.name.clone(), "events")
+        };
+        [events, Config { max_messages_per_subject: 1, ..stream(self.values_stream(), "values") }]
+    }
+}
+
+/// Checks that an existing stream can be used in place of the wanted one. Operators may add size limits.
+pub(super) fn check(wanted: &Config, found: &Config) -> Result<(), Error> {
+    let settings = |config: &Config| {
+        [
+            ("description", format!("{:?}", config.description.as_deref().unwrap_or_default())),
+            ("subjects", format!("{:?}", config.subjects)),
+            ("num_replicas", config.num_replicas.to_string()),
+            ("storage", format!("{:?}", config.storage)),
+            ("retention", format!("{:?}", config.retention)),
+            ("discard", format!("{:?}", config.discard)),
+            ("max_age", format!("{:?}", config.max_age)),
+            ("max_msgs_per_subject", config.max_messages_per_subject.max(0).to_string()),
+            ("duplicate_window", format!("{:?}", config.duplicate_window.min(wanted.duplicate_window))),
+        ]
+    };
+    match settings(wanted).into_iter().zip(settings(found)).find(|(wanted, found)| wanted != found) {
+        Some(((field, needed), (_, value))) => {
+            let reason =
+                format!("the JetStream stream {} has {value}, but this store needs {needed}", found.name);
+            Err(Error::Invalid { field, reason })
+        }
+        None => Ok(()),
+    }
+}
+
+const MARKER: &str = "quorate-cqrs 1";

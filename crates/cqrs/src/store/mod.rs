@@ -1,0 +1,195 @@
+//! Event stores: the [`EventStore`] handle and its backends.
+//!
+//! | Backend | An acknowledged append is | Processes |
+//! |---|---|---|
+//! | [`Memory`] | lost when the last handle is dropped | one |
+//! | `Wal` | synced to disk | one |
+//! | `JetStream` | stored by a majority of the replicas, but by default not yet synced | any number |
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::{Checkpoint, Commit, Error, Event, StreamId};
+
+mod index;
+#[cfg(feature = "jetstream")]
+mod jetstream;
+mod memory;
+#[cfg(feature = "wal")]
+mod wal;
+
+#[cfg(feature = "jetstream")]
+pub use jetstream::{JetStream, JetStreamConfig};
+pub use memory::Memory;
+#[cfg(feature = "wal")]
+pub use wal::Wal;
+
+/// An append-only log of [`Commit`]s, which can be read as a whole or by stream. Clones share the store.
+///
+/// ```
+/// use quorate_cqrs::{Error, Event, EventStore, StreamId};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Opened;
+/// impl Event for Opened {}
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Error> {
+/// let (store, account) = (EventStore::memory(), StreamId::new("account", "alice")?);
+/// assert_eq!(store.append(&account, 0, &[Opened]).await?.version(), 1);
+/// assert!(matches!(store.append(&account, 0, &[Opened]).await, Err(Error::Conflict { actual: 1, .. })));
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct EventStore {
+    backend: Arc<dyn Backend>,
+}
+
+impl EventStore {
+    /// A store on any backend.
+    pub fn new(backend: impl Backend) -> Self {
+        Self { backend: Arc::new(backend) }
+    }
+
+    /// An empty store in memory.
+    pub fn memory() -> Self {
+        Self::new(Memory::default())
+    }
+
+    /// Opens or creates a durable store in a directory. See [`Wal::open`].
+    #[cfg(all(feature = "wal", any(unix, windows)))]
+    pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
+        Wal::open(directory).await.map(Self::new)
+    }
+
+    /// Appends events atomically if the stream has exactly `expected_version` events. A new stream has 0.
+    ///
+    /// # Errors
+    /// - [`Error::Conflict`] for another version.
+    /// - [`Error::Invalid`] without events, [`Error::Encode`], or [`Error::TooLarge`] above 512 KiB of JSON.
+    /// - [`Error::Full`] or [`Error::Storage`]; see [`Error::outcome`].
+    ///
+    /// # Cancel safety
+    /// A cancelled call appends all of the events or none.
+    pub async fn append<E: Event>(
+        &self,
+        stream: &StreamId,
+        expected_version: u64,
+        events: &[E],
+    ) -> Result<Commit, Error> {
+        self.append_commit(Commit::new(stream, expected_version, events, None, BTreeMap::new())?).await
+    }
+
+    /// Returns the first `limit` commits of a stream whose position is `from` or later.
+    pub async fn read_stream(
+        &self,
+        stream: &StreamId,
+        from: u64,
+        limit: usize,
+    ) -> Result<Vec<Commit>, Error> {
+        self.backend.read_stream(stream, from.max(1), limit).await
+    }
+
+    /// Returns the first `limit` commits of the store whose position is `from` or later.
+    pub async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
+        self.backend.read_all(from.max(1), limit).await
+    }
+
+    /// The position of the last commit, or 0. A projection's lag is this minus its position.
+    pub async fn head(&self) -> Result<u64, Error> {
+        self.backend.head().await
+    }
+
+    pub(crate) async fn append_commit(&self, commit: Commit) -> Result<Commit, Error> {
+        check_size(&commit.to_bytes())?;
+        let position = self.backend.append(&commit).await?;
+        Ok(commit.at(position))
+    }
+
+    /// Returns up to `limit` commits after a checkpoint, which must be from this store.
+    pub(crate) async fn read_after(
+        &self,
+        checkpoint: Checkpoint,
+        limit: usize,
+    ) -> Result<Vec<Commit>, Error> {
+        let position = checkpoint.position();
+        if position == 0 {
+            return self.read_all(1, limit).await;
+        }
+        let mut commits = self.read_all(position, limit + 1).await?.into_iter();
+        match commits.next() {
+            Some(first) if first.checkpoint() == checkpoint => Ok(commits.collect()),
+            _ => Err(Error::Diverged { position }),
+        }
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.backend.changes()
+    }
+
+    pub(crate) async fn put(&self, key: &str, value: &impl Serialize) -> Result<(), Error> {
+        let bytes = serde_json::to_vec(value).map_err(Error::encode)?;
+        check_size(&bytes)?;
+        self.backend.put(key, bytes).await
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
+        let Some(bytes) = self.backend.get(key).await? else { return Ok(None) };
+        serde_json::from_slice(&bytes).map_err(|error| Error::Corrupt {
+            reason: format!("cannot decode the value of {key:?}: {error}"),
+        })
+    }
+}
+
+impl fmt::Debug for EventStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("EventStore").finish_non_exhaustive()
+    }
+}
+
+/// The storage behind an [`EventStore`].
+///
+/// Positions count from 1. A commit becomes readable only when it and all earlier ones are stored, so that a reader
+/// never passes a gap. In reads, `from` is at least 1, and fewer than `limit` commits mean that there are no more.
+#[async_trait]
+pub trait Backend: Send + Sync + 'static {
+    /// Stores a commit and returns its position, or fails with [`Error::Conflict`] if its stream does not have the
+    /// [expected version](Commit::expected_version). The check and the write are one atomic step.
+    async fn append(&self, commit: &Commit) -> Result<u64, Error>;
+
+    /// See [`EventStore::read_stream`].
+    async fn read_stream(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error>;
+
+    /// See [`EventStore::read_all`].
+    async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error>;
+
+    /// See [`EventStore::head`].
+    async fn head(&self) -> Result<u64, Error>;
+
+    /// Signals that new commits are readable. It is only a hint: projectors also poll once a second.
+    fn changes(&self) -> watch::Receiver<()>;
+
+    /// Replaces the value of a key. Snapshots and the checkpoints of relays are stored this way.
+    async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error>;
+
+    /// Returns the value of a key.
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
+}
+
+fn check_size(bytes: &[u8]) -> Result<(), Error> {
+    if bytes.len() <= BYTES_MAX {
+        Ok(())
+    } else {
+        Err(Error::TooLarge { bytes: bytes.len(), max: BYTES_MAX })
+    }
+}
+
+/// The same for each backend, so that an application can move. In base64 it fits NATS's default limit of 1 MiB.
+const BYTES_MAX: usize = 512 << 10;

@@ -1,0 +1,156 @@
+//! The event store on a write-ahead log: runs the blocking [`State`] off the runtime, with group commit.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use quorate_core::Outcome;
+use quorate_wal::{Disk, Log};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::spawn_blocking;
+
+use super::Backend;
+use crate::{Commit, Error, StreamId};
+
+mod state;
+use state::{State, Write};
+
+/// The embedded, durable backend. An append returns after its sync, and concurrent appends share one.
+///
+/// The directory stays locked until the last handle, including those in repositories and projectors, is dropped.
+/// After a failed write or sync, further writes fail until the store is reopened.
+pub struct Wal<D: Disk> {
+    shared: Arc<Shared<D>>,
+    calls: Arc<Semaphore>,
+}
+
+struct Shared<D: Disk> {
+    state: Mutex<State<D>>,
+    /// The writes for the next sync. Each holds a permit of `calls`.
+    queue: Mutex<Vec<(Write, Reply)>>,
+    changes: watch::Sender<()>,
+}
+
+type Reply = oneshot::Sender<Result<u64, Error>>;
+
+#[cfg(any(unix, windows))]
+impl Wal<quorate_wal::Directory> {
+    /// Opens or creates the store in a directory of its own. It reads all commits to build its index.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the directory is in use, unreadable or damaged, or as [`with_log`](Self::with_log).
+    pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
+        let directory = directory.as_ref().to_owned();
+        let open = move || Self::with_log(Log::open(directory).map_err(state::not_done)?);
+        spawn_blocking(open).await.map_err(|error| Error::storage(Outcome::NotDone, error))?
+    }
+
+    /// Like [`open`](Self::open), but fails with [`Error::Invalid`] instead of creating a store. An unmounted or wiped
+    /// volume then cannot pass for a store without events.
+    pub async fn open_existing(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
+        let directory = directory.as_ref();
+        if !directory.join("store").try_exists().map_err(|error| Error::storage(Outcome::NotDone, error))? {
+            let reason = format!("{} holds no event store", directory.display());
+            return Err(Error::Invalid { field: "directory", reason });
+        }
+        Self::open(directory).await
+    }
+}
+
+impl<D: Disk> Wal<D> {
+    /// Takes over an open log, such as one with other limits or on a simulated disk. It blocks while it reads the log.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if the log holds other data, or [`Error::Storage`].
+    pub fn with_log(log: Log<D>) -> Result<Self, Error> {
+        let state = Mutex::new(State::recover(log)?);
+        let shared = Shared { state, queue: Mutex::default(), changes: watch::Sender::default() };
+        Ok(Self { shared: Arc::new(shared), calls: Arc::new(Semaphore::new(CALLS_MAX)) })
+    }
+
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&State<D>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let permit = self.calls.clone().acquire_owned().await;
+        let shared = self.shared.clone();
+        let task = spawn_blocking(move || {
+            let _permit = permit;
+            read(&shared.state.lock().unwrap_or_else(PoisonError::into_inner))
+        });
+        task.await.map_err(|error| Error::storage(Outcome::NotDone, error))?
+    }
+
+    async fn write(&self, write: Write) -> Result<u64, Error> {
+        let permit = self.calls.clone().acquire_owned().await;
+        let (shared, (reply, result)) = (self.shared.clone(), oneshot::channel());
+        let task = spawn_blocking(move || {
+            let _permit = permit;
+            shared.queue.lock().unwrap_or_else(PoisonError::into_inner).push((write, reply));
+            shared.flush();
+        });
+        task.await.map_err(|error| Error::storage(Outcome::Unknown, error))?;
+        result.await.map_err(|error| Error::storage(Outcome::Unknown, error))?
+    }
+}
+
+impl<D: Disk> Shared<D> {
+    /// Commits the writes that queued up while the previous sync held the lock.
+    fn flush(&self) {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let queue = std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner));
+        let (writes, replies): (Vec<_>, Vec<_>) = queue.into_iter().unzip();
+        if writes.is_empty() {
+            return;
+        }
+        let head = state.head();
+        for (result, reply) in state.write(&writes).into_iter().zip(replies) {
+            let _ = reply.send(result);
+        }
+        if state.head() > head {
+            self.changes.send_replace(());
+        }
+    }
+}
+
+#[async_trait]
+impl<D: Disk> Backend for Wal<D> {
+    async fn append(&self, commit: &Commit) -> Result<u64, Error> {
+        self.write(Write::Append(commit.clone())).await
+    }
+
+    async fn read_stream(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
+        let stream = stream.clone();
+        self.read(move |state| state.read_stream(&stream, from, limit)).await
+    }
+
+    async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
+        self.read(move |state| state.read_all(from, limit)).await
+    }
+
+    async fn head(&self) -> Result<u64, Error> {
+        self.read(|state| Ok(state.head())).await
+    }
+
+    fn changes(&self) -> watch::Receiver<()> {
+        self.shared.changes.subscribe()
+    }
+
+    async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error> {
+        self.write(Write::Put(key.to_owned(), value)).await.map(drop)
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
+        let key = key.to_owned();
+        self.read(move |state| state.get(&key)).await
+    }
+}
+
+impl<D: Disk> fmt::Debug for Wal<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Wal").finish_non_exhaustive()
+    }
+}
+
+/// Limits the blocking threads in use and the writes in one sync. Further callers wait their turn.
+const CALLS_MAX: usize = 64;

@@ -1,0 +1,124 @@
+//! Event versions and the stored format.
+
+use proptest::prelude::*;
+use quorate_cqrs::store::{Backend, Memory};
+use quorate_cqrs::{BoxError, CommandOptions, Commit, Error, Event, EventStore, Repository};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::account::{Account, Changed, Note, deposit, stream};
+
+/// Version 1 was `Changed`, in euros. Version 2 was in cents.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Moved {
+    cents: i64,
+}
+
+impl Event for Moved {
+    const VERSION: u32 = 3;
+
+    fn upcast(version: u32, event: Value) -> Result<Value, BoxError> {
+        Ok(match version {
+            1 => json!(event.as_i64().ok_or("not a number")? * 100),
+            _ => json!({ "cents": event }),
+        })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Measured(f64);
+
+impl Event for Measured {}
+
+const STORED: &str = concat!(
+    r#"{"format":1,"id":7,"stream":{"aggregate":"account","id":"alice"},"expected_version":4,"event_version":2,"#,
+    r#""command_id":"c","metadata":{"user":"bob"},"events":[150,-5]}"#
+);
+
+#[tokio::test]
+async fn old_events_are_upcast_step_by_step() {
+    let store = EventStore::memory();
+    let first = store.append(&stream("alice"), 0, &[Changed(2)]).await.unwrap();
+    let third = store.append(&stream("alice"), 1, &[Moved { cents: 7 }]).await.unwrap();
+    let second = Commit::from_bytes(1, STORED.as_bytes()).unwrap();
+    let cents = [first, second, third].map(|commit| commit.events::<Moved>().unwrap()[0].cents);
+    assert_eq!(cents, [200, 150, 7]);
+}
+
+#[tokio::test]
+async fn an_event_that_cannot_be_read_is_an_error_that_names_it() {
+    let store = EventStore::memory();
+    deposit(&store, "alice", 1).await;
+    store.append(&stream("alice"), 1, &[Moved { cents: 7 }]).await.unwrap();
+    let error = Repository::<Account>::new(&store).load("alice").await.unwrap_err();
+    let text =
+        "cannot decode event 2 of account \"alice\": it has schema version 3, but this build reads up to 1";
+    assert_eq!(error.to_string(), text);
+
+    let note = store.append(&stream("bob"), 0, &[Note("x".into())]).await.unwrap();
+    assert!(note.events::<Moved>().unwrap_err().to_string().ends_with("not a number"));
+}
+
+#[tokio::test]
+async fn floats_come_back_exactly_or_are_refused() {
+    let store = EventStore::memory();
+    let refused = store.append(&stream("a"), 0, &[Measured(1.0), Measured(f64::NAN)]).await;
+    assert!(matches!(refused, Err(Error::Encode { .. })));
+    let awkward = 0.100_000_000_000_000_06 * 1.071_566_039_146_582_6e-74;
+    let commit = store.append(&stream("a"), 0, &[Measured(awkward)]).await.unwrap();
+    assert_eq!(commit.events::<Measured>().unwrap()[0].0.to_bits(), f64::to_bits(awkward));
+}
+
+#[test]
+fn the_commit_format_is_stable() {
+    let commit = Commit::from_bytes(9, STORED.as_bytes()).unwrap();
+    assert_eq!((commit.position(), commit.version(), commit.command_id()), (9, 6, Some("c")));
+    assert_eq!(commit.to_bytes(), STORED.as_bytes());
+    let newer = Commit::from_bytes(9, STORED.replace(r#""format":1"#, r#""format":2"#).as_bytes());
+    assert!(newer.unwrap_err().to_string().contains("format version 2"));
+}
+
+#[tokio::test]
+async fn a_snapshot_is_used_only_if_it_is_readable_and_of_this_history() {
+    let commit = STORED.replace(r#"4,"event_version":2"#, r#"0,"event_version":1"#);
+    let good =
+        r#"{"schema_version":1,"last":{"position":1,"commit_id":7},"command_ids":[],"state":{"balance":9}}"#;
+    let foreign = good.replace(r#""commit_id":7"#, r#""commit_id":8"#);
+    let ahead = good.replace(r#""position":1"#, r#""position":2"#);
+    let reshaped = good.replace("balance", "total");
+    for (snapshot, balance) in [(good, 9), (&foreign, 145), (&ahead, 145), (&reshaped, 145), ("{", 145)] {
+        let backend = Memory::default();
+        backend.append(&Commit::from_bytes(0, commit.as_bytes()).unwrap()).await.unwrap();
+        backend.put("snapshot1/7/account/alice", snapshot.into()).await.unwrap();
+        let repository = Repository::<Account>::new(&EventStore::new(backend)).with_snapshots(1, 1);
+        assert_eq!(repository.load("alice").await.unwrap().state.balance, balance, "{snapshot}");
+    }
+}
+
+#[tokio::test]
+async fn the_last_thousand_command_ids_are_remembered() {
+    let store = EventStore::memory();
+    let repository = Repository::<Account>::new(&store).with_snapshots(40, 1);
+    let send =
+        |id: u32| repository.execute_with("alice", vec![1], CommandOptions::new().with_id(id.to_string()));
+    for id in 0..=1000 {
+        send(id).await.unwrap();
+    }
+    assert_eq!(send(1).await.unwrap().version, 1001);
+    assert_eq!(send(0).await.unwrap().version, 1002);
+    // Without the snapshot, the load takes several pages.
+    assert_eq!(Repository::<Account>::new(&store).load("alice").await.unwrap().state.replayed, 1002);
+}
+
+proptest! {
+    #[test]
+    fn damaged_commits_decode_or_fail_cleanly(at in 0..STORED.len(), cut in 0..9usize, insert in "[0-9]{0,20}|.{0,4}") {
+        let mut bytes = STORED.as_bytes().to_vec();
+        bytes.splice(at..STORED.len().min(at + cut), insert.bytes());
+        if let Ok(commit) = Commit::from_bytes(1, &bytes) {
+            let _ = commit.events::<Changed>();
+            let again = Commit::from_bytes(1, &commit.to_bytes()).unwrap();
+            prop_assert_eq!((again.version(), again.stream()), (commit.version(), commit.stream()));
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The durable store's directory, and disks that fail or fill up.
+
+use futures_util::future::join_all;
+use quorate_cqrs::store::Wal;
+use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
+use quorate_wal::{Config, CrashFates, Log, SimulatedDisk, StreamId};
+
+use crate::account::{Account, Changed, PATIENCE, balances, deposit, stream};
+
+/// Small segments make commits cross their boundaries.
+pub(crate) fn open(disk: &SimulatedDisk) -> Result<EventStore, Error> {
+    let log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096));
+    Wal::with_log(log.map_err(|error| Error::storage(error.outcome(), error))?).map(EventStore::new)
+}
+
+#[tokio::test]
+async fn the_directory_is_locked_until_the_last_handle_is_gone() {
+    let directory = tempfile::tempdir().unwrap();
+    assert!(matches!(Wal::open_existing(&directory).await, Err(Error::Invalid { field: "directory", .. })));
+    let store = EventStore::open(&directory).await.unwrap();
+    Repository::<Account>::new(&store).with_snapshots(1, 1).execute("alice", vec![4, 5]).await.unwrap();
+    let projector = Projector::start(&store, balances());
+    projector.catch_up(PATIENCE).await.unwrap();
+    drop(store);
+    assert!(EventStore::open(&directory).await.unwrap_err().to_string().contains("in use"));
+    projector.shutdown().await;
+
+    let store = EventStore::new(Wal::open_existing(&directory).await.unwrap());
+    let account = Repository::<Account>::new(&store).with_snapshots(1, 1).load("alice").await.unwrap();
+    assert_eq!((account.state.balance, account.state.replayed, account.version), (9, 0, 2));
+}
+
+#[test]
+fn a_log_with_other_data_is_refused_and_unchanged() {
+    for stream in [0, 1].map(StreamId::new) {
+        let disk = SimulatedDisk::new(1);
+        let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
+        log.append(stream, 1, b"a Raft entry").unwrap();
+        log.close().unwrap();
+        assert!(matches!(open(&disk), Err(Error::Corrupt { .. })));
+        let log = Log::with_disk(disk, Config::with_segment_bytes(4096)).unwrap();
+        assert_eq!((log.streams().count(), log.range(stream), log.state(stream)), (1, 1..2, None));
+    }
+}
+
+#[tokio::test]
+async fn damage_to_the_last_commit_is_an_error() {
+    let disk = SimulatedDisk::new(1);
+    deposit(&open(&disk).unwrap(), "alice", 1).await;
+    for name in disk.names() {
+        if let Some(at) = disk.contents(&name).unwrap().windows(5).position(|bytes| bytes == b"alice") {
+            disk.flip_bit(&name, at as u64 * 8);
+        }
+    }
+    assert!(open(&disk).unwrap_err().to_string().contains("damaged"));
+}
+
+#[tokio::test]
+async fn a_commit_is_invisible_after_its_sync_fails() {
+    let disk = SimulatedDisk::new(1);
+    let store = open(&disk).unwrap();
+    deposit(&store, "alice", 1).await;
+    disk.fail_next_sync();
+    assert_eq!(
+        store.append(&stream("alice"), 1, &[Changed(1)]).await.unwrap_err().outcome(),
+        Outcome::Unknown
+    );
+    assert_eq!(store.append(&stream("bob"), 0, &[Changed(1)]).await.unwrap_err().outcome(), Outcome::NotDone);
+    assert_eq!(store.head().await.unwrap(), 1);
+    assert_eq!(store.read_all(0, 9).await.unwrap().len(), 1);
+    assert_eq!(store.read_stream(&stream("alice"), 0, 9).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_full_disk_loses_nothing_and_recovers() {
+    let disk = SimulatedDisk::new(1);
+    let store = open(&disk).unwrap();
+    disk.set_capacity(Some(32 << 10));
+    let mut stored = 0;
+    let error = loop {
+        match store.append(&stream("alice"), stored, &[Changed(1)]).await {
+            Ok(commit) => stored = commit.version(),
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(error, Error::Full { outcome: Outcome::Unknown, .. }), "{error}");
+    let refused = store.append(&stream("bob"), 0, &[Changed(1)]).await;
+    assert!(matches!(refused, Err(Error::Full { outcome: Outcome::NotDone, .. })));
+    assert_eq!(Repository::<Account>::new(&store).load("alice").await.unwrap().version, stored);
+
+    let restarted = disk.fork(2);
+    restarted.crash(CrashFates::LoseAll);
+    assert_eq!(open(&restarted).unwrap().head().await.unwrap(), stored);
+
+    disk.set_capacity(None);
+    assert_eq!(store.append(&stream("bob"), 0, &[Changed(1)]).await.unwrap().position(), stored + 2);
+}
+
+#[tokio::test]
+async fn more_writers_than_the_limit_are_all_served() {
+    let disk = SimulatedDisk::new(1);
+    let store = open(&disk).unwrap();
+    let ids: Vec<_> = (0..200).map(|id| id.to_string()).collect();
+    let mut positions = join_all(ids.iter().map(|id| deposit(&store, id, 1))).await;
+    positions.sort();
+    assert_eq!(positions, Vec::from_iter(1..=200));
+    disk.crash(CrashFates::LoseAll);
+    assert_eq!(open(&disk).unwrap().head().await.unwrap(), 200);
+}
