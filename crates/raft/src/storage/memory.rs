@@ -33,9 +33,9 @@ pub struct Memory {
 struct Shared {
     epoch: u64,
     store: StoreId,
-    durable: State,
     current: State,
-    unsynced: VecDeque<Write>,
+    /// How to take back each unsynced write, oldest first.
+    unsynced: Vec<Undo>,
     failure: Option<StorageError>,
     syncs: u64,
 }
@@ -48,15 +48,25 @@ struct State {
     entries: VecDeque<Entry>,
 }
 
+/// What a write replaced or removed.
+#[derive(Default)]
+struct Undo {
+    hard_state: Option<HardState>,
+    snapshot: Option<Option<Snapshot>>,
+    before_first: EntryId,
+    discarded: Vec<Entry>,
+    truncated: Vec<Entry>,
+    appended: usize,
+}
+
 impl Memory {
     /// Creates an empty storage. Use a different store ID for each node and for each replacement disk.
     pub fn new(store: impl Into<StoreId>) -> Self {
         let shared = Shared {
             epoch: 0,
             store: store.into(),
-            durable: State::default(),
             current: State::default(),
-            unsynced: VecDeque::new(),
+            unsynced: Vec::new(),
             failure: None,
             syncs: 0,
         };
@@ -71,11 +81,9 @@ impl Memory {
     /// Like [`crash`](Memory::crash), but the first `writes` unsynced writes survive.
     pub fn crash_keeping(&self, writes: usize) -> Self {
         let mut shared = self.lock();
-        for write in shared.unsynced.drain(..).take(writes).collect::<Vec<_>>() {
-            // Cannot fail: `current` accepted the same sequence.
-            let _ = shared.durable.take_in(&write);
+        for undo in std::mem::take(&mut shared.unsynced).into_iter().skip(writes).rev() {
+            shared.current.undo(undo);
         }
-        shared.current = shared.durable.clone();
         shared.failure = None;
         shared.epoch += 1;
         Self { shared: Arc::clone(&self.shared), epoch: shared.epoch }
@@ -85,9 +93,7 @@ impl Memory {
     pub fn fork(&self) -> Self {
         let shared = self.lock();
         let copy = Self::new(shared.store);
-        let mut inner = copy.lock();
-        (inner.durable, inner.current) = (shared.current.clone(), shared.current.clone());
-        drop(inner);
+        copy.lock().current = shared.current.clone();
         copy
     }
 
@@ -126,7 +132,7 @@ impl Storage for Memory {
     fn recover(&mut self) -> Result<Recovered, StorageError> {
         let mut shared = self.usable()?;
         // Rule 2: recovered state must be durable.
-        shared.make_durable();
+        shared.unsynced.clear();
         let state = &shared.current;
         let mut outline = Outline::new(state.before_first);
         for entry in &state.entries {
@@ -138,18 +144,20 @@ impl Storage for Memory {
 
     fn write(&mut self, write: &Write) -> Result<(), StorageError> {
         let mut shared = self.usable()?;
-        if let Err(reason) = shared.current.take_in(write) {
+        let mut undo = Undo::default();
+        if let Err(reason) = shared.current.take_in(write, &mut undo) {
+            shared.current.undo(undo);
             let error = StorageError::Failed(reason);
             shared.failure = Some(error.clone());
             return Err(error);
         }
-        shared.unsynced.push_back(write.clone());
+        shared.unsynced.push(undo);
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
         let mut shared = self.usable()?;
-        shared.make_durable();
+        shared.unsynced.clear();
         shared.syncs += 1;
         Ok(())
     }
@@ -177,31 +185,22 @@ impl Storage for Memory {
     }
 }
 
-impl Shared {
-    fn make_durable(&mut self) {
-        for write in self.unsynced.drain(..) {
-            // Cannot fail: `current` accepted the same sequence.
-            let _ = self.durable.take_in(&write);
-        }
-    }
-}
-
 impl State {
-    fn take_in(&mut self, write: &Write) -> Result<(), String> {
+    fn take_in(&mut self, write: &Write, undo: &mut Undo) -> Result<(), String> {
+        undo.before_first = self.before_first;
         if let Some(hard_state) = &write.hard_state {
-            self.hard_state = hard_state.clone();
+            undo.hard_state = Some(std::mem::replace(&mut self.hard_state, hard_state.clone()));
         }
         if let Some(snapshot) = &write.snapshot {
-            self.snapshot = Some(snapshot.clone());
+            undo.snapshot = Some(self.snapshot.replace(snapshot.clone()));
         }
         if let Some(after) = write.restart_after {
-            self.entries.clear();
+            undo.discarded = std::mem::take(&mut self.entries).into();
             self.before_first = after;
-        }
-        if let Some(first) = write.discard_before {
-            while self.entries.front().is_some_and(|entry| entry.id.index < first) {
-                self.before_first = self.entries.pop_front().map_or(self.before_first, |entry| entry.id);
-            }
+        } else if let Some(first) = write.discard_before {
+            let count = self.entries.partition_point(|entry| entry.id.index < first);
+            undo.discarded = self.entries.drain(..count).collect();
+            self.before_first = undo.discarded.last().map_or(self.before_first, |entry| entry.id);
         }
         if let Some(from) = write.truncate_from {
             if from <= self.before_first.index {
@@ -210,16 +209,32 @@ impl State {
                     self.before_first.index
                 ));
             }
-            self.entries.truncate((from - self.before_first.index - 1) as usize);
+            let kept = self.entries.partition_point(|entry| entry.id.index < from);
+            undo.truncated = self.entries.drain(kept..).collect();
         }
+        let mut last = self.entries.back().map_or(self.before_first, |last| last.id);
         for entry in &write.entries {
-            let last = self.entries.back().map_or(self.before_first, |last| last.id);
             if entry.id.index != last.index + 1 || entry.id.term < last.term {
                 return Err(format!("entry {} does not follow {last}", entry.id));
             }
-            self.entries.push_back(entry.clone());
+            last = entry.id;
         }
+        self.entries.extend(write.entries.iter().cloned());
+        undo.appended = write.entries.len();
         Ok(())
+    }
+
+    fn undo(&mut self, undo: Undo) {
+        self.entries.truncate(self.entries.len() - undo.appended);
+        self.entries.extend(undo.truncated);
+        undo.discarded.into_iter().rev().for_each(|entry| self.entries.push_front(entry));
+        self.before_first = undo.before_first;
+        if let Some(snapshot) = undo.snapshot {
+            self.snapshot = snapshot;
+        }
+        if let Some(hard_state) = undo.hard_state {
+            self.hard_state = hard_state;
+        }
     }
 }
 
