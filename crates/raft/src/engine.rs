@@ -320,8 +320,12 @@ impl Engine {
     }
 
     fn append_entry(&mut self, entry: Entry) {
-        self.outbox.append(entry.clone());
-        self.log.append(entry);
+        self.append_entries(vec![entry]);
+    }
+
+    fn append_entries(&mut self, entries: Vec<Entry>) {
+        self.log.extend(&entries);
+        self.outbox.extend(entries);
     }
 
     fn has_vote_in(&self, configuration: &Configuration) -> bool {
@@ -385,6 +389,7 @@ impl Engine {
     }
 
     /// Gathers what was handled into outputs: one write, one broadcast, however many inputs came before.
+    #[inline(never)]
     fn flush(&mut self) {
         self.announce_configuration();
         self.poll_admin();
@@ -438,6 +443,7 @@ impl Core for Engine {
         }
     }
 
+    #[inline]
     fn poll(&mut self) -> Option<EngineOutput> {
         if self.dirty && !self.stopped {
             self.dirty = false;

@@ -56,15 +56,9 @@ pub struct Entry {
 
 impl Entry {
     /// The size that counts against byte limits: the payload plus [`ENTRY_OVERHEAD_BYTES`].
+    #[inline]
     pub fn cost(&self) -> usize {
-        let payload = match &self.payload {
-            EntryPayload::Blank => 0,
-            EntryPayload::Command(command) => command.len(),
-            EntryPayload::Membership(membership) => {
-                membership.voters.values().map(|address| address.len() + 12).sum()
-            }
-        };
-        payload + ENTRY_OVERHEAD_BYTES
+        self.payload.cost()
     }
 }
 
@@ -78,6 +72,18 @@ pub enum EntryPayload {
     Command(Bytes),
     /// A cluster configuration.
     Membership(Membership),
+}
+
+impl EntryPayload {
+    #[inline]
+    pub(crate) fn cost(&self) -> usize {
+        let bytes = match self {
+            Self::Blank => 0,
+            Self::Command(command) => command.len(),
+            Self::Membership(membership) => membership.bytes(),
+        };
+        bytes + ENTRY_OVERHEAD_BYTES
+    }
 }
 
 /// A cluster configuration as stored in the log and in snapshots.
@@ -94,6 +100,11 @@ impl Membership {
     /// A simple majority of the voters: floor(n / 2) + 1. It does not account for joint consensus.
     pub fn quorum(&self) -> usize {
         self.voters.len() / 2 + 1
+    }
+
+    #[cold]
+    fn bytes(&self) -> usize {
+        self.voters.values().map(|address| address.len() + 12).sum()
     }
 }
 

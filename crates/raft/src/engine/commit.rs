@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use super::event::Event;
 use super::io::{Committed, LoadPurpose, LoadRequest, Output};
-use super::log::Slice;
 use super::{Engine, Role};
 use crate::entry::{Entry, EntryId, Index};
 use crate::storage::SnapshotMeta;
@@ -115,8 +114,8 @@ impl Engine {
             }
             let (from, to) = (applying.dispatched + 1, end + 1);
             match self.log.slice(from, to, self.config.apply_bytes_max) {
-                Slice::Entries(entries) => self.apply(entries),
-                Slice::InStorage => {
+                Some(entries) => self.apply(entries.map(committed).collect()),
+                None => {
                     self.applying.loading = true;
                     self.outbox.push(Output::Load(LoadRequest {
                         purpose: LoadPurpose::Apply,
@@ -138,21 +137,18 @@ impl Engine {
         self.applying.loading = false;
         let follows = entries.first().is_some_and(|first| first.id.index == self.applying.dispatched + 1);
         if is_current && follows && self.applying.restoring.is_none() {
-            self.apply(entries);
+            self.apply(entries.iter().map(committed).collect());
         }
     }
 
-    fn apply(&mut self, entries: Vec<Entry>) {
+    fn apply(&mut self, mut entries: Vec<Committed>) {
         let Some(last) = entries.last().map(|entry| entry.id) else { return };
-        let bytes = entries.iter().map(|entry| entry.cost() as u64).sum();
+        let bytes = entries.iter().map(|entry| entry.payload.cost() as u64).sum();
         self.compaction.count(&self.config, self.applying.dispatched, entries.len() as u64, bytes);
         self.applying.dispatched = last.index;
         self.applying.batches.push_back(last.index);
-        let committed = entries
-            .into_iter()
-            .map(|Entry { id, payload }| Committed { proposal: self.resolve_proposals(id), id, payload })
-            .collect();
-        self.outbox.push(Output::Apply(committed));
+        self.resolve_proposals(&mut entries);
+        self.outbox.push(Output::Apply(entries));
         self.take_snapshot_if_due();
     }
 
@@ -171,4 +167,8 @@ impl Engine {
             applying.restoring = None;
         }
     }
+}
+
+fn committed(entry: &Entry) -> Committed {
+    Committed { id: entry.id, payload: entry.payload.clone(), proposal: None }
 }

@@ -1,6 +1,6 @@
 //! The engine's in-memory view of the log.
 
-use std::collections::VecDeque;
+use std::collections::vec_deque::{Iter, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use crate::entry::{Entry, EntryId, Index, Term};
@@ -22,12 +22,6 @@ pub(super) struct LogView {
     stable: Index,
     /// Writes in flight, as (sequence, last index that the write makes durable).
     marks: VecDeque<(u64, Index)>,
-}
-
-/// The result of a cache lookup.
-pub(super) enum Slice {
-    Entries(Vec<Entry>),
-    InStorage,
 }
 
 impl LogView {
@@ -75,6 +69,9 @@ impl LogView {
         if index < self.before.index || index > self.last {
             return None;
         }
+        if let Some(newest) = self.runs.back().filter(|run| run.first <= index) {
+            return Some(newest.term);
+        }
         let run = self.runs.partition_point(|run| run.first <= index).checked_sub(1)?;
         Some(self.runs[run].term)
     }
@@ -101,16 +98,20 @@ impl LogView {
         self.before
     }
 
-    /// Appends an entry, which must follow the last one.
-    pub(super) fn append(&mut self, entry: Entry) {
-        assert_eq!(entry.id.index, self.last + 1, "the log has no gaps");
-        assert!(entry.id.term >= self.last_id().term, "terms never go back along the log");
-        if self.runs.back().is_none_or(|run| run.term != entry.id.term) {
-            self.runs.push_back(TermRun { first: entry.id.index, term: entry.id.term });
+    /// Appends copies of consecutive entries, which must follow the last one.
+    pub(super) fn extend(&mut self, entries: &[Entry]) {
+        let mut term = self.runs.back().map(|run| run.term);
+        for entry in entries {
+            assert_eq!(entry.id.index, self.last + 1, "the log has no gaps");
+            if term != Some(entry.id.term) {
+                assert!(entry.id.term >= self.last_id().term, "terms never go back along the log");
+                self.runs.push_back(TermRun { first: entry.id.index, term: entry.id.term });
+                term = Some(entry.id.term);
+            }
+            self.last = entry.id.index;
+            self.tail_bytes += entry.cost();
         }
-        self.last = entry.id.index;
-        self.tail_bytes += entry.cost();
-        self.tail.push_back(entry);
+        self.tail.extend(entries.iter().cloned());
     }
 
     /// Drops the entry at `from` and all after it.
@@ -146,9 +147,8 @@ impl LogView {
             return;
         }
         self.before = EntryId::new(term, through);
-        while self.tail.front().is_some_and(|entry| entry.id.index <= through) {
-            self.pop_tail();
-        }
+        let covered = self.tail.len().saturating_sub((self.last - through) as usize);
+        self.tail_bytes -= self.tail.drain(..covered).map(|entry| entry.cost()).sum::<usize>();
         while self.runs.get(1).is_some_and(|run| run.first <= through + 1) {
             self.runs.pop_front();
         }
@@ -174,32 +174,26 @@ impl LogView {
         }
     }
 
-    /// The entries in `from..to` that fit in `max_bytes`, but at least one.
-    pub(super) fn slice(&self, from: Index, to: Index, max_bytes: usize) -> Slice {
+    /// The entries in `from..to` that fit in `max_bytes`, but at least one. `None` if they are not cached.
+    pub(super) fn slice(&self, from: Index, to: Index, max_bytes: usize) -> Option<Iter<'_, Entry>> {
         let start = self.last + 1 - self.tail.len() as u64;
         if from < start {
-            return Slice::InStorage;
+            return None;
         }
-        let skip = (from - start) as usize;
-        let count = to.saturating_sub(from) as usize;
+        let [first, end] = [from, to.max(from)].map(|index| (index.min(self.last + 1) - start) as usize);
         let mut bytes = 0usize;
-        let fitting = self.tail.iter().skip(skip).take(count).take_while(|entry| {
-            let first = bytes == 0;
+        let too_many = self.tail.range(first..end).position(|entry| {
             bytes = bytes.saturating_add(entry.cost());
-            first || bytes <= max_bytes
+            bytes > max_bytes
         });
-        Slice::Entries(fitting.cloned().collect())
+        let end = too_many.map_or(end, |fitting| first + fitting.max(1));
+        Some(self.tail.range(first..end))
     }
 
     /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
     pub(super) fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
-            self.pop_tail();
-        }
-    }
-
-    fn pop_tail(&mut self) {
-        if let Some(entry) = self.tail.pop_front() {
+            let Some(entry) = self.tail.pop_front() else { break };
             self.tail_bytes -= entry.cost();
         }
     }

@@ -65,9 +65,13 @@ impl Outbox {
         self.staged.hard_state = Some(hard_state.clone());
     }
 
-    pub(super) fn append(&mut self, entry: Entry) {
-        self.is_staged = true;
-        self.staged.entries.push(entry);
+    pub(super) fn extend(&mut self, mut entries: Vec<Entry>) {
+        self.is_staged |= !entries.is_empty();
+        if self.staged.entries.is_empty() {
+            self.staged.entries = entries;
+        } else {
+            self.staged.entries.append(&mut entries);
+        }
     }
 
     pub(super) fn truncate(&mut self, from: Index) {
@@ -181,6 +185,7 @@ impl Outbox {
         self.ready.retain(|output| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
 
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<EngineOutput> {
         self.ready.pop_front()
     }

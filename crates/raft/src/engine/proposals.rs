@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
 use super::extended::{is_stamped, unstamp};
-use super::io::{Output, ProposalId};
-use super::{Engine, Role};
+use super::io::{Committed, Output, ProposalId};
+use super::{Engine, Leader, Role};
 use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
 use crate::envelope::{Control, Envelope};
 use crate::error::ProposeError;
@@ -24,8 +24,8 @@ pub(super) struct Proposals {
     waiting: VecDeque<Waiting>,
     /// Sent to the leader of a term; where they stand in the log is not known.
     forwarded: BTreeMap<u64, Forwarded>,
-    /// In the log, by where.
-    appended: BTreeMap<(Index, Term), Ticket>,
+    /// In the log, sorted by where.
+    appended: VecDeque<((Index, Term), Ticket)>,
     waiting_bytes: usize,
     count: usize,
     sequence: u64,
@@ -62,7 +62,7 @@ impl Proposals {
         Self {
             waiting: VecDeque::new(),
             forwarded: BTreeMap::new(),
-            appended: BTreeMap::new(),
+            appended: VecDeque::new(),
             waiting_bytes: 0,
             count: 0,
             sequence: 0,
@@ -79,6 +79,19 @@ impl Proposals {
     /// Holds proposals back for a leadership transfer.
     pub(super) fn drain(&mut self, until: Time) {
         (self.paused, self.draining) = (Some(until), true);
+    }
+
+    /// Records where a proposal is in the log. Returns the one that was recorded there before.
+    fn place(&mut self, at: (Index, Term), ticket: Ticket) -> Option<Ticket> {
+        if self.appended.back().is_none_or(|(last, _)| *last < at) {
+            self.appended.push_back((at, ticket));
+            return None;
+        }
+        match self.appended.binary_search_by_key(&at, |(other, _)| *other) {
+            Ok(position) => return Some(std::mem::replace(&mut self.appended[position].1, ticket)),
+            Err(position) => self.appended.insert(position, (at, ticket)),
+        }
+        None
     }
 
     /// A forward that overflows a queue ends with an unknown outcome, so only a few are in flight.
@@ -109,13 +122,15 @@ impl Engine {
         self.proposals.count += 1;
         self.proposals.waiting.push_back(Waiting { ticket: Ticket { id, deadline }, command });
         // Deadlines are kept to a sixteenth: one timer for all, however many there are.
-        let sweep = self.now + self.config.proposal_timeout / 16;
-        self.proposals.sweep.get_or_insert(sweep);
+        self.proposals.sweep.get_or_insert_with(|| self.now + self.config.proposal_timeout / 16);
     }
 
     /// Appends or forwards what waits, if there is a leader.
     pub(super) fn flush_proposals(&mut self) {
         self.proposals.paused.take_if(|until| *until <= self.now);
+        if self.proposals.waiting.is_empty() && !self.proposals.draining {
+            return;
+        }
         self.unstamp_for_format_1();
         if let Role::Leader(leader) = &self.role {
             if leader.handover.is_none() {
@@ -134,10 +149,7 @@ impl Engine {
     /// Format 1 has no stamped entries. Commands go without their stamp, and session requests fail.
     fn unstamp_for_format_1(&mut self) {
         let waiting = &self.proposals.waiting;
-        if waiting.is_empty()
-            || !self.leader_uses_format_1()
-            || !waiting.iter().any(|next| is_stamped(&next.command))
-        {
+        if !self.leader_uses_format_1() || !waiting.iter().any(|next| is_stamped(&next.command)) {
             return;
         }
         for _ in 0..waiting.len() {
@@ -169,31 +181,28 @@ impl Engine {
         proposals.paused.get_or_insert(self.now + self.config.heartbeat_interval / 4);
     }
 
+    /// Appends as the leader, and fails what would leave too much uncommitted.
     fn append_waiting(&mut self) {
+        let max = self.config.uncommitted_bytes_max;
+        let mut entries = Vec::with_capacity(self.proposals.waiting.len());
         while let Some(Waiting { ticket, command }) = self.next_waiting() {
-            match self.append_command(command) {
-                Some(id) => {
-                    self.proposals.appended.insert((id.index, id.term), ticket);
-                }
-                None => self.fail(ticket.id, ProposeError::Overloaded("uncommitted_bytes_max")),
-            }
+            let (index, cost) =
+                (self.log.last() + 1 + entries.len() as u64, command.len() + ENTRY_OVERHEAD_BYTES);
+            // A single command always fits, or one that is larger than the limit never would.
+            let fits = |leader: &&mut Leader| leader.backlog_bytes == 0 || leader.backlog_bytes + cost <= max;
+            let Some(leader) = self.leader_state().filter(fits) else {
+                self.fail(ticket.id, ProposeError::Overloaded("uncommitted_bytes_max"));
+                continue;
+            };
+            leader.append_to_backlog(index, cost);
+            self.proposals.place((index, self.hard.term), ticket);
+            entries.push(self.command_entry(index, command));
         }
+        self.append_entries(entries);
     }
 
-    /// Appends a command as the leader; `None` if too much is uncommitted already.
-    fn append_command(&mut self, command: Bytes) -> Option<EntryId> {
-        let max = self.config.uncommitted_bytes_max;
-        let id = EntryId::new(self.hard.term, self.log.last() + 1);
-        let entry = Entry { id, payload: EntryPayload::Command(self.stamp(command)) };
-        let cost = entry.cost();
-        let leader = self.leader_state()?;
-        // A single command always fits, or one that is larger than the limit never would.
-        if leader.backlog_bytes > 0 && leader.backlog_bytes + cost > max {
-            return None;
-        }
-        leader.append_to_backlog(id.index, cost);
-        self.append_entry(entry);
-        Some(id)
+    fn command_entry(&self, index: Index, command: Bytes) -> Entry {
+        Entry { id: EntryId::new(self.hard.term, index), payload: EntryPayload::Command(self.stamp(command)) }
     }
 
     fn next_waiting(&mut self) -> Option<Waiting> {
@@ -270,10 +279,8 @@ impl Engine {
             return self.send(from, Payload::Forwarded { boot, sequence, first: None });
         }
         leader.append_to_backlog(last_index + commands.len() as u64, bytes);
-        for command in commands {
-            let id = EntryId::new(self.hard.term, self.log.last() + 1);
-            self.append_entry(Entry { id, payload: EntryPayload::Command(self.stamp(command)) });
-        }
+        let entries = commands.into_iter().zip(last_index + 1..);
+        self.append_entries(entries.map(|(command, index)| self.command_entry(index, command)).collect());
         self.send(from, Payload::Forwarded { boot, sequence, first: Some(last_index + 1) });
     }
 
@@ -297,7 +304,7 @@ impl Engine {
                 // It was applied before anyone here knew whose it was, so its result is gone.
                 self.fail(ticket.id, ProposeError::Overtaken);
             } else {
-                let displaced = self.proposals.appended.insert((index, forwarded.term), ticket);
+                let displaced = self.proposals.place((index, forwarded.term), ticket);
                 if let Some(displaced) = displaced {
                     self.refuse(from, "two commands at the same index and term");
                     self.fail(displaced.id, ProposeError::LeaderLost);
@@ -315,30 +322,30 @@ impl Engine {
         }
     }
 
-    /// An entry is about to be applied: says whose proposal it is, and fails those whose place it took.
-    pub(super) fn resolve_proposals(&mut self, id: EntryId) -> Option<ProposalId> {
-        let mut answered = None;
-        while let Some(next) = self.proposals.appended.first_entry() {
-            let (index, term) = *next.key();
-            if index > id.index {
-                break;
-            }
-            let ticket = next.remove();
-            if (index, term) == (id.index, id.term) {
-                self.proposals.count -= 1;
-                answered = Some(ticket.id);
-            } else {
-                self.fail(ticket.id, ProposeError::LeaderChanged);
+    /// Consecutive entries are about to be applied: says whose proposals they are, and fails those whose place
+    /// they took.
+    pub(super) fn resolve_proposals(&mut self, entries: &mut [Committed]) {
+        for entry in entries {
+            while let Some(&((index, term), ticket)) = self.proposals.appended.front() {
+                if index > entry.id.index {
+                    break;
+                }
+                self.proposals.appended.pop_front();
+                if EntryId::new(term, index) == entry.id {
+                    self.proposals.count -= 1;
+                    entry.proposal = Some(ticket.id);
+                } else {
+                    self.fail(ticket.id, ProposeError::LeaderChanged);
+                }
             }
         }
-        answered
     }
 
     /// A snapshot covers these entries: what became of them can't be told any more.
     pub(super) fn proposals_overtaken(&mut self, through: Index) {
-        let rest = self.proposals.appended.split_off(&(through + 1, 0));
-        let overtaken = std::mem::replace(&mut self.proposals.appended, rest);
-        self.fail_all(overtaken.into_values(), ProposeError::Overtaken);
+        let count = self.proposals.appended.partition_point(|((index, _), _)| *index <= through);
+        let overtaken = Vec::from_iter(self.proposals.appended.drain(..count).map(|(_, ticket)| ticket));
+        self.fail_all(overtaken, ProposeError::Overtaken);
     }
 
     /// Fails what has waited too long.
@@ -364,7 +371,7 @@ impl Engine {
             }
             forwarded.tickets.iter().any(Option::is_some)
         });
-        self.proposals.appended.retain(|_, ticket| {
+        self.proposals.appended.retain(|(_, ticket)| {
             if late(ticket) {
                 timed_out.push(*ticket);
             }

@@ -151,6 +151,9 @@ impl Engine {
     }
 
     pub(super) fn announce_configuration(&mut self) {
+        if self.configuration().version <= self.announced {
+            return;
+        }
         let committed = self.configuration_at(self.commit);
         if committed.version > self.announced && !committed.is_joint() {
             self.announced = committed.version;

@@ -5,7 +5,6 @@ use quorate_core::{NodeId, StoreId};
 
 use super::event::Event;
 use super::io::{LoadPurpose, LoadRequest, Output};
-use super::log::Slice;
 use super::progress::{Pace, Progress, Transfer};
 use super::{Engine, Role};
 use crate::entry::{Entry, EntryId, EntryPayload, Index};
@@ -61,9 +60,8 @@ impl Engine {
                 self.publish_addresses();
             }
         }
-        for entry in entries.drain(known..) {
-            self.append_entry(entry);
-        }
+        entries.drain(..known);
+        self.append_entries(entries);
         self.commit_upto(commit.min(matched));
         self.promise(from, Payload::AppendAccepted { matched });
     }
@@ -215,12 +213,24 @@ impl Engine {
 
     /// Sends every peer what it may be sent.
     pub(super) fn flush_appends(&mut self) {
-        let Some(leader) = self.leader_state() else { return };
-        let peers: Vec<NodeId> = leader.peers.keys().copied().collect();
-        for node in peers {
+        let mut served = None;
+        while let Some(node) = self.next_peer_to_serve(served) {
             while self.send_append(node) {}
             self.tell_commit(node);
+            served = Some(node);
         }
+    }
+
+    /// The first peer after `served` that is not known to have all entries and the commit index.
+    fn next_peer_to_serve(&self, served: Option<NodeId>) -> Option<NodeId> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let is_current = |peer: &Progress| {
+            matches!(peer.pace, Pace::Replicate)
+                && peer.next > self.log.last()
+                && peer.commit_told >= self.commit.min(peer.matched)
+        };
+        let mut peers = leader.peers.iter();
+        peers.find(|(node, peer)| Some(**node) > served && !is_current(peer)).map(|(node, _)| *node)
     }
 
     /// Sends one append; false when there is nothing more to send for now.
@@ -243,12 +253,12 @@ impl Engine {
             self.load_snapshot(to);
             return false;
         }
-        let entries = match self.log.slice(next, last + 1, append_bytes_max) {
-            Slice::Entries(entries) => entries,
-            Slice::InStorage => return self.load_entries(to, next, last + 1),
+        let Some(entries) = self.log.slice(next, last + 1, append_bytes_max) else {
+            return self.load_entries(to, next, last + 1);
         };
-        self.send_entries(to, next, entries);
-        !is_probe
+        let has_more = next + entries.len() as u64 <= last;
+        self.send_entries(to, next, entries.cloned().collect());
+        has_more && !is_probe
     }
 
     /// Asks the storage for entries that are no longer in memory. Always false: there is nothing to send yet.

@@ -79,17 +79,26 @@ impl Configuration {
     }
 
     pub(crate) fn binds(&self, voters: &Voters, node: NodeId, store: StoreId) -> bool {
-        voters.get(&node).is_some_and(|bound| self.is_format_1() || *bound == Some(store))
+        voters.get(&node).is_some_and(|bound| self.accepts(*bound, store))
+    }
+
+    fn accepts(&self, bound: Option<StoreId>, store: StoreId) -> bool {
+        self.is_format_1() || bound == Some(store)
     }
 
     /// The highest value that a majority of each voter set has reached.
     pub(crate) fn quorum_value(&self, reached: impl Fn(NodeId) -> Option<(StoreId, u64)>) -> u64 {
         let majority = |voters: &Voters| {
-            let value = |node: &NodeId| {
-                let counted = reached(*node).filter(|(store, _)| self.binds(voters, *node, *store));
-                counted.map_or(0, |(_, value)| value)
-            };
-            let mut values: Vec<u64> = voters.keys().map(value).collect();
+            // This runs at each acknowledgement, so groups of a usual size do not allocate.
+            let (mut few, mut many) = ([0; 9], Vec::new());
+            let values = few.get_mut(..voters.len()).unwrap_or_else(|| {
+                many.resize(voters.len(), 0);
+                &mut many
+            });
+            for (value, (node, bound)) in values.iter_mut().zip(voters) {
+                let counted = reached(*node).filter(|(store, _)| self.accepts(*bound, *store));
+                *value = counted.map_or(0, |(_, value)| value);
+            }
             values.sort_unstable_by(|a, b| b.cmp(a));
             values.get(voters.len() / 2).copied().unwrap_or(0)
         };
