@@ -25,10 +25,10 @@ use self::disk::{Disk, DiskJob};
 use self::observer::Observer;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
-use self::work::{AdminReply, Job, Waiting};
+use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
 use crate::config::Config;
-use crate::engine::io::{ProposalId, ReadId};
+use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::{
     AdminRequest, Applier, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots, Status,
 };
@@ -210,10 +210,7 @@ impl<S: StateMachine> RaftHost<S> {
             Output::Load(request) => cx.submit(DiskJob::Load(request)),
             Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
             Output::Apply(batch) => {
-                let commands = batch.iter().filter(|entry| matches!(entry.payload, EntryPayload::Command(_)));
-                let mut replies = Vec::with_capacity(batch.len());
-                replies
-                    .extend(commands.map(|entry| entry.proposal.and_then(|id| self.proposals.remove(id.0))));
+                let replies = self.replies(&batch);
                 self.ask(Job::Apply(batch, replies));
             }
             Output::Restore(meta) => {
@@ -241,6 +238,16 @@ impl<S: StateMachine> RaftHost<S> {
             }
             Output::Event(event) => self.observer.event(event),
         }
+    }
+
+    fn replies(&mut self, batch: &[Committed]) -> Replies<S> {
+        if batch.iter().all(|entry| entry.proposal.is_none()) {
+            return Vec::new();
+        }
+        let commands = batch.iter().filter(|entry| matches!(entry.payload, EntryPayload::Command(_)));
+        let mut replies = Vec::with_capacity(batch.len());
+        replies.extend(commands.map(|entry| self.proposals.remove(entry.proposal?.0)));
+        replies
     }
 
     /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping

@@ -85,7 +85,7 @@ struct Shared<S: StateMachine> {
     proposal_timeout: Duration,
     uses_time: bool,
     sessions: Sessions,
-    proposals: Gauge,
+    proposals_max: usize,
     proposal_bytes: Gauge,
     reads: Gauge,
 }
@@ -190,7 +190,7 @@ impl<S: StateMachine> Node<S> {
                 timeout: config.session_timeout,
                 max: config.sessions_max as u64,
             },
-            proposals: Gauge::new(config.proposals_max),
+            proposals_max: config.proposals_max,
             proposal_bytes: Gauge::new(config.uncommitted_bytes_max),
             reads: Gauge::new(config.reads_max),
         }));
@@ -241,10 +241,12 @@ impl<S: StateMachine> Node<S> {
             return Err(ProposeError::TooLarge { len, max });
         }
         let overloaded = ProposeError::Overloaded;
-        let count = self.0.proposals.acquire(1).ok_or(overloaded("proposals_max"))?;
-        let bytes = self.0.proposal_bytes.acquire(len).ok_or(overloaded("uncommitted_bytes_max"))?;
+        let permit = self.0.proposal_bytes.acquire(len).ok_or_else(|| overloaded("uncommitted_bytes_max"))?;
+        if self.0.proposal_bytes.permits() > self.0.proposals_max {
+            return Err(overloaded("proposals_max"));
+        }
         let (sender, answer) = oneshot::channel();
-        let request = Request::Propose { command, reply: Reply::new(sender, [count, bytes]) };
+        let request = Request::Propose { command, reply: Reply::new(sender, permit) };
         self.0.driver.send(request).map_err(|error| match error {
             DriverError::Full { .. } => overloaded("proposals_max"),
             _ => ProposeError::NotRunning,
@@ -264,7 +266,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Subscribes to the status. Rapid changes may be coalesced. The channel closes when the node stops.
     pub fn watch(&self) -> watch::Receiver<Status> {
-        self.0.status.clone()
+        let mut status = self.0.status.clone();
+        // Changes are signalled only while there is a subscriber.
+        status.mark_changed();
+        status
     }
 
     /// Waits until the status satisfies `until`. Use `tokio::time::timeout` to limit the wait.
@@ -314,7 +319,7 @@ impl<S: StateMachine> Node<S> {
 
     /// The number of pending proposals and reads, across all handles.
     pub fn waiting(&self) -> usize {
-        self.0.proposals.used() + self.0.reads.used()
+        self.0.proposal_bytes.permits() + self.0.reads.used()
     }
 }
 

@@ -218,17 +218,17 @@ fn expire<T>(replies: &mut [Option<super::Reply<T>>], now: Time) {
 }
 
 fn answer<T>(replies: Vec<Option<super::Reply<T>>>, answers: Vec<Answer<T>>) -> Result<(), StopReason> {
-    let mut answered = Ok(());
-    for (reply, answer) in replies.into_iter().zip(answers) {
+    let (mut replies, mut answered) = (replies.into_iter(), Ok(()));
+    for answer in answers {
+        let reply = replies.next().flatten();
         // Unwanted responses are dropped here, one at a time, because a double panic would abort the process.
-        let sent = guarded(|| {
-            match reply {
-                Some(reply) => reply.send(answer),
-                None => drop(answer),
-            }
-            Ok(())
-        });
-        answered = answered.and(sent);
+        let send = || match reply {
+            Some(reply) => reply.send(answer),
+            None => drop(answer),
+        };
+        if let Err(payload) = catch_unwind(AssertUnwindSafe(send)) {
+            answered = answered.and(Err(panicked(payload.as_ref())));
+        }
     }
     answered
 }

@@ -36,7 +36,10 @@ impl Observer {
     }
 
     pub(super) fn status(&self, status: Status) {
-        self.status.send_if_modified(|published| std::mem::replace(published, status) != status);
+        // Signalling is slow, and nobody waits on the `Node`'s own receiver.
+        self.status.send_if_modified(|published| {
+            std::mem::replace(published, status) != status && self.status.receiver_count() > 1
+        });
         #[cfg(feature = "metrics")]
         self.metrics.status(&status);
     }

@@ -18,12 +18,12 @@ pub(crate) struct Reply<T> {
     sender: oneshot::Sender<Answer<T>>,
     /// Set when the engine's task takes the proposal.
     pub(super) deadline: Time,
-    _permits: [Permit; 2],
+    _permit: Permit,
 }
 
 impl<T> Reply<T> {
-    pub(crate) fn new(sender: oneshot::Sender<Answer<T>>, permits: [Permit; 2]) -> Self {
-        Self { sender, deadline: Time::ZERO, _permits: permits }
+    pub(crate) fn new(sender: oneshot::Sender<Answer<T>>, permit: Permit) -> Self {
+        Self { sender, deadline: Time::ZERO, _permit: permit }
     }
 
     /// Sends the result, if the caller is still waiting.
@@ -53,7 +53,7 @@ pub(crate) enum Request<S: StateMachine> {
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
-/// For each command of a batch, the caller that waits on this node.
+/// For each command of a batch, the caller that waits on this node. Empty if there is none.
 pub(crate) type Replies<S> = Vec<Option<Reply<<S as StateMachine>::Response>>>;
 
 /// Work for the state machine's task.
@@ -67,8 +67,8 @@ pub(crate) enum Job<S: StateMachine> {
     Restore(oneshot::Receiver<SnapshotReader>),
 }
 
-/// A non-blocking counting semaphore. Clones share the count.
-#[derive(Clone, Debug)]
+/// A non-blocking counting semaphore.
+#[derive(Debug)]
 pub(crate) struct Gauge {
     used: Arc<AtomicUsize>,
     max: usize,
@@ -96,6 +96,11 @@ impl Gauge {
 
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
+    }
+
+    /// The number of permits. A second gauge would double the atomic writes that callers share with the node.
+    pub(crate) fn permits(&self) -> usize {
+        Arc::strong_count(&self.used) - 1
     }
 }
 
