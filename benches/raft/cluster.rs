@@ -13,8 +13,8 @@ use crate::process::{self, Process};
 pub(crate) const ROLE: &str = "cluster";
 
 pub(crate) struct Cluster {
-    pub(crate) leader: SocketAddr,
-    _nodes: [Process; 3],
+    leader: SocketAddr,
+    nodes: [Process; 3],
     _directory: TempDir,
 }
 
@@ -32,13 +32,22 @@ impl Cluster {
             Process::start(command.arg("--dir").arg(directory.path().join(id)))
         });
         let leads = async |server| info(server, "raft_role").await.is_ok_and(|role| role == "leader");
-        Self { leader: process::find_leader(servers, leads).await, _nodes: nodes, _directory: directory }
+        Self { leader: process::find_leader(servers, leads).await, nodes, _directory: directory }
     }
 
     /// Each client has its own connection to the leader.
     pub(crate) async fn clients(&self, count: usize) -> Vec<Connection> {
         let connections = (0..count).map(|_| Connection::open(self.leader));
         futures::future::try_join_all(connections).await.expect("the leader accepts connections")
+    }
+
+    pub(crate) async fn term(&self) -> u64 {
+        info(self.leader, "raft_term").await.expect("the node is running").parse().expect("a number")
+    }
+
+    /// The largest peak of the nodes' resident memory.
+    pub(crate) fn peak_mib(&self) -> f64 {
+        self.nodes.iter().map(|node| process::peak_mib(node.id())).fold(0.0, f64::max)
     }
 }
 
@@ -67,7 +76,7 @@ impl Connection {
     }
 
     /// Sends a command and returns the first line of the reply.
-    async fn call(&mut self, words: &[&[u8]]) -> io::Result<&str> {
+    pub(crate) async fn call(&mut self, words: &[&[u8]]) -> io::Result<&str> {
         self.request.clear();
         write!(self.request, "*{}\r\n", words.len())?;
         for word in words {

@@ -17,6 +17,10 @@ impl Process {
         let program = command.get_program().to_owned();
         Self(command.spawn().unwrap_or_else(|error| panic!("cannot start {program:?}: {error}")))
     }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.0.id()
+    }
 }
 
 impl Drop for Process {
