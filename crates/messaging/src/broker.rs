@@ -122,7 +122,7 @@ pub struct Published {
 #[non_exhaustive]
 #[doc(alias("dlq", "poison message"))]
 pub struct DeadLetter {
-    /// Its position in the dead-letter queue, from 1.
+    /// Identifies it in its group. IDs are above 0 and increase, with gaps.
     pub id: u64,
     /// The undecoded message, with its original sequence number and its last attempt.
     pub message: Message,

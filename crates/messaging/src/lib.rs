@@ -32,9 +32,14 @@
 
 pub mod broker;
 mod config;
+#[cfg(feature = "conformance")]
+pub mod conformance;
 mod consumer;
 mod embedded;
 mod error;
+mod handover;
+#[cfg(feature = "jetstream")]
+mod jetstream;
 mod message;
 mod queue;
 mod subject;
@@ -49,6 +54,8 @@ pub use config::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 pub use consumer::{Consumer, Delivery};
 pub use embedded::Embedded;
 pub use error::{BoxError, Error};
+#[cfg(feature = "jetstream")]
+pub use jetstream::{JetStream, JetStreamConfig};
 pub use message::{Message, Payload, Raw};
 pub use queue::Queue;
 pub use quorate_core::Outcome;

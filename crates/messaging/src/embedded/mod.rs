@@ -26,7 +26,7 @@ use self::state::State;
 use self::store::MemoryStore;
 use crate::broker::{Lease, Resolution, Session, Settlement};
 use crate::error::{Error, Result};
-use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig};
+use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig, handover};
 
 /// A [`Broker`] inside this process, in memory or on a write-ahead log. Clones share it.
 ///
@@ -160,34 +160,18 @@ impl Session for EmbeddedSession {
     async fn fetch(&self, max: usize) -> Result<Vec<Lease>> {
         let (names, (responder, response)) = (Arc::clone(&self.names), oneshot::channel());
         self.broker.submit(Box::new(move |engine| engine.fetch(names, max.max(1), responder))).await?;
-        let mut fetch = Fetch { session: self, response };
-        (&mut fetch.response).await.map_err(|_| Error::Closed)?
+        let give_back = |leases: Vec<Lease>| {
+            let names = Arc::clone(&self.names);
+            // If the inbox is full, the leases time out instead.
+            let _ =
+                self.broker.requests.try_send(Some(Box::new(move |engine| engine.release(&names, &leases))));
+        };
+        handover::receive(response, give_back).await
     }
 
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()> {
         let (names, receipt) = (Arc::clone(&self.names), Receipt::of(lease));
         self.broker.call(move |state| state.settle(&names.0, &names.1, receipt, &settlement)).await
-    }
-}
-
-/// Gives the leases back if a fetch is cancelled after it was answered.
-struct Fetch<'a> {
-    session: &'a EmbeddedSession,
-    response: oneshot::Receiver<Result<Vec<Lease>>>,
-}
-
-impl Drop for Fetch<'_> {
-    fn drop(&mut self) {
-        self.response.close();
-        if let Ok(Ok(leases)) = self.response.try_recv() {
-            let names = Arc::clone(&self.session.names);
-            // If the inbox is full, the leases time out instead.
-            let _ = self
-                .session
-                .broker
-                .requests
-                .try_send(Some(Box::new(move |engine| engine.release(&names, &leases))));
-        }
     }
 }
 

@@ -1,0 +1,139 @@
+//! A test suite for implementations of [`Broker`].
+//!
+//! ```
+//! use std::sync::Arc;
+//! use quorate_messaging::Embedded;
+//! use quorate_messaging::conformance::Suite;
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), quorate_messaging::Error> {
+//! let failures = Suite::prepare(Arc::new(Embedded::memory())).await?.run().await;
+//! assert!(failures.is_empty(), "{failures:#?}");
+//! # Ok(())
+//! # }
+//! ```
+
+mod queues;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{Error, Result};
+use crate::{Broker, Consumer, Group, GroupConfig, Payload, Queue, Stats, Topic, TopicConfig};
+
+/// The checks, with their topics created.
+pub struct Suite {
+    broker: Arc<dyn Broker>,
+}
+
+impl Suite {
+    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after this.
+    ///
+    /// # Errors
+    /// Those of [`Broker::create_topic`].
+    pub async fn prepare(broker: Arc<dyn Broker>) -> Result<Self> {
+        for check in checks() {
+            broker.create_topic(check.name, &check.config).await?;
+        }
+        Ok(Self { broker })
+    }
+
+    /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about ten
+    /// seconds of Tokio time, which may be paused if the broker does no network I/O.
+    pub async fn run(self) -> Vec<String> {
+        let results = checks().map(|Check { name, config, run }| {
+            let task = tokio::spawn(timeout(
+                CHECK_TIMEOUT,
+                run(Fixture { broker: Arc::clone(&self.broker), name, config }),
+            ));
+            async move {
+                match task.await {
+                    Ok(Ok(Ok(()))) => None,
+                    Ok(Ok(Err(error))) => Some(format!("{name}: {error}")),
+                    Ok(Err(_)) => Some(format!("{name}: timed out")),
+                    Err(panic) => Some(format!("{name}: {panic}")),
+                }
+            }
+        });
+        join_all(results).await.into_iter().flatten().collect()
+    }
+}
+
+struct Check {
+    name: &'static str,
+    config: TopicConfig,
+    run: fn(Fixture) -> BoxFuture<'static, Result<()>>,
+}
+
+/// A check from its function and the settings of its topic.
+macro_rules! check {
+    ($function:ident, $base:expr $(, $field:ident: $value:expr)*) => {
+        Check {
+            name: stringify!($function),
+            config: TopicConfig { retention: $base, $($field: $value,)* ..TopicConfig::default() },
+            run: |fixture| Box::pin($function(fixture)),
+        }
+    };
+}
+use check;
+
+fn checks() -> impl Iterator<Item = Check> {
+    queues::checks().into_iter().chain(topics::checks())
+}
+
+struct Fixture {
+    broker: Arc<dyn Broker>,
+    name: &'static str,
+    config: TopicConfig,
+}
+
+impl Fixture {
+    async fn queue<T: Payload>(&self, delivery: GroupConfig) -> Result<Queue<T>> {
+        Queue::open_with(Arc::clone(&self.broker), self.name, self.config.clone(), delivery).await
+    }
+
+    async fn topic<T: Payload>(&self) -> Result<Topic<T>> {
+        Topic::open_with(Arc::clone(&self.broker), self.name, self.config.clone()).await
+    }
+}
+
+/// Receives and acknowledges `count` messages.
+async fn take(consumer: &mut Consumer<u32>, count: usize) -> Result<Vec<u32>> {
+    let mut bodies = Vec::new();
+    for _ in 0..count {
+        let delivery = consumer.receive().await?;
+        bodies.push(delivery.body);
+        delivery.ack().await?;
+    }
+    Ok(bodies)
+}
+
+/// Asserts that the consumer's group has nothing to deliver.
+async fn assert_idle(consumer: &mut Consumer<u32>) {
+    let received = timeout(SECOND / 2, consumer.receive()).await;
+    assert!(received.is_err(), "expected no delivery, got {received:?}");
+}
+
+/// Waits for the statistics to meet a condition. A cluster updates them after it answers a call.
+async fn await_stats<T: Payload>(group: &Group<T>, condition: impl Fn(&Stats) -> bool) -> Result<()> {
+    let started = Instant::now();
+    loop {
+        let stats = group.stats().await?;
+        if condition(&stats) {
+            return Ok(());
+        }
+        assert!(started.elapsed() < 20 * SECOND, "unexpected {stats:?}");
+        sleep(SECOND / 20).await;
+    }
+}
+
+fn is_full<T>(result: &Result<T>) -> bool {
+    matches!(result, Err(Error::Full { .. }))
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(90);

@@ -1,0 +1,29 @@
+//! Cancel-safe transfer of leases from a broker's task to a fetch.
+
+use tokio::sync::oneshot;
+
+use crate::broker::Lease;
+use crate::error::{Error, Result};
+
+/// Waits for the answer to a fetch. If it is cancelled after the answer was sent, the leases go to `give_back`.
+pub(crate) async fn receive(
+    response: oneshot::Receiver<Result<Vec<Lease>>>,
+    give_back: impl Fn(Vec<Lease>),
+) -> Result<Vec<Lease>> {
+    let mut guard = Guard { response, give_back };
+    (&mut guard.response).await.map_err(|_| Error::Closed)?
+}
+
+struct Guard<F: Fn(Vec<Lease>)> {
+    response: oneshot::Receiver<Result<Vec<Lease>>>,
+    give_back: F,
+}
+
+impl<F: Fn(Vec<Lease>)> Drop for Guard<F> {
+    fn drop(&mut self) {
+        self.response.close();
+        if let Ok(Ok(leases)) = self.response.try_recv() {
+            (self.give_back)(leases);
+        }
+    }
+}

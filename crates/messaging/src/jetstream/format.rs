@@ -1,0 +1,88 @@
+//! Headers and stored settings. `docs/design.md` describes the layout.
+
+use async_nats::HeaderMap;
+use async_nats::header::{IntoHeaderName, NATS_MESSAGE_ID};
+use bytes::Bytes;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::api::refused;
+use crate::Message;
+use crate::error::{Error, Result};
+
+/// The headers of a published message.
+pub(super) fn headers(message: &Message) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if let Some(id) = &message.id {
+        headers.insert(NATS_MESSAGE_ID, escape(id));
+    }
+    if let Some(key) = &message.key {
+        headers.insert(KEY, escape(key));
+    }
+    if !message.headers.is_empty() {
+        let pairs = message.headers.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value)));
+        headers.insert(HEADERS, pairs.collect::<Vec<_>>().join("&"));
+    }
+    headers
+}
+
+/// The headers of one group's copy of a message: a dead letter or its replay. `operation` deduplicates the copy.
+pub(super) fn copy_headers(message: &Message, group: &str, operation: &str) -> HeaderMap {
+    let mut headers = headers(message);
+    if let Some(id) = &message.id {
+        headers.insert(ID, escape(id));
+    }
+    // An escaped ID has no dot, so this cannot collide with one.
+    headers.insert(NATS_MESSAGE_ID, format!("{}.{}", escape(group), escape(operation)));
+    headers.insert(GROUP, escape(group));
+    headers
+}
+
+/// The inverse of [`headers`] and [`copy_headers`]. It accepts any headers, since other clients can publish too.
+pub(super) fn message(subject: &str, headers: Option<&HeaderMap>, body: Bytes) -> Message {
+    let mut message = Message { subject: subject.to_owned(), ..Message::new(body) };
+    let Some(headers) = headers else { return message };
+    message.id =
+        if headers.get(GROUP).is_some() { text(headers, ID) } else { text(headers, NATS_MESSAGE_ID) };
+    message.key = text(headers, KEY);
+    let pairs = headers.get(HEADERS).into_iter().flat_map(|pairs| pairs.as_str().split('&'));
+    let pairs = pairs.filter_map(|pair| pair.split_once('='));
+    message.headers = pairs.map(|(name, value)| (unescape(name), unescape(value))).collect();
+    message
+}
+
+pub(super) fn text(headers: &HeaderMap, name: impl IntoHeaderName) -> Option<String> {
+    headers.get(name).map(|value| unescape(value.as_str()))
+}
+
+/// Leaves only letters and digits. NATS finds its own headers by substring search, so even `-` must go.
+pub(super) fn escape(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+fn unescape(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+/// The description of a stream or consumer, which holds its settings.
+pub(super) fn describe(settings: &impl Serialize) -> Result<String> {
+    let json = serde_json::to_string(settings).map_err(|error| Error::Encode(std::sync::Arc::new(error)))?;
+    Ok(format!("{MARKER}{json}"))
+}
+
+pub(super) fn settings<T: DeserializeOwned>(description: &str, name: &str) -> Result<T> {
+    let settings = description.strip_prefix(MARKER).and_then(|json| serde_json::from_str(json).ok());
+    settings.ok_or_else(|| refused(format!("`{name}` belongs to another application or a newer release")))
+}
+
+const MARKER: &str = "quorate-messaging 1 ";
+const ID: &str = "Quorate-Id";
+const KEY: &str = "Quorate-Key";
+const HEADERS: &str = "Quorate-Headers";
+/// The only group that receives the message.
+pub(super) const GROUP: &str = "Quorate-Group";
+pub(super) const SUBJECT: &str = "Quorate-Subject";
+pub(super) const SEQUENCE: &str = "Quorate-Sequence";
+pub(super) const ATTEMPT: &str = "Quorate-Attempt";
+pub(super) const REASON: &str = "Quorate-Reason";
