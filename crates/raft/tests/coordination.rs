@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_core::Rng;
 use quorate_raft::coordination::{Coordinator, Lease, LockError, LockTable};
 use quorate_raft::{BootId, Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RoleKind};
+use quorate_transport::{Faults, Faulty, MemoryNetwork};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -245,18 +246,43 @@ async fn a_campaign_waits_for_a_new_cluster_to_form() {
     assert!(within(TTL, call).await.unwrap().unwrap().is_held());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_ttl_too_short_for_a_slow_link_is_an_error_and_blocks_nobody() {
+    let (network, mut members, mut faults) = (MemoryNetwork::new(1.into()), Vec::new(), Faults::default());
+    faults.delay = Duration::from_millis(40);
+    for id in 1..=2 {
+        let transport = Arc::new(Faulty::new(Arc::new(network.join(id.into())), id));
+        transport.set(faults.clone());
+        let config = Config::new(id).bootstrap([1, 2]);
+        members.push(Coordinator::start(config, Memory::new(u128::from(id)), transport).await.unwrap());
+    }
+    for member in &members {
+        let refused = within(TTL * 5, member.lock("job", Duration::from_millis(100))).await;
+        assert!(matches!(refused, Err(LockError::TtlTooShort { .. })), "{refused:?}");
+        let lease = within(TTL, member.lock("job", Duration::from_secs(1))).await.unwrap();
+        assert!(timeout(TTL, lease.lost()).await.is_err());
+    }
+}
+
+#[derive(Default)]
+struct Grants {
+    holder: Option<Arc<Lease>>,
+    token: u64,
+    count: u64,
+}
+
 /// Takes the lock again and again, and checks each grant against the one before.
-async fn contend(member: Coordinator, mut rng: Rng, last: Arc<Mutex<(Option<Arc<Lease>>, u64, u64)>>) {
+async fn contend(member: Coordinator, mut rng: Rng, last: Arc<Mutex<Grants>>) {
     while let Ok(lease) = member.lock("job", TTL / 2).await {
         let lease = Arc::new(lease);
         {
-            let (holder, token, grants) = &mut *last.lock().expect("no check has failed");
+            let Grants { holder, token, count } = &mut *last.lock().expect("no check has failed");
             assert!(holder.as_ref().is_none_or(|holder| !holder.is_held()), "two holders");
             assert!(lease.token() > *token, "the token did not grow");
-            (*holder, *token, *grants) = (Some(lease.clone()), lease.token(), *grants + 1);
+            (*holder, *token, *count) = (Some(lease.clone()), lease.token(), *count + 1);
         }
         let _ = timeout(Duration::from_millis(rng.next_u64() % 6000), lease.lost()).await;
-        last.lock().expect("no check has failed").0.take_if(|holder| Arc::ptr_eq(holder, &lease));
+        last.lock().expect("no check has failed").holder.take_if(|holder| Arc::ptr_eq(holder, &lease));
     }
 }
 
@@ -265,7 +291,7 @@ async fn holders_never_overlap_under_partitions_crashes_and_transfers() {
     for seed in 0..8 {
         println!("seed {seed}");
         let (mut group, mut rng) = (Group::formed(seed).await, Rng::from_seed(seed));
-        let (last, mut clients) = (Arc::new(Mutex::default()), JoinSet::new());
+        let (last, mut clients) = (Arc::new(Mutex::new(Grants::default())), JoinSet::new());
         for id in [1, 1, 2, 2, 3, 3] {
             clients.spawn(contend(group[id].clone(), rng.fork(), last.clone()));
         }
@@ -286,9 +312,9 @@ async fn holders_never_overlap_under_partitions_crashes_and_transfers() {
             sleep(Duration::from_millis(rng.next_u64() % 4000)).await;
         }
         group.hub.heal();
-        let during_faults = last.lock().unwrap().2;
+        let during_faults = last.lock().unwrap().count;
         sleep(TTL * 4).await;
-        assert!(during_faults >= 5 && last.lock().unwrap().2 > during_faults, "{during_faults} grants");
+        assert!(during_faults >= 5 && last.lock().unwrap().count > during_faults, "{during_faults} grants");
         for id in 1..=3 {
             group[id].shutdown().await;
         }

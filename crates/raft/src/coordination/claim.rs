@@ -97,11 +97,17 @@ impl Claim {
         let Self { name, value, .. } = self;
         let (id, ttl, wait) = (self.id, self.ttl, self.wait == Wait::InQueue);
         let request = Request::Acquire { name: name.clone(), id, value: value.clone(), ttl, wait };
-        let started = Instant::now();
+        let (started, mut patience, mut late_grants) = (Instant::now(), self.interval(), 0);
         loop {
             let sent = Instant::now();
-            match self.send(request.clone()).await {
-                Ok(Reply::Held { token }) => return Ok(Some((token, sent))),
+            let reply = self.send(request.clone(), patience).await;
+            // On a slow link, requests that are all abandoned would keep the lock without the caller's knowing.
+            let took = sent.elapsed();
+            patience = self.interval().max(took * 2);
+            match reply {
+                Ok(Reply::Held { token }) if took < self.interval() => return Ok(Some((token, sent))),
+                Ok(Reply::Held { .. }) if late_grants < LATE_GRANTS_MAX => late_grants += 1,
+                Ok(Reply::Held { .. }) => return Err(LockError::TtlTooShort { ttl, took }),
                 Ok(Reply::Waiting) => _ = timeout_at(sent + self.interval(), self.granted()).await,
                 Ok(Reply::Absent) => return Ok(None),
                 Ok(Reply::Full) => return Err(LockError::Full),
@@ -133,7 +139,8 @@ impl Claim {
         while Instant::now() < *extend.borrow() {
             sleep_until(next).await;
             let sent = Instant::now();
-            let reply = self.send(Request::Renew { name: self.name.clone(), id: self.id }).await;
+            let reply =
+                self.send(Request::Renew { name: self.name.clone(), id: self.id }, self.interval()).await;
             next = match reply {
                 Ok(reply) if reply == Reply::Held { token } => sent + self.interval(),
                 Ok(_) => return,
@@ -151,7 +158,8 @@ impl Claim {
 
     async fn release(&self) -> Result<(), LockError> {
         loop {
-            match self.send(Request::Release { name: self.name.clone(), id: self.id }).await {
+            match self.send(Request::Release { name: self.name.clone(), id: self.id }, self.interval()).await
+            {
                 Ok(_) => return Ok(()),
                 Err(error) if is_transient(&error) => sleep(RETRY_PAUSE).await,
                 Err(error) => return Err(error.into()),
@@ -159,9 +167,9 @@ impl Claim {
         }
     }
 
-    /// Gives up early enough for a retry to save the lease, in case a message was lost.
-    async fn send(&self, request: Request) -> Result<Reply, ProposeError> {
-        let reply = timeout(self.interval(), self.coordinator.node().propose(request)).await;
+    /// If a message is lost, `proposal_timeout` may be too long for a retry to save the lease.
+    async fn send(&self, request: Request, patience: Duration) -> Result<Reply, ProposeError> {
+        let reply = timeout(patience, self.coordinator.node().propose(request)).await;
         reply.unwrap_or(Err(ProposeError::TimedOut))
     }
 
@@ -203,5 +211,7 @@ async fn race<A, B>(first: impl Future<Output = A>, second: impl Future<Output =
     .await
 }
 
+/// How many grants in a row may come too slowly for renewals to keep up. An election causes one.
+const LATE_GRANTS_MAX: u32 = 3;
 /// How long `try_lock` starts new attempts without a quorum.
 const TRY_MAX: Duration = Duration::from_secs(5);

@@ -12,6 +12,17 @@ pub enum LockError {
     /// The time to live is out of range.
     #[error("not acquired: ttl must be from 100 ms to 24 hours, but is {0:?}")]
     InvalidTtl(Duration),
+    /// Commits repeatedly took more than a quarter of the time to live, so the lease could not be renewed.
+    #[error(
+        "not acquired: a commit took {took:?}, but ttl is {ttl:?}; make ttl at least four times a commit"
+    )]
+    #[non_exhaustive]
+    TtlTooShort {
+        /// The requested time to live.
+        ttl: Duration,
+        /// The duration of the last commit.
+        took: Duration,
+    },
     /// The name or the value is too long.
     #[error("not acquired: {field} must have at most {max} bytes, but has {len}")]
     #[non_exhaustive]

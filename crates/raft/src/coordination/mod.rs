@@ -88,7 +88,7 @@ impl Coordinator {
     ///
     /// # Errors
     ///
-    /// [`LockError`] for an invalid argument, a full table, or a node that is stopped or misconfigured.
+    /// [`LockError`] for an invalid argument, a `ttl` too short for the network, a full table, or a node that is stopped or misconfigured.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lease, LockError> {
         self.campaign(name, "", ttl).await
     }
@@ -101,7 +101,7 @@ impl Coordinator {
     ///
     /// # Errors
     ///
-    /// As for [`lock`](Self::lock), and [`LockError::Propose`] without a quorum.
+    /// As for [`lock`](Self::lock), and [`LockError::Propose`] after 5 s or more without a quorum.
     pub async fn try_lock(&self, name: &str, ttl: Duration) -> Result<Option<Lease>, LockError> {
         claim::acquire(self, name, "", ttl, Wait::No).await
     }
