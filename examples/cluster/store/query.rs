@@ -55,7 +55,8 @@ impl Query {
                 Self::Value(key) | Self::Siblings(key) | Self::Length(key) => key_is_due(key),
                 Self::TimeToLive(key, _) | Self::ExpireTime(key, _) => key_is_due(key),
                 Self::Values(keys) | Self::Present(keys) => keys.iter().any(key_is_due),
-                Self::Count | Self::Scan { .. } => true,
+                Self::Scan { .. } => true,
+                Self::Count => false,
             }
     }
 
