@@ -25,6 +25,7 @@ use crate::{Error, PartitionId, PartitionMap, Plan};
 mod balance;
 mod layout;
 mod order;
+mod places;
 mod ranking;
 mod refine;
 mod repair;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::places::{Place, Places};
 use super::ranking::Ranking;
 use super::{FailureDomain, Node, PlanError, Planner};
 use crate::{NodeId, PartitionId, PartitionMap};
@@ -15,8 +16,13 @@ pub(super) struct Layout {
     pub(super) uniform: bool,
     /// The changes so far. None of them takes a node over its capacity.
     pub(super) log: Vec<Shift>,
+    /// Whether each shard appears in the log.
+    pub(super) touched: Vec<bool>,
+    places: Places,
+    original: Places,
     mean_cost: u64,
-    /// The nodes with a positive weight, by their level with one more replica of the mean cost.
+    bytes_min: u64,
+    /// The nodes that can take a replica, by their level with one more replica of the mean cost.
     targets: Ranking<u64>,
 }
 
@@ -35,9 +41,6 @@ pub(super) struct Shard {
     pub(super) bytes: u64,
     pub(super) cost: u64,
     pub(super) pinned: bool,
-    pub(super) original: Vec<usize>,
-    /// Each holder, with the index of this shard in the holder's list.
-    places: Vec<(usize, usize)>,
 }
 
 #[derive(Clone, Copy)]
@@ -61,6 +64,8 @@ impl Layout {
             return Err(PlanError::Capacity { needed, capacity });
         }
         let share = |part: u64, whole: u128| (u128::from(part) * SCALE / whole.max(1)) as u64;
+        let replicas_max =
+            map.iter().map(|partition| partition.replicas.len()).fold(planner.replicas, Ord::max);
         let mut layout = Self {
             targets: Ranking::new(hosts.len(), names.len()),
             hosts,
@@ -69,7 +74,11 @@ impl Layout {
             per_domain_max,
             uniform,
             log: Vec::new(),
+            touched: vec![false; usage.len()],
+            places: Places::new(usage.len(), replicas_max),
+            original: Places::new(0, 0),
             mean_cost: 0,
+            bytes_min: usage.iter().map(|usage| usage.bytes).min().unwrap_or(0),
         };
         let ids = Vec::from_iter(layout.hosts.iter().map(|host| host.id));
         let existence = share(1, 16 * usage.len() as u128).max(1);
@@ -77,46 +86,50 @@ impl Layout {
             let id = partition.id;
             let cost =
                 if uniform { 1 } else { share(usage.bytes, bytes) + share(usage.load, load) + existence };
-            let (original, places) = (Vec::new(), Vec::new());
-            layout.shards.push(Shard {
-                id,
-                bytes: usage.bytes,
-                cost,
-                pinned: planner.pinned.contains(&id),
-                original,
-                places,
-            });
+            layout.shards.push(Shard { id, bytes: usage.bytes, cost, pinned: planner.pinned.contains(&id) });
             for &node in partition.replicas() {
                 let host =
                     ids.binary_search(&node).map_err(|_| PlanError::UnknownNode { partition: id, node })?;
-                layout.shards[shard].original.push(host);
                 layout.attach(shard, host);
             }
         }
+        layout.original = layout.places.clone();
         layout.mean_cost = layout.shards.iter().map(|shard| shard.cost).sum::<u64>() / usage.len() as u64;
         (0..ids.len()).for_each(|host| layout.rank(host));
         Ok(layout)
     }
 
     pub(super) fn holders(&self, shard: usize) -> impl ExactSizeIterator<Item = usize> + '_ {
-        self.shards[shard].places.iter().map(|(host, _)| *host)
+        self.places.hosts(shard)
     }
 
-    /// The number of replicas in `domain`, apart from those on `leaving` and on drained nodes.
-    pub(super) fn count_in(&self, shard: usize, domain: usize, leaving: Option<usize>) -> usize {
-        let counts = |host: &Host| host.domain == domain && host.weight > 0;
-        self.holders(shard).filter(|host| Some(*host) != leaving && counts(&self.hosts[*host])).count()
+    /// The holders before planning.
+    pub(super) fn original(&self, shard: usize) -> impl Iterator<Item = usize> + '_ {
+        self.original.hosts(shard)
+    }
+
+    pub(super) fn holds(&self, shard: usize, host: usize) -> bool {
+        self.holders(shard).any(|other| other == host)
+    }
+
+    pub(super) fn held(&self, shard: usize, host: usize) -> bool {
+        self.original(shard).any(|other| other == host)
     }
 
     /// Whether `domain` may take the replica that leaves `from`.
     pub(super) fn is_open(&self, shard: usize, domain: usize, from: Option<usize>) -> bool {
-        self.count_in(shard, domain, from) < self.per_domain_max
+        let stays = |place: &&Place| place.domain as usize == domain && Some(place.host as usize) != from;
+        self.places.of(shard).iter().filter(stays).count() < self.per_domain_max
+    }
+
+    /// Whether `host` could take the smallest replica. Rankings omit other nodes, which each search would have to skip.
+    pub(super) fn has_room(&self, host: usize) -> bool {
+        self.hosts[host].weight > 0 && self.hosts[host].room >= i128::from(self.bytes_min)
     }
 
     /// Whether `host` may take a replica, if its domain is open.
     pub(super) fn accepts(&self, shard: usize, host: usize) -> bool {
-        self.hosts[host].room >= i128::from(self.shards[shard].bytes)
-            && self.holders(shard).all(|other| other != host)
+        self.hosts[host].room >= i128::from(self.shards[shard].bytes) && !self.holds(shard, host)
     }
 
     /// The least loaded node that may take the replica that leaves `from`.
@@ -143,36 +156,34 @@ impl Layout {
         from.into_iter().for_each(|host| self.detach(shard, host));
         to.into_iter().for_each(|host| self.attach(shard, host));
         from.into_iter().chain(to).for_each(|host| self.rank(host));
+        self.touched[shard] = true;
         self.log.push(shift);
     }
 
     fn attach(&mut self, shard: usize, host: usize) {
-        let (entry, holder) = (&mut self.shards[shard], &mut self.hosts[host]);
-        entry.places.push((host, holder.shards.len()));
+        let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
+        let domain = if holder.weight > 0 { holder.domain as u32 } else { u32::MAX };
+        self.places.push(shard, Place { host: host as u32, domain, index: holder.shards.len() as u32 });
         holder.shards.push(shard);
         holder.cost += entry.cost;
         holder.room -= i128::from(entry.bytes);
     }
 
     fn detach(&mut self, shard: usize, host: usize) {
-        let (entry, holder) = (&mut self.shards[shard], &mut self.hosts[host]);
-        let place =
-            entry.places.iter().position(|(other, _)| *other == host).expect("only holders are sources");
-        let (_, index) = entry.places.remove(place);
+        let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
+        let index = self.places.remove(shard, host).index;
         holder.cost -= entry.cost;
         holder.room += i128::from(entry.bytes);
-        holder.shards.swap_remove(index);
-        if let Some(&swapped) = holder.shards.get(index) {
-            let places = self.shards[swapped].places.iter_mut();
-            places.filter(|(other, _)| *other == host).for_each(|place| place.1 = index);
+        holder.shards.swap_remove(index as usize);
+        if let Some(&swapped) = holder.shards.get(index as usize) {
+            self.places.find(swapped, host).index = index;
         }
     }
 
     fn rank(&mut self, host: usize) {
         let entry = &self.hosts[host];
-        if entry.weight > 0 {
-            self.targets.set(host, entry.domain, entry.level_with(self.mean_cost).to_bits());
-        }
+        let level = self.has_room(host).then(|| entry.level_with(self.mean_cost).to_bits());
+        self.targets.set(host, entry.domain, level);
     }
 }
 

@@ -18,10 +18,9 @@ pub(super) fn operations(layout: &Layout) -> Vec<Operation> {
 /// turns, so that neighbouring operations can run at once.
 fn net_changes(layout: &Layout) -> Vec<Shift> {
     let mut shifts = Vec::new();
-    for (shard, entry) in layout.shards.iter().enumerate() {
-        let kept = |host: &usize| layout.holders(shard).any(|other| other == *host);
-        let mut sources = Vec::from_iter(entry.original.iter().copied().filter(|host| !kept(host)));
-        let mut targets = Vec::from_iter(layout.holders(shard).filter(|host| !entry.original.contains(host)));
+    for shard in (0..layout.shards.len()).filter(|shard| layout.touched[*shard]) {
+        let mut sources = Vec::from_iter(layout.original(shard).filter(|host| !layout.holds(shard, *host)));
+        let mut targets = Vec::from_iter(layout.holders(shard).filter(|host| !layout.held(shard, *host)));
         // Pairs within a failure domain keep each intermediate placement as well spread as the first or last.
         targets.retain(|to| {
             let local =

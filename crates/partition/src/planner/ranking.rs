@@ -13,13 +13,14 @@ impl<K: Ord + Copy> Ranking<K> {
         Self { domains: vec![BTreeSet::new(); domains], heads: BTreeSet::new(), keys: vec![None; nodes] }
     }
 
-    pub(super) fn set(&mut self, node: usize, domain: usize, key: K) {
+    /// Gives the node a new key, or takes it out.
+    pub(super) fn set(&mut self, node: usize, domain: usize, key: Option<K>) {
         let nodes = &mut self.domains[domain];
         let before = nodes.first().copied();
-        if let Some(old) = self.keys[node].replace(key) {
+        if let Some(old) = std::mem::replace(&mut self.keys[node], key) {
             nodes.remove(&(old, node));
         }
-        nodes.insert((key, node));
+        nodes.extend(key.map(|key| (key, node)));
         let after = nodes.first().copied();
         if before != after {
             if let Some(head) = before {

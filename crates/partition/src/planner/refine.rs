@@ -51,12 +51,18 @@ impl<'a> Search<'a> {
             if label != self.labels[from] {
                 continue;
             }
-            for &shard in layout.hosts[from].shards.iter().filter(|shard| !layout.shards[**shard].pinned) {
-                let original = &layout.shards[shard].original;
-                let returned = (label.0, label.1 + i64::from(!original.contains(&from)));
+            for &shard in &layout.hosts[from].shards {
+                // An untouched shard has no node to return to, so moving it takes one more move.
+                let useless = |(worst, _)| worst >= (label.0, label.1 - 1);
+                if (!layout.touched[shard] && self.ranking.first().is_none_or(useless))
+                    || layout.shards[shard].pinned
+                {
+                    continue;
+                }
+                let returned = (label.0, label.1 + i64::from(!layout.held(shard, from)));
                 let elsewhere = (returned.0, returned.1 - 1);
                 let open = |domain| layout.is_open(shard, domain, Some(from));
-                for &to in original {
+                for to in layout.original(shard) {
                     let allowed = || layout.accepts(shard, to) && open(layout.hosts[to].domain);
                     if self.labels[to] < returned && allowed() {
                         if let Some(chain) = self.extend(shard, from, to, returned) {
@@ -92,7 +98,7 @@ impl<'a> Search<'a> {
 
     fn label(&mut self, host: usize, label: Label) {
         self.labels[host] = label;
-        self.ranking.set(host, self.layout.hosts[host].domain, label);
+        self.ranking.set(host, self.layout.hosts[host].domain, self.layout.has_room(host).then_some(label));
         self.queue.push((label, Reverse(host)));
     }
 }

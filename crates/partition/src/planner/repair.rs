@@ -66,9 +66,7 @@ fn place(layout: &mut Layout, shard: usize, from: Option<usize>) -> Result<(), P
 fn make_room(layout: &mut Layout, shard: usize, from: Option<usize>) -> Option<usize> {
     let mut hosts = Vec::from_iter((0..layout.hosts.len()).filter(|host| {
         let entry = &layout.hosts[*host];
-        entry.weight > 0
-            && layout.is_open(shard, entry.domain, from)
-            && layout.holders(shard).all(|other| other != *host)
+        entry.weight > 0 && layout.is_open(shard, entry.domain, from) && !layout.holds(shard, *host)
     }));
     hosts.sort_by_key(|host| Reverse(layout.hosts[*host].room));
     let bytes = layout.shards[shard].bytes.into();
