@@ -215,11 +215,11 @@ impl Command {
     fn write(&self, writer: &mut Writer) {
         writer.u64(self.revision);
         match &self.change {
-            Change::Submit(plan) => return plan.write(writer.u8(0)),
-            Change::StartNext => writer.u8(1),
-            Change::FinishStep(index) => writer.u8(2).count(*index),
-            Change::Cancel => writer.u8(3),
-        };
+            Change::Submit(plan) => plan.write(writer.u8(0)),
+            Change::StartNext => _ = writer.u8(1),
+            Change::FinishStep(index) => _ = writer.u8(2).count(*index),
+            Change::Cancel => _ = writer.u8(3),
+        }
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {

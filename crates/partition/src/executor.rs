@@ -2,6 +2,41 @@
 //!
 //! The application implements [`Cluster`]. The executor keeps no state of its own: its progress is in the [`Catalog`].
 //! Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each new plan.
+//!
+//! ```
+//! use std::sync::Mutex;
+//!
+//! use quorate_partition::executor::{Cluster, Config, Executor};
+//! use quorate_partition::planner::{Node, Planner};
+//! use quorate_partition::{BoxError, Catalog, Command, NodeId, Partition, PartitionMap};
+//!
+//! /// Keeps the catalog in memory, and has no data to move.
+//! struct DryRun(Mutex<Catalog>);
+//!
+//! impl Cluster for DryRun {
+//!     async fn load(&self) -> Result<Catalog, BoxError> {
+//!         Ok(self.0.lock().unwrap().clone())
+//!     }
+//!     async fn commit(&self, command: &Command) -> Result<bool, BoxError> {
+//!         Ok(self.0.lock().unwrap().apply(command).is_ok())
+//!     }
+//!     async fn add_replica(&self, _: &Partition, _: NodeId) -> Result<(), BoxError> { Ok(()) }
+//!     async fn remove_replica(&self, _: &Partition, _: NodeId) -> Result<(), BoxError> { Ok(()) }
+//!     async fn split(&self, _: &Partition, _: &Partition) -> Result<(), BoxError> { Ok(()) }
+//!     async fn merge(&self, _: &Partition, _: &Partition) -> Result<(), BoxError> { Ok(()) }
+//! }
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), BoxError> {
+//! let map = PartitionMap::ranges([1])?;
+//! let plan = Planner::new(1).nodes([Node::new(1).drain(), Node::new(2)]).plan(&map)?;
+//! let executor = Executor::new(DryRun(Mutex::new(Catalog::new(map))), Config::default())?
+//!     .on_event(|event| println!("{:?}: {}", event.kind, event.step));
+//! assert_eq!(executor.run(&plan).await?.done, 1);
+//! assert_eq!(executor.cluster().load().await?.map().lookup(b"key").replicas(), [NodeId::new(2)]);
+//! # Ok(())
+//! # }
+//! ```
 
 use std::fmt;
 use std::sync::Arc;

@@ -3,16 +3,8 @@
 //! ```
 //! use std::convert::Infallible;
 //!
-//! use quorate_partition::router::{Config, MapSource, Router};
-//! use quorate_partition::{BoxError, Delta, NodeId, PartitionMap};
-//!
-//! struct Authority(PartitionMap);
-//!
-//! impl MapSource for Authority {
-//!     async fn fetch(&self, since: u64) -> Result<Delta, BoxError> {
-//!         Ok(self.0.delta_since(since))
-//!     }
-//! }
+//! use quorate_partition::router::{Config, Router};
+//! use quorate_partition::{BoxError, NodeId, PartitionMap};
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), BoxError> {
@@ -20,13 +12,16 @@
 //! let mut current = cached.clone();
 //! current.set_replicas(current.lookup(b"key").id(), [2])?;
 //!
-//! let router = Router::new(cached, Authority(current.clone()), Config::default())?;
+//! let (_authority, source) = tokio::sync::watch::channel(current.clone());
+//! let router = Router::new(cached, source, Config::default())?;
 //! let served_by = router.call(b"key", |route| {
 //!     // The node that receives the request makes this check.
 //!     let answer = current.check(route.node, b"key", route.partition.epoch()).map(|_| route.node);
 //!     async { Ok::<_, Infallible>(answer) }
 //! });
 //! assert_eq!(served_by.await?, NodeId::new(2));
+//! router.refresh().await?;
+//! assert_eq!(*router.map(), current);
 //! # Ok(())
 //! # }
 //! ```
@@ -37,6 +32,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::{Backoff, Jitter, NodeId, Rng};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{BoxError, Delta, Error, Partition, PartitionId, PartitionMap, Redirect};
@@ -45,6 +41,13 @@ use crate::{BoxError, Delta, Error, Partition, PartitionId, PartitionMap, Redire
 pub trait MapSource: Send + Sync {
     /// Returns [`PartitionMap::delta_since`] of the authority's map. The router ignores an outdated answer.
     fn fetch(&self, since: u64) -> impl Future<Output = Result<Delta, BoxError>> + Send;
+}
+
+/// For an authority in the same process.
+impl MapSource for watch::Receiver<PartitionMap> {
+    async fn fetch(&self, since: u64) -> Result<Delta, BoxError> {
+        Ok(self.borrow().delta_since(since))
+    }
 }
 
 /// The limits of a [`Router`].
