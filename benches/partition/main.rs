@@ -1,3 +1,9 @@
-//! Benchmarks of `quorate-partition`.
+//! Benchmarks of `quorate-partition`: lookups beside a `BTreeMap`, and the time to plan a rebalance.
 
-fn main() {}
+mod lookup;
+mod plan;
+
+fn main() {
+    lookup::run();
+    plan::run();
+}
