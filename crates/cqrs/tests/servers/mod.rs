@@ -22,7 +22,7 @@ async fn connect(client: &Client, config: JetStreamConfig) -> Result<EventStore,
 }
 
 async fn replicated(cluster: &Cluster, name: &str) -> EventStore {
-    let config = JetStreamConfig::new(name.replace('_', "-")).with_replicas(3).with_timeout(PATIENCE);
+    let config = JetStreamConfig::new(name.replace('_', "-")).with_timeout(PATIENCE);
     connect(&cluster.connect().await, config).await.unwrap()
 }
 

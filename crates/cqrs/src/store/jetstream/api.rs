@@ -78,6 +78,10 @@ impl Api {
     pub(super) async fn get_or_create(&self, config: &Config) -> Result<Config, Failure> {
         let info = match self.info(&config.name).await {
             Err(failure) if failure.is(ErrorCode::STREAM_NOT_FOUND) => {
+                let mut config = config.clone();
+                if config.num_replicas == 0 {
+                    config.num_replicas = if self.client.server_info().cluster.is_some() { 3 } else { 1 };
+                }
                 self.request(format!("STREAM.CREATE.{}", config.name), json!(config)).await
             }
             info => info,

@@ -11,7 +11,7 @@ use crate::Error;
 pub struct JetStreamConfig {
     pub(super) name: String,
     pub(super) timeout: Duration,
-    replicas: usize,
+    replicas: Option<usize>,
 }
 
 impl JetStreamConfig {
@@ -19,13 +19,15 @@ impl JetStreamConfig {
     ///
     /// It uses the JetStream streams `NAME` and `NAME_values`, and the subjects `cqrs.NAME.>`.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: 1 }
+        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: None }
     }
 
-    /// Sets the number of servers that store each commit: 1 to 5. Default: 1. With 3, one server can fail.
+    /// Sets the number of servers that store each commit: 1 to 5. With 3, one server can fail.
+    ///
+    /// By default, a new store has 3 on a cluster and 1 on a single server, and an existing store may have any number.
     #[must_use]
     pub fn with_replicas(self, replicas: usize) -> Self {
-        Self { replicas, ..self }
+        Self { replicas: Some(replicas), ..self }
     }
 
     /// Sets how long a request is retried: above zero and up to an hour. Default: 30 s.
@@ -41,7 +43,7 @@ impl JetStreamConfig {
         let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         let (field, reason) = if !plain || !(1..=64).contains(&name.len()) {
             ("name", format!("{name:?} is not 1 to 64 of a-z, A-Z, 0-9 and `-`"))
-        } else if !(1..=5).contains(replicas) {
+        } else if let Some(replicas @ (0 | 6..)) = replicas {
             ("replicas", format!("{replicas} is outside 1..=5"))
         } else if timeout.is_zero() || *timeout > Duration::from_secs(3600) {
             ("timeout", format!("{timeout:?} is zero or above an hour"))
@@ -59,12 +61,13 @@ impl JetStreamConfig {
         format!("{}_values", self.name)
     }
 
+    /// A `num_replicas` of 0 stands for the default.
     pub(super) fn streams(&self) -> [Config; 2] {
         let stream = |name, kind| Config {
             name,
             description: Some(MARKER.to_owned()),
             subjects: vec![self.subject(kind, ">")],
-            num_replicas: self.replicas,
+            num_replicas: self.replicas.unwrap_or(0),
             ..Config::default()
         };
         let (source, destination) = (self.subject("events", ">"), self.subject("stored", ">"));
@@ -86,7 +89,7 @@ pub(super) fn check(wanted: &Config, found: &Config) -> Result<(), Error> {
         [
             ("description", format!("{:?}", config.description.as_deref().unwrap_or_default())),
             ("subjects", format!("{:?}", config.subjects)),
-            ("num_replicas", config.num_replicas.to_string()),
+            ("num_replicas", if wanted.num_replicas == 0 { 0 } else { config.num_replicas }.to_string()),
             ("storage", format!("{:?}", config.storage)),
             ("retention", format!("{:?}", config.retention)),
             ("discard", format!("{:?}", config.discard)),

@@ -28,7 +28,7 @@ pub use config::JetStreamConfig;
 ///
 /// # async fn connect() -> Result<(), Box<dyn std::error::Error>> {
 /// let client = async_nats::connect("nats://127.0.0.1:4222").await?;
-/// let store = EventStore::new(JetStream::connect(client, JetStreamConfig::new("shop").with_replicas(3)).await?);
+/// let store = EventStore::new(JetStream::connect(client, JetStreamConfig::new("shop")).await?);
 /// # Ok(())
 /// # }
 /// ```
@@ -48,7 +48,7 @@ impl JetStream {
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, or if an existing stream belongs to something else, has another number
-    /// of replicas or could discard events. [`Error::Storage`] if the server refuses or does not answer in time.
+    /// of replicas than was set, or could discard events. [`Error::Storage`] if the server refuses or does not answer in time.
     pub async fn connect(client: Client, config: JetStreamConfig) -> Result<Self, Error> {
         config.validate()?;
         let api = Api::new(client.clone(), config.timeout);
