@@ -1,0 +1,69 @@
+//! Where events, messages and views are kept.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_cqrs::EventStore;
+use quorate_cqrs::sqlite::Database;
+use quorate_messaging::{Broker, Embedded, GroupConfig, Queue, TopicConfig};
+
+use crate::Result;
+use crate::payments::Charge;
+
+#[derive(clap::Args)]
+pub(crate) struct Storage {
+    /// Keep the data in this directory. Default: a temporary one, with temporary JetStream streams.
+    #[arg(long, global = true, value_name = "DIRECTORY")]
+    pub(crate) data: Option<PathBuf>,
+
+    /// Keep events and messages on NATS JetStream, with a process for each role. Separate several URLs with commas.
+    /// Needs the `nats` feature.
+    #[arg(long, global = true, value_name = "URL")]
+    pub(crate) nats: Option<String>,
+
+    /// The prefix of the JetStream streams.
+    #[arg(long, global = true, default_value = "orders")]
+    pub(crate) name: String,
+}
+
+impl Storage {
+    pub(crate) async fn open(&self) -> Result<(EventStore, Queue<Charge>)> {
+        let data = self.directory()?;
+        let (store, broker): (_, Arc<dyn Broker>) = match &self.nats {
+            None => (
+                EventStore::open(data.join("events")).await?,
+                Arc::new(Embedded::open(data.join("queue")).await?),
+            ),
+            #[cfg(feature = "nats")]
+            Some(urls) => crate::nats::open(urls, &self.name).await?,
+            #[cfg(not(feature = "nats"))]
+            Some(_) => return Err("`--nats` needs a build with `--features nats`, before the `--`".into()),
+        };
+        // A killed worker's messages come back quickly, and no number of kills sends one to the dead-letter queue.
+        let mut delivery = GroupConfig::default();
+        delivery.visibility_timeout = Duration::from_secs(2);
+        delivery.deliveries_max = u32::MAX;
+        Ok((store, Queue::open_with(broker, "charges", TopicConfig::default(), delivery).await?))
+    }
+
+    pub(crate) async fn database(&self, name: &str) -> Result<Database> {
+        Ok(Database::open(self.directory()?.join(format!("{name}.db"))).await?)
+    }
+
+    /// The flags that give another process the same storage.
+    pub(crate) fn arguments(&self) -> Result<Vec<OsString>> {
+        let mut data = OsString::from("--data=");
+        data.push(self.directory()?);
+        let nats = self.nats.iter().map(|urls| format!("--nats={urls}"));
+        Ok(nats.chain([format!("--name={}", self.name)]).map(OsString::from).chain([data]).collect())
+    }
+
+    pub(crate) fn directory(&self) -> Result<&Path> {
+        let data = self.data.as_deref().ok_or("this command needs `--data DIRECTORY`")?;
+        std::fs::create_dir_all(data)
+            .map_err(|error| format!("cannot use `--data {}`: {error}", data.display()))?;
+        Ok(data)
+    }
+}
