@@ -7,6 +7,7 @@ mod features;
 mod history;
 mod holders;
 mod host;
+mod leases;
 mod lines;
 mod machine;
 mod medium;

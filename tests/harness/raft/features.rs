@@ -13,6 +13,8 @@ pub struct Features {
     pub lease_drift_ppm: Option<u32>,
     /// Whether clocks keep to their bounds. If not, no client makes a lease read, and all else must hold.
     pub clocks_are_bounded: bool,
+    /// Whether the scenario repeatedly cuts off the node that holds the lease.
+    pub isolates_lease_holders: bool,
     /// Whether nodes differ in their settings, also from one start to the next.
     pub configs_differ: bool,
 }
@@ -29,6 +31,7 @@ impl Features {
             weak_reads: swarm.chance("weak_reads", 500_000),
             lease_drift_ppm: leases.then(|| swarm.pick("lease_drift_ppm", &[1_000, 100_000, 250_000])),
             clocks_are_bounded,
+            isolates_lease_holders: clocks_are_bounded && swarm.chance("isolate_lease_holders", 400_000),
             configs_differ: swarm.chance("configs_differ", 400_000),
         }
     }

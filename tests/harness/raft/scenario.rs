@@ -46,7 +46,7 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
 pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
     let mut options = Options::draw(&mut run.swarm).with_features(&mut run.swarm);
     // Format 1 has no leases, sessions or tokens, so most runs use format 2.
-    if !run.swarm.chance("format_1", 150_000) {
+    if !run.swarm.chance("format_1", 200_000) {
         options.deployment.get_mut().upgraded = (1..=options.nodes).map(NodeId::new).collect();
         options.config.bootstrap_requires_all = true;
         options.config.bootstrap_wait = Duration::ZERO;
@@ -83,9 +83,15 @@ impl Cluster {
         &mut self,
         mut between: impl FnMut(&mut Self, Time) -> Result<(), Violation>,
     ) -> Result<(), Violation> {
+        // Under other faults a lease is seldom held, so the first rounds come before them.
+        for _ in 0..if self.options.features.isolates_lease_holders { 4 } else { 0 } {
+            self.world.run_until(self.world.now() + self.options.config.election_timeout_max)?;
+            self.isolate_lease_holder()?;
+        }
         self.world.unleash(self.options.faults.clone());
         let end = self.world.now() + self.options.chaos;
         let mut late = Some(self.options.late).filter(|late| !late.is_zero() && self.options.nodes > 1);
+        let mut next_isolation = Time::ZERO;
         while self.world.now() < end {
             if late.is_some_and(|late| end.since(self.world.now()) <= late) {
                 late = None;
@@ -101,8 +107,12 @@ impl Cluster {
                 continue;
             }
             if self.rng.chance(300_000) {
-                let node = nodes[self.rng.index(nodes.len())];
-                self.strain_clock(node);
+                let (node, fast) = (nodes[self.rng.index(nodes.len())], self.rng.chance(500_000));
+                self.strain_clock(node, fast);
+            }
+            if self.options.features.isolates_lease_holders && self.world.now() >= next_isolation {
+                self.isolate_lease_holder()?;
+                next_isolation = self.world.now() + self.options.config.election_timeout_max * 2;
             }
             for _ in 0..self.rng.range(1..self.options.burst_max + 1) {
                 let node = nodes[self.rng.index(nodes.len())];

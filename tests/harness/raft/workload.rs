@@ -46,13 +46,4 @@ impl Cluster {
         }
         true
     }
-
-    /// Sets this node's clock to run as fast or as slow as its bound allows.
-    pub(super) fn strain_clock(&mut self, node: NodeId) {
-        let features = &self.options.features;
-        if let Some(bound) = features.drift_ppm(node).filter(|_| features.clocks_are_bounded) {
-            let bound = i32::try_from(bound).expect("the bound is below a million");
-            self.world.drift(node, if self.rng.chance(500_000) { bound } else { -bound });
-        }
-    }
 }
