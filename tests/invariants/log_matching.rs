@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use crate::raft::{Host, Seen, seen};
+use crate::raft::{Digest, Host, Seen, seen};
 use quorate_raft::{EntryId, Term};
 use quorate_sim::{Step, World};
 
@@ -10,7 +10,7 @@ use quorate_sim::{Step, World};
 /// It is enough to look at each entry as it is written: every entry of one name must have the same payload
 /// and follow an entry of the same term. By induction, all before it is the same too.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
-    let mut entries: BTreeMap<EntryId, (u64, Term)> = BTreeMap::new();
+    let mut entries: BTreeMap<EntryId, (Digest, Term)> = BTreeMap::new();
     move |world, step| {
         let Some(log) = step.node.and_then(|node| world.node(node)).map(Host::memory) else { return Ok(()) };
         let wrote = seen(world, step).iter().filter_map(|seen| match seen {

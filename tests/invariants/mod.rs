@@ -12,7 +12,10 @@ mod one_leader_a_term;
 mod promises_are_durable;
 mod reads_keep_their_level;
 mod refused_changes_have_no_effect;
+mod retention_is_bounded;
+mod sessions_apply_once;
 mod state_machine_safety;
+mod time_moves_forward;
 mod what_was_synced_survives;
 
 use crate::raft::Host;
@@ -30,6 +33,9 @@ pub fn register(world: &mut World<Host>) {
     world.invariant("answers are true", answers_are_true::check());
     world.invariant("reads keep their level", reads_keep_their_level::check());
     world.invariant("leases are exclusive", leases_are_exclusive::check());
+    world.invariant("sessions apply once", sessions_apply_once::check());
+    world.invariant("time moves forward", time_moves_forward::check());
+    world.invariant("retention is bounded", retention_is_bounded::check());
     world.invariant("promises are durable", promises_are_durable::check());
     world.invariant("refused changes have no effect", refused_changes_have_no_effect::check());
     world.invariant("nothing correct is refused", nothing_correct_is_refused::check());

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use quorate_raft::Index;
 use quorate_sim::{Step, World};
 
-use crate::raft::{Answer, Host, Level, OperationId, Seen, seen};
+use crate::raft::{Answer, Host, Invocation, Level, OperationId, Seen, seen};
 
 /// Each operation takes effect late enough in the log, which is one order for all nodes.
 ///
@@ -18,13 +18,13 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
         let node = step.node.unwrap_or_default();
         for seen in seen(world, step) {
             match seen {
-                Seen::Invoked { operation, read } => {
-                    let floor = match read {
-                        None => Some(told + 1),
-                        Some(Level::Linearizable | Level::Lease) => Some(told),
-                        Some(Level::Sequential { seen, .. }) => Some(*seen),
-                        Some(Level::Local) => Some(0),
-                        Some(Level::Foreign(_)) => None,
+                Seen::Invoked { operation, call } => {
+                    let floor = match call {
+                        Invocation::Write => Some(told + 1),
+                        Invocation::Read(Level::Linearizable | Level::Lease) => Some(told),
+                        Invocation::Read(Level::Sequential { seen, .. }) => Some(*seen),
+                        Invocation::Read(Level::Local) | Invocation::Session(_) => Some(0),
+                        Invocation::Read(Level::Foreign(_)) => None,
                     };
                     floors.insert(*operation, floor);
                 }
@@ -35,7 +35,11 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                         {
                             told = told.max(*index);
                         }
-                        (Answer::Failed(_), _) | (Answer::TokenRefused, None) => {}
+                        (
+                            Answer::Failed(_) | Answer::Done | Answer::SessionExpired | Answer::Superseded,
+                            _,
+                        )
+                        | (Answer::TokenRefused, None) => {}
                         (_, floor) => {
                             return Err(format!(
                                 "n{node} answers {operation:?} with {answer:?}; the floor is {floor:?}"

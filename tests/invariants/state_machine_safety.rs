@@ -1,23 +1,29 @@
-use crate::raft::{Host, Seen, seen};
+use crate::raft::{Answer, Host, Seen, seen};
 use quorate_raft::{EntryId, Index};
 use quorate_sim::{Step, World};
 
 /// State-machine safety: the machines of all nodes apply the same entries in the same order (Raft, figure 3).
 ///
 /// A machine's history is a hash over all that it applied, so a single comparison stands for the whole prefix.
+/// The answers are compared too, since they show whether the nodes agree on their sessions.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
-    let mut applied: Vec<(EntryId, u64)> = Vec::new();
+    let mut applied: Vec<(EntryId, u64, Option<Answer>)> = Vec::new();
     move |world, step| {
         let Some(node) = step.node else { return Ok(()) };
         for seen in seen(world, step) {
             match seen {
-                Seen::Applied { id, history, .. } => {
+                Seen::Applied { id, history, answer, .. } => {
                     match place(id.index).and_then(|place| applied.get(place)) {
-                        Some(known) if *known == (*id, *history) => {}
-                        Some((known, _)) => {
-                            return Err(format!("n{node} applies {id} where {known} was applied"));
+                        Some(known) if *known == (*id, *history, *answer) => {}
+                        Some(known) => {
+                            return Err(format!(
+                                "n{node} applies {:?} where {known:?} was applied",
+                                (id, history, answer)
+                            ));
                         }
-                        None if id.index == applied.len() as u64 + 1 => applied.push((*id, *history)),
+                        None if id.index == applied.len() as u64 + 1 => {
+                            applied.push((*id, *history, *answer))
+                        }
                         None => {
                             return Err(format!(
                                 "n{node} applies {id}, and nobody applied what is before it"
@@ -27,7 +33,7 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                 }
                 Seen::Restored { last, history } => {
                     let known = place(last.index).and_then(|place| applied.get(place));
-                    if known != Some(&(*last, *history)) {
+                    if known.is_none_or(|known| (known.0, known.1) != (*last, *history)) {
                         return Err(format!("n{node} restored a state as of {last} that no node had"));
                     }
                 }

@@ -34,7 +34,18 @@ const EXPECTED: &[&str] = &[
     "sequential reads",
     "local reads",
     "foreign tokens refused",
-    "snapshots installed",
+    "whole snapshots installed",
+    "streamed snapshots installed",
+    "crashes during a transfer",
+    "transfers resumed after a restart",
+    "compactions",
+    "databases resumed",
+    "databases synced for compaction",
+    "retries that got the first answer",
+    "commands of expired sessions",
+    "commands with a time",
+    "nodes fell asleep",
+    "nodes woke",
 ];
 
 #[test]

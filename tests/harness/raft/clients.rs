@@ -1,6 +1,6 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::Rng;
-use quorate_raft::{Index, ReadToken};
+use quorate_raft::{Index, ReadToken, SessionId};
 use quorate_sim::check::Value;
 
 /// Names an operation of a client: unique in a run.
@@ -16,6 +16,45 @@ pub enum Client {
     Local,
     /// One of the clients that keep a read token.
     Holder(usize),
+    /// One of the clients that keep a session.
+    Session(usize),
+}
+
+/// What an operation asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Invocation {
+    /// A write of its register, without retries.
+    Write,
+    /// A read of its register.
+    Read(Level),
+    /// One attempt at a session's request.
+    Session(Request),
+}
+
+/// A request of a client with a session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Request {
+    /// Opens the session.
+    Open(SessionId),
+    /// A write that is applied at most once.
+    Once {
+        /// The session.
+        session: SessionId,
+        /// The command's number in the session.
+        sequence: u64,
+        /// The write, which is the same in all attempts.
+        command: OperationId,
+    },
+    /// Closes the session.
+    Close(SessionId),
+}
+
+impl Request {
+    /// The session that it belongs to.
+    pub fn session(self) -> SessionId {
+        let (Self::Open(session) | Self::Once { session, .. } | Self::Close(session)) = self;
+        session
+    }
 }
 
 /// The consistency level of a read.
@@ -40,6 +79,7 @@ pub enum Level {
 
 impl Client {
     pub(super) const HOLDERS: usize = 3;
+    pub(super) const SESSIONS: usize = 3;
 }
 
 impl OperationId {
@@ -47,7 +87,8 @@ impl OperationId {
         let client = match client {
             Client::Single => 0,
             Client::Local => 1,
-            Client::Holder(holder) => 2 + holder as u64,
+            Client::Holder(holder) => 10 + holder as u64,
+            Client::Session(session) => 20 + session as u64,
         };
         Self(client * NUMBERS + number)
     }
@@ -57,7 +98,8 @@ impl OperationId {
         match self.0 / NUMBERS {
             0 => Client::Single,
             1 => Client::Local,
-            holder => Client::Holder(holder as usize - 2),
+            holder @ ..20 => Client::Holder(holder as usize - 10),
+            session => Client::Session(session as usize - 20),
         }
     }
 

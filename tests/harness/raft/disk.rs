@@ -1,7 +1,8 @@
 use std::collections::VecDeque;
 
 use quorate_core::NodeId;
-use quorate_raft::{Input, LoadRequest, Snapshot, Storage, StorageError, Write, WriteId};
+use quorate_raft::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snapshots};
+use quorate_raft::{Input, LoadRequest, Snapshot, SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 use super::medium::Medium;
 use super::shadow::{Shadow, Written};
@@ -13,7 +14,9 @@ pub(super) struct Disk {
     pub(super) medium: Medium,
     queue: VecDeque<Job>,
     /// Snapshots that were read for the state machine.
-    pub(super) restored: VecDeque<Option<Snapshot>>,
+    pub(super) opened: VecDeque<Opened>,
+    /// `None` behind a plain driver.
+    pub(super) snapshots: Option<Snapshots>,
     newest: Option<WriteId>,
     pub(super) busy: bool,
     pub(super) ledger: Ledger,
@@ -38,13 +41,28 @@ pub(super) enum Job {
         max_bytes: usize,
     },
     /// Reads the newest snapshot for the state machine, as of this place in the order of writes.
-    Restore,
+    Restore(SnapshotMeta),
+    Snapshot(SnapshotTask),
+}
+
+#[derive(Debug)]
+pub(super) enum Opened {
+    Whole(Option<Snapshot>),
+    Stream(Box<SnapshotReader>),
 }
 
 impl Disk {
-    pub(super) fn new(medium: Medium, durable: Shadow) -> Self {
+    pub(super) fn new(medium: Medium, durable: Shadow, snapshots: Option<Snapshots>) -> Self {
         let ledger = Ledger { durable, unsynced: Vec::new() };
-        Self { medium, queue: VecDeque::new(), restored: VecDeque::new(), newest: None, busy: false, ledger }
+        Self {
+            medium,
+            queue: VecDeque::new(),
+            opened: VecDeque::new(),
+            snapshots,
+            newest: None,
+            busy: false,
+            ledger,
+        }
     }
 
     pub(super) fn push(&mut self, job: Job) {
@@ -56,7 +74,7 @@ impl Disk {
     }
 
     /// Does all that is queued, but syncs nothing. Loads are answered at once; true if a sync must follow.
-    pub(super) fn write(&mut self, answers: &mut Vec<Input>) -> Result<bool, StorageError> {
+    pub(super) fn write(&mut self, answers: &mut Vec<EngineInput>) -> Result<bool, ApplyError> {
         for job in self.queue.drain(..) {
             match job {
                 Job::Write(write, written) => {
@@ -67,20 +85,32 @@ impl Disk {
                 }
                 Job::Load(request) => {
                     let entries = self.medium.storage.entries(request.from, request.to, request.max_bytes)?;
-                    answers.push(Input::Loaded { request, entries });
+                    answers.push(Input::Loaded { request, entries }.into());
                 }
-                Job::Restore => self.restored.push_back(self.medium.storage.snapshot()?),
+                Job::Restore(meta) => self.opened.push_back(match &self.snapshots {
+                    Some(snapshots) => {
+                        Opened::Stream(Box::new(snapshots.open(meta, &mut self.medium.storage)?))
+                    }
+                    None => Opened::Whole(self.medium.storage.snapshot()?),
+                }),
+                Job::Snapshot(task) => {
+                    let snapshots = self.snapshots.as_ref().expect("only an attached engine has tasks");
+                    answers.extend(snapshots.run(task, &mut self.medium.storage)?);
+                }
                 Job::LoadSnapshot { to, offset, max_bytes } => {
                     if let Some(snapshot) = self.medium.storage.snapshot()? {
                         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(snapshot.data.len());
                         let end = start.saturating_add(max_bytes).min(snapshot.data.len());
-                        answers.push(Input::SnapshotLoaded {
-                            to,
-                            total: snapshot.data.len() as u64,
-                            offset: start as u64,
-                            data: snapshot.data.slice(start..end),
-                            meta: snapshot.meta,
-                        });
+                        answers.push(
+                            Input::SnapshotLoaded {
+                                to,
+                                total: snapshot.data.len() as u64,
+                                offset: start as u64,
+                                data: snapshot.data.slice(start..end),
+                                meta: snapshot.meta,
+                            }
+                            .into(),
+                        );
                     }
                 }
             }

@@ -7,17 +7,19 @@ use quorate_core::Outcome as Effect;
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::{Recorder, Step, StepKind, Ticket, Trace, Violation, World};
 
-use super::clients::{Level, OperationId};
+use super::clients::{Client, Invocation, Level, OperationId};
 use super::holders::Holders;
 use super::host::Host;
 use super::seen::{Answer, Seen};
+use super::sessions::SessionClient;
 
 /// Who asked what, and what came of it. A clone is another handle of the same history.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     operations: Rc<RefCell<BTreeMap<OperationId, Operation>>>,
     /// The same for the checker: reads and writes of registers.
-    recorder: Recorder,
+    pub(super) recorder: Recorder,
+    sessions: Rc<RefCell<[SessionClient; Client::SESSIONS]>>,
     holders: Rc<RefCell<Holders>>,
 }
 
@@ -50,11 +52,11 @@ impl History {
         }
         for seen in super::seen(world, step) {
             match seen {
-                Seen::Invoked { operation, read } => {
-                    let call = match read {
-                        None => Some(Call::Write(value(*operation))),
-                        Some(Level::Linearizable | Level::Lease) => Some(Call::Read),
-                        Some(_) => None,
+                Seen::Invoked { operation, call } => {
+                    let call = match call {
+                        Invocation::Write => Some(Call::Write(value(*operation))),
+                        Invocation::Read(Level::Linearizable | Level::Lease) => Some(Call::Read),
+                        _ => None,
                     };
                     // Each operation has a client of its own, which may be anywhere.
                     let ticket = call.map(|call| self.recorder.invoke(operation.0, operation.key(), call));
@@ -65,6 +67,9 @@ impl History {
                     let Some(open) = open else { continue };
                     open.outcome = Outcome::Answered(*answer);
                     self.holders().answered(node, *operation, *answer, *token);
+                    if let Client::Session(client) = operation.client() {
+                        self.sessions()[client].answered(*operation, *answer, &self.recorder);
+                    }
                     let Some(ticket) = open.ticket.take() else { continue };
                     match answer {
                         Answer::Written(_) => self.recorder.returned(ticket, Value::Nil),
@@ -74,12 +79,16 @@ impl History {
                         Answer::Failed(Effect::NotDone) | Answer::TokenRefused => {
                             self.recorder.failed(ticket)
                         }
-                        Answer::Failed(_) => drop(ticket),
+                        _ => drop(ticket),
                     }
                 }
                 _ => {}
             }
         }
+    }
+
+    pub(super) fn sessions(&self) -> RefMut<'_, [SessionClient; Client::SESSIONS]> {
+        self.sessions.borrow_mut()
     }
 
     pub(super) fn holders(&self) -> RefMut<'_, Holders> {

@@ -66,7 +66,7 @@ impl Holders {
             Answer::Written(index) => (index, Value::Nil),
             Answer::Read { index, value } => (index, read(value)),
             Answer::Failed(Outcome::NotDone) | Answer::TokenRefused => return self.history.failed(id),
-            Answer::Failed(_) => return,
+            _ => return,
         };
         // The token travels as text, as in a cookie.
         (holder.token, holder.seen) = (token.to_string().parse().expect("a token parses"), index);

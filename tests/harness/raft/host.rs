@@ -1,22 +1,29 @@
+mod apply;
+mod calls;
 mod start;
+mod transfers;
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
-use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope, ReadLevel};
+use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope, SnapshotView};
 use quorate_raft::{
-    Committed, EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ProposalId,
-    ReadError, ReadId, RoleKind, SnapshotMeta, Status, StorageError, WriteId,
+    EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ReadError, RoleKind, Status,
+    WriteId,
 };
-use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation};
-use quorate_wal::{Chances, CrashFates, SimulatedDisk};
+use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation, WallClock};
+use quorate_wal::{Chances, CrashFates};
 
-use super::clients::{Client, Level, OperationId};
+use self::apply::{Application, Apply};
+use self::transfers::Transfers;
+use super::clients::{Level, OperationId, Request};
 use super::disk::{Disk, Job, Ledger};
 use super::lines;
 use super::machine::Machine;
+use super::operator::Directory;
 use super::options::{Options, promise};
 use super::release::Release;
 use super::seen::{Answer, Seen};
@@ -38,7 +45,14 @@ pub struct Host {
     inbox: Vec<EngineInput>,
     waking: bool,
     disk: Disk,
+    application: Application,
+    /// What the application held after its last task.
     machine: Machine,
+    transfers: Transfers,
+    wall: WallClock,
+    /// When the engine is next told the wall clock.
+    next_wall: Time,
+    was_asleep: bool,
     applier: VecDeque<Apply>,
     applying: bool,
     actions: VecDeque<Action<Self>>,
@@ -74,6 +88,12 @@ pub enum Task {
     Told(WriteId),
     /// The state machine does what is queued first.
     Apply,
+    /// A view of the state machine is serialized.
+    WriteSnapshot(Box<SnapshotView>),
+    /// A client with a session makes an attempt.
+    Session(OperationId, Request),
+    /// The links report whether a peer is up.
+    Liveness(NodeId, bool),
     /// A client proposes a command.
     Propose(OperationId),
     /// A client reads.
@@ -82,13 +102,6 @@ pub enum Task {
     Admin(u64, AdminRequest),
     /// A message has passed a slow link.
     Transmit(NodeId, Box<Envelope>),
-}
-
-enum Apply {
-    Batch(Vec<Committed>),
-    Restore(SnapshotMeta),
-    Snapshot(EntryId),
-    Read(ReadId),
 }
 
 impl Host {
@@ -153,12 +166,18 @@ impl Host {
         self.open_requests > 0
     }
 
-    /// The disk as a crash would leave it now.
-    pub(super) fn copy_disk(&self) -> SimulatedDisk {
-        let copy = self.disk.medium.disk.fork(self.machine.history);
-        copy.set_chances(Chances::none());
-        copy.crash(CrashFates::Random);
-        copy
+    /// The run's options.
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// Its files as a crash would leave them now.
+    pub(super) fn copy_directory(&self) -> Directory {
+        let disk = self.disk.medium.disk.fork(self.machine.state.history);
+        disk.set_chances(Chances::none());
+        disk.crash(CrashFates::Random);
+        let mut rng = Rng::from_seed(self.machine.state.history);
+        Directory { disk, database: self.application.registers().shared.crash(&mut rng) }
     }
 
     /// Whether nothing is queued in it.
@@ -228,10 +247,15 @@ impl Host {
                     self.apply(now, apply)?;
                 }
             }
-            Task::Propose(operation) => {
-                self.seen.push(Seen::Invoked { operation, read: None });
-                let command = operation.command(&mut self.rng, self.options.command_padding);
-                self.input(now, Input::Propose { id: ProposalId(operation.0), command });
+            Task::WriteSnapshot(view) => self.write_snapshot(now, *view)?,
+            Task::Propose(operation) => self.propose(now, operation),
+            Task::Session(operation, request) => self.attempt(now, operation, request),
+            Task::Liveness(node, is_up) => {
+                if !is_up {
+                    let delay = self.rng.duration(Duration::ZERO..Duration::from_secs(3));
+                    self.later(delay, Task::Liveness(node, true));
+                }
+                self.input(now, EngineInput::Liveness { node, is_up });
             }
             Task::Admin(id, request) => {
                 self.open_requests += 1;
@@ -244,32 +268,6 @@ impl Host {
         Ok(())
     }
 
-    fn read(&mut self, now: Time, operation: OperationId, level: Level) {
-        self.seen.push(Seen::Invoked { operation, read: Some(level) });
-        if level == Level::Lease && self.lease_expiry().is_some_and(|expiry| now < expiry) {
-            self.count("reads under a lease");
-        }
-        let id = ReadId(operation.0);
-        let level = match level {
-            Level::Linearizable => return self.input(now, Input::Read { id }),
-            Level::Local => return self.applier.push_back(Apply::Read(id)),
-            Level::Lease => ReadLevel::Lease,
-            Level::Sequential { token, .. } | Level::Foreign(token) => ReadLevel::Sequential(token),
-        };
-        self.input(now, EngineInput::Read { id, level });
-    }
-
-    fn answer(&mut self, operation: OperationId, answer: Answer) {
-        let token = self.raft.engine().map(Engine::read_token).unwrap_or_default();
-        self.seen.push(Seen::Answered { operation, answer, token });
-        match (answer, operation.client()) {
-            (Answer::Read { .. }, Client::Holder(_)) => self.count("sequential reads"),
-            (Answer::Read { .. }, Client::Local) => self.count("local reads"),
-            (Answer::TokenRefused, _) => self.count("foreign tokens refused"),
-            _ => {}
-        }
-    }
-
     fn count(&mut self, name: &'static str) {
         self.seen.push(Seen::Counted(name));
     }
@@ -277,78 +275,29 @@ impl Host {
     /// Lets the disk fail by chance in what is to be done now: where the faults are loose, and the node may go down.
     fn tempt_disk(&mut self) -> Chances {
         let faults = &self.options.faults.disks;
-        let may_fail = self.options.in_chaos.get() && self.allowance.one_more();
         let chances = Chances { failures: faults.failures, full: faults.full, ..Chances::none() };
-        let chances = if may_fail { chances } else { Chances::none() };
+        let chances = if self.may_stop() { chances } else { Chances::none() };
         self.disk.medium.disk.set_chances(chances);
         chances
     }
 
     /// A node whose storage has failed stops: it must not go on as if nothing had happened.
-    fn storage_failed(&mut self, chances: Chances, error: &StorageError) -> Result<(), Violation> {
+    fn storage_failed(&mut self, chances: Chances, error: &dyn Display) -> Result<(), Violation> {
         if !chances.may_fail() {
             return Err(Violation::new("storage works", format!("n{}: {error}", self.id)));
         }
         self.trace.line(|| format!("n{}        stops     {error}", self.id));
+        self.stop();
+        Ok(())
+    }
+
+    fn may_stop(&self) -> bool {
+        self.options.in_chaos.get() && self.allowance.one_more()
+    }
+
+    fn stop(&mut self) {
         let lasting = self.rng.duration(Duration::from_millis(1)..Duration::from_millis(500));
         self.actions.push_front(Action::Crash { lasting });
-        Ok(())
-    }
-
-    fn apply(&mut self, now: Time, apply: Apply) -> Result<(), Violation> {
-        let broken = |detail| Err(Violation::new("the state machine is driven in order", detail));
-        match apply {
-            Apply::Batch(batch) => {
-                for committed in &batch {
-                    let (last, id) = (self.machine.last, committed.id);
-                    if id.index != last.index + 1 || id.term < last.term {
-                        return broken(format!("n{} was given {id} to apply after {last}", self.id));
-                    }
-                    self.apply_one(committed);
-                }
-                self.input(now, Input::Applied(self.machine.last.index));
-            }
-            Apply::Restore(meta) => {
-                let Some(Some(snapshot)) = self.disk.restored.pop_front() else {
-                    return broken(format!("n{} has no snapshot to restore {}", self.id, meta.last));
-                };
-                let machine = Machine::restore(&snapshot.data).filter(|m| m.last == snapshot.meta.last);
-                let Some(machine) = machine.filter(|machine| machine.last.index >= meta.last.index) else {
-                    return broken(format!("n{} restored garbage for {}", self.id, meta.last));
-                };
-                self.machine = machine;
-                self.seen.push(Seen::Restored { last: machine.last, history: machine.history });
-                self.input(now, Input::Applied(machine.last.index));
-            }
-            Apply::Snapshot(last) => {
-                if self.machine.last != last {
-                    let at = self.machine.last;
-                    return broken(format!("n{} was asked for a snapshot of {last} at {at}", self.id));
-                }
-                let data = self.machine.snapshot(self.options.padding_of(self.machine.history));
-                self.input(now, Input::SnapshotTaken { last, data });
-            }
-            Apply::Read(id) => {
-                let operation = OperationId(id.0);
-                let (index, value) = (self.machine.last.index, self.machine.read(operation));
-                self.answer(operation, Answer::Read { index, value });
-            }
-        }
-        Ok(())
-    }
-
-    fn apply_one(&mut self, committed: &Committed) {
-        self.machine.apply(committed);
-        let operation = match &committed.payload {
-            EntryPayload::Command(command) => OperationId::of(command),
-            _ => None,
-        };
-        let (id, history, proposal) = (committed.id, self.machine.history, committed.proposal);
-        self.trace.mix(history);
-        self.seen.push(Seen::Applied { id, history, operation, proposal });
-        if let Some(proposal) = proposal {
-            self.answer(OperationId(proposal.0), Answer::Written(id.index));
-        }
     }
 
     fn drain(&mut self) {
@@ -367,8 +316,14 @@ impl Host {
                     }
                 }
                 EngineOutput::Stop(problem) => self.false_alarm(&problem),
+                EngineOutput::Snapshot(task) => self.disk.push(Job::Snapshot(task)),
+                EngineOutput::SyncStateMachine => self.applier.push_back(Apply::Sync),
                 _ => {}
             }
+        }
+        let is_asleep = self.raft.engine().is_some_and(Engine::is_asleep);
+        if std::mem::replace(&mut self.was_asleep, is_asleep) != is_asleep {
+            self.count(if is_asleep { "nodes fell asleep" } else { "nodes woke" });
         }
         self.go_on();
     }
@@ -405,10 +360,7 @@ impl Host {
                 self.disk.push(Job::LoadSnapshot { to, offset, max_bytes });
             }
             Output::Apply(batch) => self.applier.push_back(Apply::Batch(batch)),
-            Output::Restore(meta) => {
-                self.applier.push_back(Apply::Restore(meta));
-                self.disk.push(Job::Restore);
-            }
+            Output::Restore(meta) => self.queue_restore(meta),
             Output::TakeSnapshot { last } => self.applier.push_back(Apply::Snapshot(last)),
             Output::ReadReady { id } => self.applier.push_back(Apply::Read(id)),
             Output::ProposalFailed { id, error } => {
@@ -434,7 +386,8 @@ impl Host {
                 };
                 match event {
                     quorate_raft::Event::MembersChanged(_) => self.count("configurations learned"),
-                    quorate_raft::Event::SnapshotInstalled { .. } => self.count("snapshots installed"),
+                    quorate_raft::Event::SnapshotInstalled { .. } => self.snapshot_installed(),
+                    quorate_raft::Event::Compacted { .. } => self.count("compactions"),
                     _ => {}
                 }
                 if is_false {
@@ -446,6 +399,7 @@ impl Host {
     }
 
     fn send(&mut self, to: NodeId, envelope: Envelope) {
+        envelope.message().into_iter().for_each(|message| self.watch_reply(&message.payload));
         self.seen.extend(envelope.message().and_then(|message| {
             let term = message.term;
             match message.payload {
@@ -475,7 +429,7 @@ impl Host {
         }
         let is_ready = match self.applier.front() {
             None => false,
-            Some(Apply::Restore(_)) => !self.disk.restored.is_empty(),
+            Some(Apply::Restore(_)) => !self.disk.opened.is_empty(),
             Some(_) => true,
         };
         if !self.applying && is_ready {
@@ -501,7 +455,14 @@ impl Node for Host {
         self.now = now;
         self.seen.clear();
         self.recovery = None;
+        if self.next_wall <= now {
+            self.next_wall = now + Duration::from_secs(1);
+            let wall = SystemTime::UNIX_EPOCH + self.wall.now().since(Time::ZERO);
+            self.raft.handle(now, EngineInput::WallClock(wall));
+        }
         match event {
+            Event::Message { message, .. }
+                if message.message().is_some_and(|message| self.crashes_in_transfer(&message.payload)) => {}
             Event::Message { from, message } => {
                 self.input(now, EngineInput::Received { from, envelope: message })
             }
@@ -524,7 +485,7 @@ impl Node for Host {
     }
 
     fn fingerprint(&self) -> u64 {
-        self.raft.fingerprint() ^ self.machine.history
+        self.raft.fingerprint() ^ self.machine.state.history
     }
 
     fn prominent(&self) -> bool {
@@ -541,7 +502,7 @@ impl Node for Host {
     }
 
     fn is_disk_task(task: &Task) -> bool {
-        matches!(task, Task::Write | Task::Sync)
+        matches!(task, Task::Write | Task::Sync | Task::WriteSnapshot(_))
     }
 
     fn disk_faults() -> DiskPromise {

@@ -10,6 +10,7 @@ use quorate_sim::{Run, Violation, World};
 use quorate_wal::SimulatedDisk;
 
 use super::host::{Host, Task};
+use super::machine::Database;
 use super::medium::Medium;
 use super::options::Options;
 use super::scenario::{Cluster, cluster};
@@ -18,11 +19,18 @@ use super::scenario::{Cluster, cluster};
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
     pub(super) upgraded: BTreeSet<NodeId>,
-    pub(super) disks: BTreeMap<NodeId, SimulatedDisk>,
+    pub(super) disks: BTreeMap<NodeId, Directory>,
     pub(super) edited_lists: BTreeMap<NodeId, Vec<u64>>,
     /// The highest index at which any host has written a configuration.
     pub(super) newest_configuration: Index,
     pub(super) restored: Option<NodeId>,
+}
+
+/// A node's log and its state machine's database, which are moved together.
+#[derive(Clone, Debug)]
+pub(super) struct Directory {
+    pub(super) disk: SimulatedDisk,
+    pub(super) database: Database,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,8 +50,8 @@ struct Operator {
     requests: u64,
     /// The node whose disk was replaced last, and the longest log at that time.
     victim: Option<(NodeId, Index)>,
-    unmounted: BTreeMap<NodeId, SimulatedDisk>,
-    copies: BTreeMap<NodeId, SimulatedDisk>,
+    unmounted: BTreeMap<NodeId, Directory>,
+    copies: BTreeMap<NodeId, Directory>,
     /// All initial members have joined a format 2 cluster.
     formed: bool,
 }
@@ -124,7 +132,7 @@ impl Operator {
                 self.request(cluster, node, AdminRequest::TransferLeadership(target));
             }
             6 => self.request(cluster, node, AdminRequest::StepDown),
-            7 if self.formed => drop(self.copies.insert(node, host(cluster, node).copy_disk())),
+            7 if self.formed => drop(self.copies.insert(node, host(cluster, node).copy_directory())),
             8 if self.formed => {
                 self.swap_directory(cluster, node)?;
                 // One of nodes 1 and 2 always has data.
@@ -180,9 +188,16 @@ impl Operator {
     fn replace_disk(&mut self, cluster: &mut Cluster, node: NodeId) -> Result<(), Violation> {
         let longest = cluster.world.nodes().map(|id| host(cluster, id).status().last.index).max();
         self.victim = Some((node, longest.unwrap_or(0)));
-        let earlier = self.unmounted.insert(node, host(cluster, node).copy_disk());
+        let earlier = self.unmounted.insert(node, host(cluster, node).copy_directory());
         let disk = earlier.filter(|_| self.rng.chance(500_000));
-        restart_on(cluster, node, disk.unwrap_or_else(|| SimulatedDisk::new(self.rng.next_u64())))
+        restart_on(
+            cluster,
+            node,
+            disk.unwrap_or_else(|| Directory {
+                disk: SimulatedDisk::new(self.rng.next_u64()),
+                database: None,
+            }),
+        )
     }
 
     /// Starts another node on this node's directory, which must fail.
@@ -192,7 +207,7 @@ impl Operator {
             return Ok(());
         }
         let violation = |detail: String| Violation::new("a swapped directory is refused", detail);
-        let opened = Medium::open(host(cluster, owner).copy_disk(), &cluster.options);
+        let opened = Medium::open(host(cluster, owner).copy_directory().disk, &cluster.options);
         let (_, recovered) = opened.map_err(|error| violation(error.to_string()))?;
         match Engine::new(Config::new(other), recovered, BootId::new(0), 0, Time::ZERO) {
             Err(StartError::Misconfigured(Misconfiguration::WrongNode { .. })) => Ok(()),
@@ -244,10 +259,10 @@ fn upgrade(cluster: &mut Cluster, node: NodeId) -> Result<(), Violation> {
     Ok(())
 }
 
-fn restart_on(cluster: &mut Cluster, node: NodeId, disk: SimulatedDisk) -> Result<(), Violation> {
+fn restart_on(cluster: &mut Cluster, node: NodeId, directory: Directory) -> Result<(), Violation> {
     cluster.world.trace().line(|| format!("n{node}        operator  replaces the disk"));
     cluster.world.crash(node)?;
-    cluster.options.deployment.borrow_mut().disks.insert(node, disk);
+    cluster.options.deployment.borrow_mut().disks.insert(node, directory);
     cluster.world.start(node)
 }
 

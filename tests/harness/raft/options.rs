@@ -6,7 +6,8 @@ use quorate_core::NodeId;
 use quorate_raft::Config;
 use quorate_sim::{Coup, DiskPromise, Faults, Promise, Swarm};
 
-use super::features::Features;
+use super::features::{DRIFT_PPM_MAX, Features};
+use super::machine::Padding;
 use super::operator::Deployment;
 
 /// What a run of the raft simulation is made of, drawn from its seed.
@@ -131,17 +132,17 @@ impl Options {
 
     /// Turns on some of the optional features.
     pub(super) fn with_features(mut self, swarm: &mut Swarm) -> Self {
-        self.features = Features::draw(swarm, &mut self.faults);
+        self.features = Features::draw(swarm, &mut self);
         self
     }
 
-    /// How many bytes are added to the snapshot of a state: the same on all nodes.
-    pub(super) fn padding_of(&self, history: u64) -> usize {
-        if self.snapshots_vary {
-            (history % (self.snapshot_padding as u64 + 1)) as usize
-        } else {
-            self.snapshot_padding
-        }
+    pub(super) fn padding(&self) -> Padding {
+        Padding { max: self.snapshot_padding, varies: self.snapshots_vary }
+    }
+
+    /// The most that a node's clock advances in this much true time. `None` if clocks jump.
+    pub fn clock_time_max(&self, time: Duration) -> Option<Duration> {
+        self.faults.clocks.jumps.is_none().then(|| time + time * DRIFT_PPM_MAX / 1_000_000)
     }
 
     /// Whether this node's disk may rot: no other's has. If so, it is the one.

@@ -88,6 +88,9 @@ impl Cluster {
             self.world.run_until(self.world.now() + self.options.config.election_timeout_max)?;
             self.isolate_lease_holder()?;
         }
+        if self.options.features.crashes_in_transfers {
+            self.leave_a_node_behind()?;
+        }
         self.world.unleash(self.options.faults.clone());
         let end = self.world.now() + self.options.chaos;
         let mut late = Some(self.options.late).filter(|late| !late.is_zero() && self.options.nodes > 1);
@@ -109,6 +112,9 @@ impl Cluster {
             if self.rng.chance(300_000) {
                 let (node, fast) = (nodes[self.rng.index(nodes.len())], self.rng.chance(500_000));
                 self.strain_clock(node, fast);
+            }
+            if self.options.features.liveness_reports {
+                self.report_liveness(&nodes);
             }
             if self.options.features.isolates_lease_holders && self.world.now() >= next_isolation {
                 self.isolate_lease_holder()?;
@@ -250,9 +256,13 @@ impl Cluster {
         node: NodeId,
         what: impl FnOnce(OperationId) -> Task,
     ) -> Option<OperationId> {
-        self.operations += 1;
-        let operation = OperationId::new(client, self.operations);
+        let operation = self.next_operation(client);
         self.world.task(node, Duration::ZERO, what(operation)).then_some(operation)
+    }
+
+    pub(super) fn next_operation(&mut self, client: Client) -> OperationId {
+        self.operations += 1;
+        OperationId::new(client, self.operations)
     }
 }
 
@@ -283,6 +293,6 @@ const GRACE: Duration = Duration::from_secs(3);
 const ROUND_TRIP: Duration = Duration::from_millis(4);
 /// What is still under way to the log.
 const ENTRIES_MORE: u64 = 40;
-/// A snapshot without its padding.
-const SNAPSHOT_BYTES: usize = 100;
+/// A snapshot without its padding, with some sessions.
+const SNAPSHOT_BYTES: usize = 1_000;
 const TAIL_PAUSE_MAX: Duration = Duration::from_millis(40);

@@ -1,7 +1,8 @@
 use quorate_core::{NodeId, Outcome};
 use quorate_raft::{EntryId, Event, Index, ProposalId, ReadToken, Term};
 
-use super::clients::{Level, OperationId};
+use super::clients::{Invocation, OperationId};
+use super::machine::Execution;
 
 /// What a host did in the event that it handled last, for the invariants to judge.
 #[derive(Clone, Debug)]
@@ -42,12 +43,14 @@ pub enum Seen {
         id: EntryId,
         /// A hash of all that was applied so far, this included.
         history: u64,
-        /// The operation that the command belongs to, if it is one.
-        operation: Option<OperationId>,
+        /// The command that the application ran for it, if any.
+        execution: Option<Execution>,
+        /// What its proposer is told, if it is a proposal.
+        answer: Option<Answer>,
         /// The proposal that the entry was said to answer.
         proposal: Option<ProposalId>,
     },
-    /// Its state machine was restored from a snapshot.
+    /// Its state machine was restored from a snapshot, or found in its database.
     Restored {
         /// As of this entry.
         last: EntryId,
@@ -56,10 +59,10 @@ pub enum Seen {
     },
     /// A client asked for something.
     Invoked {
-        /// What.
+        /// Which.
         operation: OperationId,
-        /// The level of a read, or `None` for a write.
-        read: Option<Level>,
+        /// What it asks for.
+        call: Invocation,
     },
     /// A client got its answer.
     Answered {
@@ -90,4 +93,10 @@ pub enum Answer {
     Failed(Outcome),
     /// The read's token was taken for another cluster's.
     TokenRefused,
+    /// A session was opened or closed.
+    Done,
+    /// The session is unknown.
+    SessionExpired,
+    /// The session has applied a later command.
+    Superseded,
 }

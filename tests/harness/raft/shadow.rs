@@ -14,7 +14,7 @@ pub struct Shadow {
     pub snapshot: EntryId,
     /// The entry before the first.
     pub before: EntryId,
-    entries: VecDeque<(Term, u64)>,
+    entries: VecDeque<(Term, Digest)>,
 }
 
 /// A [`Write`], with payloads as digests.
@@ -25,8 +25,11 @@ pub struct Written {
     restart_after: Option<EntryId>,
     discard_before: Option<Index>,
     truncate_from: Option<Index>,
-    entries: Vec<(EntryId, u64)>,
+    entries: Vec<(EntryId, Digest)>,
 }
+
+/// A hash of an entry's payload, and the entry's cost in bytes.
+pub type Digest = (u64, usize);
 
 impl Shadow {
     /// What a recovery reports, with the entries it left.
@@ -35,7 +38,7 @@ impl Shadow {
             hard: recovered.hard_state.clone(),
             snapshot: recovered.snapshot.as_ref().map_or(EntryId::ZERO, |meta| meta.last),
             before: recovered.before_first,
-            entries: entries.iter().map(|entry| (entry.id.term, digest(&entry.payload))).collect(),
+            entries: entries.iter().map(|entry| (entry.id.term, digest(entry))).collect(),
         }
     }
 
@@ -53,9 +56,15 @@ impl Shadow {
     }
 
     /// Term and digest of an entry that is there.
-    pub fn entry(&self, index: Index) -> Option<(Term, u64)> {
+    pub fn entry(&self, index: Index) -> Option<(Term, Digest)> {
         let place = index.checked_sub(self.before.index + 1)?;
         self.entries.get(place as usize).copied()
+    }
+
+    /// The cost of the entries up to an index.
+    pub fn bytes_through(&self, index: Index) -> u64 {
+        let count = index.saturating_sub(self.before.index) as usize;
+        self.entries.iter().take(count).map(|(_, (_, cost))| *cost as u64).sum()
     }
 
     /// Whether this entry is there, or was before a snapshot covered it.
@@ -137,7 +146,7 @@ impl Written {
             restart_after: write.restart_after,
             discard_before: write.discard_before,
             truncate_from: write.truncate_from,
-            entries: write.entries.iter().map(|entry| (entry.id, digest(&entry.payload))).collect(),
+            entries: write.entries.iter().map(|entry| (entry.id, digest(entry))).collect(),
         }
     }
 
@@ -152,10 +161,9 @@ impl Written {
     }
 }
 
-/// What an entry carries, as a number.
-pub(super) fn digest(payload: &EntryPayload) -> u64 {
+fn digest(entry: &Entry) -> Digest {
     let mut digest = Fingerprint::default();
-    match payload {
+    match &entry.payload {
         EntryPayload::Blank => 0u64.hash(&mut digest),
         EntryPayload::Command(command) => {
             1u64.hash(&mut digest);
@@ -166,5 +174,5 @@ pub(super) fn digest(payload: &EntryPayload) -> u64 {
             membership.voters.keys().for_each(|voter| voter.hash(&mut digest));
         }
     }
-    digest.finish()
+    (digest.finish(), entry.cost())
 }

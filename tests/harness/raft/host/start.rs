@@ -4,17 +4,20 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use quorate_core::{BootId, Time};
-use quorate_raft::engine::Engine;
+use quorate_raft::engine::{Applier, Engine};
 use quorate_raft::{Raft, StartError, Storage};
 use quorate_sim::{Start, Trace, Violation};
 
-use super::{Disk, Host, Machine, Options, Recovery, Release, Shadow, Uplink};
+use super::{
+    Application, Directory, Disk, Host, Machine, Options, Recovery, Release, Shadow, Transfers, Uplink,
+};
 use crate::raft::Medium;
+use crate::raft::machine::Registers;
 
 impl Host {
     /// Starts a node, or starts it again from what its crash left.
     pub(crate) fn start(start: Start<Self>, options: &Rc<Options>, trace: &Trace) -> Result<Self, Violation> {
-        let Start { node: id, life, now, previous, mut rng, allowance, .. } = start;
+        let Start { node: id, life, now, previous, mut rng, allowance, wall, .. } = start;
         let damaged = |error| Violation::new("storage recovers", format!("n{id}: {error}"));
         let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
         let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
@@ -22,12 +25,16 @@ impl Host {
         let mut deployment = options.deployment.borrow_mut();
         let mut lost = previous.as_ref().map(|previous| previous.lost.clone()).unwrap_or_default();
         let held = previous.as_ref().map(|previous| previous.durable().clone());
+        let mut database = None;
         let (mut opened, mut ledger) = match (deployment.disks.remove(&id), previous) {
-            (Some(disk), _) => {
-                wiped = true;
+            (Some(Directory { disk, database: replacement }), _) => {
+                (wiped, database) = (true, replacement);
                 (Medium::open(disk, options), None)
             }
-            (None, Some(Self { disk: Disk { medium, ledger, .. }, .. })) if was_wiped || !wiped => {
+            (None, Some(Self { disk: Disk { medium, ledger, .. }, application, .. }))
+                if was_wiped || !wiped =>
+            {
+                database = application.registers().shared.crash(&mut rng);
                 let rots = options.may_rot(id) && rng.chance(options.faults.disks.rot);
                 (medium.crash(options, rots, &mut rng), Some(ledger))
             }
@@ -36,7 +43,7 @@ impl Host {
         if opened.is_err() && options.has_rotted(id) {
             // The log has found the damage, and refuses to work with it: somebody brings an empty disk.
             trace.line(|| format!("n{id}        rotten    its disk is replaced"));
-            (opened, ledger, wiped) = (Medium::create(options, &mut rng), None, true);
+            (opened, ledger, database, wiped) = (Medium::create(options, &mut rng), None, None, true);
         }
         lost.extend(held.filter(|_| ledger.is_none()));
         let (mut medium, recovered) = opened.map_err(damaged)?;
@@ -60,7 +67,20 @@ impl Host {
         } else {
             Raft::new(config, recovered, boot, seed, now).map(Release::Old).map_err(StartError::from)
         };
-        let raft = raft.map_err(|error| Violation::new("the options are valid", error.to_string()))?;
+        let mut raft = raft.map_err(|error| Violation::new("the options are valid", error.to_string()))?;
+        let registers = Registers::new(options.padding(), options.features.is_on_disk(id), database);
+        let (application, snapshots, resumed) = match &mut raft {
+            Release::New(engine) if options.features.attached => {
+                let refused =
+                    |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
+                let applier = Applier::new(registers).map_err(|error| refused(error.to_string()))?;
+                let snapshots =
+                    engine.attach(&applier, &medium.storage).map_err(|error| refused(error.to_string()))?;
+                let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
+                (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
+            }
+            _ => (Application::Plain(registers), None, None),
+        };
         let mut host = Self {
             id,
             raft,
@@ -72,7 +92,12 @@ impl Host {
             succeeded: 0,
             inbox: Vec::new(),
             waking: false,
-            disk: Disk::new(medium, shadow.clone()),
+            disk: Disk::new(medium, shadow.clone(), snapshots),
+            application,
+            transfers: Transfers::default(),
+            wall,
+            next_wall: now,
+            was_asleep: false,
             machine: Machine::default(),
             applier: VecDeque::new(),
             applying: false,
@@ -86,6 +111,10 @@ impl Host {
             rng,
             trace: trace.clone(),
         };
+        if let Some(last) = resumed {
+            host.restored(last);
+            host.count("databases resumed");
+        }
         host.drain();
         Ok(host)
     }

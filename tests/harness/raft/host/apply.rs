@@ -1,0 +1,208 @@
+//! A host's state machine task.
+
+use std::time::{Duration, SystemTime};
+
+use quorate_core::Time;
+use quorate_raft::engine::{Applier, ApplyError, EngineInput, SnapshotView};
+use quorate_raft::{
+    ApplyContext, Committed, EntryId, EntryPayload, Index, Input, ProposeError, ReadId, SnapshotMeta,
+    StateMachine,
+};
+use quorate_sim::Violation;
+
+use super::{Host, Task};
+use crate::raft::disk::{Job, Opened};
+use crate::raft::machine::{Machine, Registers};
+use crate::raft::{Answer, OperationId, Seen};
+
+/// How a host drives its state machine.
+pub(super) enum Application {
+    /// Directly, as a driver written for release 0.1.0 does.
+    Plain(Registers),
+    /// Through the `Applier`, as `Node` does.
+    Attached(Box<Applier<Registers>>),
+}
+
+pub(super) enum Apply {
+    Batch(Vec<Committed>),
+    Restore(SnapshotMeta),
+    Snapshot(EntryId),
+    Sync,
+    Read(ReadId),
+}
+
+impl Application {
+    pub(super) fn registers(&self) -> &Registers {
+        match self {
+            Self::Plain(registers) => registers,
+            Self::Attached(applier) => applier.machine(),
+        }
+    }
+
+    fn apply(
+        &mut self,
+        batch: Vec<Committed>,
+    ) -> Result<Vec<Result<Option<Index>, ProposeError>>, ApplyError> {
+        let registers = match self {
+            Self::Attached(applier) => return applier.apply(batch),
+            Self::Plain(registers) => registers,
+        };
+        let command = |entry: Committed| match entry.payload {
+            EntryPayload::Command(command) => {
+                Some((command, ApplyContext::new(entry.id.index, SystemTime::UNIX_EPOCH, Duration::ZERO)))
+            }
+            _ => None,
+        };
+        let (commands, contexts): (_, Vec<_>) = batch.into_iter().filter_map(command).unzip();
+        Ok(registers.apply_with(commands, &contexts).into_iter().map(|index| Ok(Some(index))).collect())
+    }
+}
+
+impl Host {
+    pub(super) fn apply(&mut self, now: Time, apply: Apply) -> Result<(), Violation> {
+        match apply {
+            Apply::Batch(batch) => self.apply_batch(now, batch)?,
+            Apply::Restore(meta) => self.restore(now, &meta)?,
+            Apply::Snapshot(last) if last != self.machine.last => {
+                return Err(self.misdriven(format!("was asked for a snapshot of {last}")));
+            }
+            Apply::Snapshot(last) => match &mut self.application {
+                Application::Plain(registers) => {
+                    let data = registers.snapshot();
+                    self.input(now, Input::SnapshotTaken { last, data });
+                }
+                Application::Attached(applier) => {
+                    let view = applier.view().map_err(|error| self.misdriven(error))?;
+                    let delay = self.rng.duration(self.options.sync_delay.clone()) * 3;
+                    self.later(delay, Task::WriteSnapshot(Box::new(view)));
+                }
+            },
+            Apply::Sync => {
+                let Application::Attached(applier) = &mut self.application else {
+                    return Err(self.misdriven("was asked to sync"));
+                };
+                let synced = applier.sync().map_err(|error| self.misdriven(error))?;
+                self.count("databases synced for compaction");
+                self.input(now, synced);
+            }
+            Apply::Read(id) => {
+                let operation = OperationId(id.0);
+                let (index, value) = (self.machine.last.index, self.machine.state.read(operation));
+                self.answer(operation, Answer::Read { index, value });
+            }
+        }
+        Ok(())
+    }
+
+    fn apply_batch(&mut self, now: Time, batch: Vec<Committed>) -> Result<(), Violation> {
+        let outline =
+            |entry: &Committed| (entry.id, entry.proposal, matches!(entry.payload, EntryPayload::Command(_)));
+        let entries: Vec<_> = batch.iter().map(outline).collect();
+        let mut results = self.application.apply(batch).map_err(|error| self.misdriven(error))?.into_iter();
+        let registers = self.application.registers();
+        let executions = std::mem::take(&mut registers.shared.lock().executions);
+        let mut history = std::mem::replace(&mut self.machine.state, registers.state).history;
+        let mut executions = executions.into_iter().peekable();
+        let mut answers = Vec::new();
+        for (id, proposal, is_command) in entries {
+            let last = self.machine.last;
+            if id.index != last.index + 1 || id.term < last.term {
+                return Err(self.misdriven(format!("was given {id} to apply")));
+            }
+            self.machine.last = id;
+            let execution = executions.next_if(|execution| execution.context.index() == id.index);
+            history = execution.map_or(history, |execution| execution.history);
+            let answer = is_command.then(|| results.next()).flatten().map(|result| match result {
+                Ok(Some(index)) => Answer::Written(index),
+                Ok(None) => Answer::Done,
+                Err(ProposeError::SessionExpired) => Answer::SessionExpired,
+                Err(ProposeError::Superseded { .. }) => Answer::Superseded,
+                Err(error) => Answer::Failed(error.outcome()),
+            });
+            self.trace.mix(history);
+            self.seen.push(Seen::Applied { id, history, execution, answer, proposal });
+            answers.extend(proposal.zip(answer).map(|(proposal, answer)| (proposal, answer, execution)));
+        }
+        if executions.next().is_some() || results.next().is_some() {
+            return Err(self.misdriven("applied more than it was given"));
+        }
+        for (proposal, answer, execution) in answers {
+            match (answer, execution) {
+                (Answer::Written(_), None) => self.count("retries that got the first answer"),
+                (Answer::SessionExpired, _) => self.count("commands of expired sessions"),
+                (Answer::Superseded, _) => self.count("superseded commands"),
+                (_, Some(execution)) if !execution.context.elapsed().is_zero() => {
+                    self.count("commands with a time")
+                }
+                _ => {}
+            }
+            self.answer(OperationId(proposal.0), answer);
+        }
+        self.input(now, Input::Applied(self.machine.last.index));
+        Ok(())
+    }
+
+    fn restore(&mut self, now: Time, meta: &SnapshotMeta) -> Result<(), Violation> {
+        let interrupts =
+            self.options.features.is_on_disk(self.id) && self.may_stop() && self.rng.chance(200_000);
+        self.application.registers().shared.lock().interrupts_restore = interrupts;
+        let chances = self.tempt_disk();
+        let restored = match (self.disk.opened.pop_front(), &mut self.application) {
+            (Some(Opened::Whole(Some(snapshot))), Application::Plain(registers)) => registers
+                .restore(snapshot.data)
+                .map(|()| snapshot.meta.last)
+                .map_err(|error| error.to_string()),
+            (Some(Opened::Stream(reader)), Application::Attached(applier)) => {
+                match applier.restore(*reader) {
+                    Ok(()) => Ok(applier.applied()),
+                    Err(error @ ApplyError::Storage(_)) => return self.storage_failed(chances, &error),
+                    Err(_) if interrupts => {
+                        self.count("database restores interrupted");
+                        self.stop();
+                        return Ok(());
+                    }
+                    Err(error) => Err(error.to_string()),
+                }
+            }
+            _ => Err("no snapshot".to_owned()),
+        };
+        let last =
+            restored.map_err(|error| self.misdriven(format!("cannot restore {}: {error}", meta.last)))?;
+        if last.index < meta.last.index {
+            return Err(self.misdriven(format!("restored {last} for {}", meta.last)));
+        }
+        self.restored(last);
+        self.input(now, Input::Applied(last.index));
+        Ok(())
+    }
+
+    /// Notes that the state machine has jumped to this entry.
+    pub(super) fn restored(&mut self, last: EntryId) {
+        self.machine = Machine { last, state: self.application.registers().state };
+        self.seen.push(Seen::Restored { last, history: self.machine.state.history });
+    }
+
+    /// Serializes a view, beside the storage's and the state machine's tasks.
+    pub(super) fn write_snapshot(&mut self, now: Time, view: SnapshotView) -> Result<(), Violation> {
+        let chances = self.tempt_disk();
+        let written: Option<Result<EngineInput, _>> =
+            self.disk.snapshots.as_ref().map(|files| files.write(view));
+        match written.ok_or_else(|| self.misdriven("is not attached"))? {
+            Ok(taken) => self.input(now, taken),
+            Err(error) => return self.storage_failed(chances, &error),
+        }
+        Ok(())
+    }
+
+    pub(super) fn queue_restore(&mut self, meta: SnapshotMeta) {
+        self.applier.push_back(Apply::Restore(meta.clone()));
+        self.disk.push(Job::Restore(meta));
+    }
+
+    fn misdriven(&self, what: impl std::fmt::Display) -> Violation {
+        Violation::new(
+            "the state machine is driven in order",
+            format!("n{} at {}: {what}", self.id, self.machine.last),
+        )
+    }
+}

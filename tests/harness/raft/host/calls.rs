@@ -1,0 +1,63 @@
+//! A host's side of the clients' calls.
+
+use quorate_core::Time;
+use quorate_raft::engine::{Engine, EngineInput, Proposal, ReadLevel};
+use quorate_raft::{Input, ProposalId, ReadId};
+
+use super::Host;
+use super::apply::Apply;
+use crate::raft::{Answer, Client, Invocation, Level, OperationId, Request, Seen};
+
+impl Host {
+    pub(super) fn propose(&mut self, now: Time, operation: OperationId) {
+        self.seen.push(Seen::Invoked { operation, call: Invocation::Write });
+        let mut command = operation.command(&mut self.rng, self.options.command_padding);
+        if self.options.features.stamps && self.disk.snapshots.is_some() {
+            command = Proposal::Stamped(command).encode();
+        }
+        self.input(now, Input::Propose { id: ProposalId(operation.0), command });
+    }
+
+    pub(super) fn attempt(&mut self, now: Time, operation: OperationId, request: Request) {
+        self.seen.push(Seen::Invoked { operation, call: Invocation::Session(request) });
+        let config = &self.options.config;
+        let proposal = match request {
+            Request::Open(session) => Proposal::OpenSession {
+                session,
+                timeout: config.session_timeout,
+                sessions_max: config.sessions_max as u64,
+            },
+            Request::Once { session, sequence, command } => {
+                Proposal::Once { session, sequence, command: command.command(&mut self.rng, 0) }
+            }
+            Request::Close(session) => Proposal::CloseSession(session),
+        };
+        self.input(now, Input::Propose { id: ProposalId(operation.0), command: proposal.encode() });
+    }
+
+    pub(super) fn read(&mut self, now: Time, operation: OperationId, level: Level) {
+        self.seen.push(Seen::Invoked { operation, call: Invocation::Read(level) });
+        if level == Level::Lease && self.lease_expiry().is_some_and(|expiry| now < expiry) {
+            self.count("reads under a lease");
+        }
+        let id = ReadId(operation.0);
+        let level = match level {
+            Level::Linearizable => return self.input(now, Input::Read { id }),
+            Level::Local => return self.applier.push_back(Apply::Read(id)),
+            Level::Lease => ReadLevel::Lease,
+            Level::Sequential { token, .. } | Level::Foreign(token) => ReadLevel::Sequential(token),
+        };
+        self.input(now, EngineInput::Read { id, level });
+    }
+
+    pub(super) fn answer(&mut self, operation: OperationId, answer: Answer) {
+        let token = self.raft.engine().map(Engine::read_token).unwrap_or_default();
+        self.seen.push(Seen::Answered { operation, answer, token });
+        match (answer, operation.client()) {
+            (Answer::Read { .. }, Client::Holder(_)) => self.count("sequential reads"),
+            (Answer::Read { .. }, Client::Local) => self.count("local reads"),
+            (Answer::TokenRefused, _) => self.count("foreign tokens refused"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,24 @@
+use quorate_raft::Event;
+use quorate_sim::{Step, World};
+
+use crate::raft::{Host, Seen, seen};
+
+/// A compaction keeps no more entries and bytes behind its snapshot than the config allows.
+pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
+    move |world, step| {
+        if !seen(world, step).iter().any(|seen| matches!(seen, Seen::Told(Event::Compacted { .. }))) {
+            return Ok(());
+        }
+        let Some(host) = step.node.and_then(|node| world.node(node)) else { return Ok(()) };
+        let (log, config) = (host.memory(), &host.options().config);
+        let (entries, bytes) = (log.snapshot.index - log.before.index, log.bytes_through(log.snapshot.index));
+        if entries > config.snapshot_keep_entries || config.snapshot_keep_bytes.is_some_and(|max| bytes > max)
+        {
+            return Err(format!(
+                "{entries} entries with {bytes} bytes stay behind the snapshot at {}",
+                log.snapshot
+            ));
+        }
+        Ok(())
+    }
+}
