@@ -32,6 +32,8 @@ impl Engine {
     /// Sends the heartbeats of the timer. If the group is idle, they are the last.
     pub(super) fn send_periodic_heartbeats(&mut self) {
         if let Some(idle) = self.config.sleep_after {
+            // A shorter time would answer each `Wake` at once with another last heartbeat.
+            let idle = idle.max(self.config.heartbeat_interval);
             let sleeps = self.now.since(self.sleep.active) >= idle && self.is_settled();
             self.sleep.since = sleeps.then_some(self.now);
             self.sleep.pulse = if sleeps { Pulse::Last } else { Pulse::Periodic };
