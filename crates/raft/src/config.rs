@@ -120,7 +120,7 @@ pub struct Config {
     /// The most entries before the snapshot that stay in the log, for lagging followers. Default 10,000.
     pub snapshot_keep_entries: u64,
     /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`, and at least
-    /// 16 MiB.
+    /// 16 MiB. Entries that were applied before a restart count only by number, until this many bytes follow them.
     #[doc(alias = "log retention")]
     pub snapshot_keep_bytes: Option<u64>,
     /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes after the
