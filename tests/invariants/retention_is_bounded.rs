@@ -3,7 +3,8 @@ use quorate_sim::{Step, World};
 
 use crate::raft::{Host, Seen, seen};
 
-/// A compaction keeps no more entries and bytes behind its snapshot than the config allows.
+/// A compaction keeps no more entries and bytes behind its snapshot than the config allows. The size of
+/// the entries that were applied before a restart is unknown, so only their number counts.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     move |world, step| {
         if !seen(world, step).iter().any(|seen| matches!(seen, Seen::Told(Event::Compacted { .. }))) {
@@ -11,7 +12,8 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
         }
         let Some(host) = step.node.and_then(|node| world.node(node)) else { return Ok(()) };
         let (log, config) = (host.memory(), &host.options().config);
-        let (entries, bytes) = (log.snapshot.index - log.before.index, log.bytes_through(log.snapshot.index));
+        let (entries, bytes) =
+            (log.snapshot.index - log.before.index, log.bytes(host.first_to_apply..=log.snapshot.index));
         if entries > config.snapshot_keep_entries || config.snapshot_keep_bytes.is_some_and(|max| bytes > max)
         {
             return Err(format!(

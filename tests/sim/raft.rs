@@ -103,7 +103,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["a18e0a6d6147c407", "23c8cf474f1a2c5d", "75336c76a7148b22", "032529772172e28d"];
+const GOLDEN: [&str; 4] = ["31b2e742c9ac0d69", "03a49579b50bf32d", "172033783be5e4b2", "411cfc132481c4f8"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
 use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope, SnapshotView};
 use quorate_raft::{
-    EntryId, EntryPayload, Input, Members, Misconfiguration, Output, Payload, ReadError, RoleKind, Status,
-    WriteId,
+    EntryId, EntryPayload, Index, Input, Members, Misconfiguration, Output, Payload, ReadError, RoleKind,
+    Status, WriteId,
 };
 use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation, WallClock};
 use quorate_wal::{Chances, CrashFates};
@@ -49,6 +49,8 @@ pub struct Host {
     /// What the application held after its last task.
     machine: Machine,
     transfers: Transfers,
+    /// The first entry that it had to apply after its start.
+    pub(crate) first_to_apply: Index,
     wall: WallClock,
     /// When the engine is next told the wall clock.
     next_wall: Time,

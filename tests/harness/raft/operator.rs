@@ -244,6 +244,14 @@ impl Operator {
         let Some((node, copy)) = self.copies.pop_first() else { return Ok(()) };
         cluster.options.deployment.borrow_mut().restored = Some(node);
         restart_on(cluster, node, copy)?;
+        if cluster.options.config.sleep_after.is_some() {
+            // A sleeping group hears of an empty node only from its links, or at the next call.
+            for peer in 1..=self.hosts {
+                if !cluster.world.task(peer.into(), Duration::ZERO, Task::Liveness(node, true)) {
+                    return Ok(());
+                }
+            }
+        }
         cluster.converge(&[])?;
         cluster.world.demand("a restored follower votes again", cluster.patience(), |world| {
             world.alive().all(|(_, host)| host.status().voter)

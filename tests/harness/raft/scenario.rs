@@ -2,7 +2,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome, Rng, Time};
-use quorate_raft::{RoleKind, Term};
+use quorate_raft::RoleKind;
 use quorate_sim::{Network, Run, Step, StepKind, Violation, World};
 
 use super::clients::{Client, Level, OperationId};
@@ -193,19 +193,19 @@ impl Cluster {
     /// Demands a leader that stays: the same, in the same term, for as long as two elections take.
     fn leader_stands(&mut self) -> Result<(), Violation> {
         let stay = self.options.config.election_timeout_max * 2;
-        let mut reign: Option<(NodeId, Term, Time)> = None;
-        let within = GRACE + stay * 2;
-        self.world.demand("a leader stands", within, |world| {
+        let reign = |world: &World<Host>| {
             let leader = world.alive().find(|(_, host)| host.status().role == RoleKind::Leader);
-            let now = leader.map(|(id, host)| (id, host.status().term));
-            match (reign, now) {
-                (Some((id, term, since)), Some(now)) if now == (id, term) => world.now().since(since) >= stay,
-                (_, now) => {
-                    reign = now.map(|(id, term)| (id, term, world.now()));
-                    false
-                }
+            leader.map(|(id, host)| (id, host.status().term))
+        };
+        let limit = self.world.now() + GRACE + stay;
+        // A sleeping cluster has no events, so the time must pass without them.
+        while self.world.now() < limit && self.world.run_while(limit, |world| reign(world).is_some())? {
+            let first = reign(&self.world);
+            if !self.world.run_while(self.world.now() + stay, |world| reign(world) != first)? {
+                return Ok(());
             }
-        })
+        }
+        Err(late("no leader stands"))
     }
 
     /// How long the slowest node may take to catch up, by what was drawn: entries go one at a time where windows are

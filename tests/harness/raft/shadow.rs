@@ -1,5 +1,6 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
+use std::ops::RangeInclusive;
 
 use quorate_core::Fingerprint;
 use quorate_raft::{Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, Write};
@@ -61,10 +62,10 @@ impl Shadow {
         self.entries.get(place as usize).copied()
     }
 
-    /// The cost of the entries up to an index.
-    pub fn bytes_through(&self, index: Index) -> u64 {
-        let count = index.saturating_sub(self.before.index) as usize;
-        self.entries.iter().take(count).map(|(_, (_, cost))| *cost as u64).sum()
+    /// The cost of the entries that it holds in this range.
+    pub fn bytes(&self, range: RangeInclusive<Index>) -> u64 {
+        let held = (self.before.index + 1).max(*range.start())..=*range.end();
+        held.filter_map(|index| self.entry(index)).map(|(_, (_, cost))| cost as u64).sum()
     }
 
     /// Whether this entry is there, or was before a snapshot covered it.

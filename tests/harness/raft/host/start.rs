@@ -95,6 +95,7 @@ impl Host {
             disk: Disk::new(medium, shadow.clone(), snapshots),
             application,
             transfers: Transfers::default(),
+            first_to_apply: resumed.unwrap_or_default().index.max(shadow.snapshot.index) + 1,
             wall,
             next_wall: now,
             was_asleep: false,
