@@ -35,6 +35,7 @@ impl Group {
         self.boots += 1;
         let mut config = Config::new(id).bootstrap([1, 2, 3]);
         (config.snapshot_after_bytes, config.snapshot_keep_entries) = (2000, 2);
+        config.snapshot_on_thread = false;
         self.members.insert(id, start(config, self.disks[&id].clone(), &self.hub, self.boots).await);
     }
 
@@ -252,7 +253,7 @@ async fn a_ttl_too_short_for_a_slow_link_is_an_error_and_blocks_nobody() {
     faults.delay = Duration::from_millis(40);
     for id in 1..=2 {
         let transport = Arc::new(Faulty::new(Arc::new(network.join(id.into())), id));
-        transport.set(faults.clone());
+        transport.set(faults);
         let config = Config::new(id).bootstrap([1, 2]);
         members.push(Coordinator::start(config, Memory::new(u128::from(id)), transport).await.unwrap());
     }
