@@ -48,6 +48,8 @@ struct State {
     /// For each follower: the snapshot, an offset, and the rest of the part from there.
     sending: BTreeMap<NodeId, (EntryId, u64, Bytes)>,
     garbage: Vec<String>,
+    /// How many sweeps in a row found the previous one's garbage still there.
+    sweeps_behind: u32,
     /// The last sweep found no file, and none was written since.
     is_empty: bool,
 }
@@ -240,6 +242,7 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
     }
     let (names, was_removing) = (files.store.list()?, !state.garbage.is_empty());
     state.is_empty = names.is_empty();
+    state.sweeps_behind = if was_removing { state.sweeps_behind + 1 } else { 0 };
     state.sending.clear();
     state.download.take_if(|(last, _)| last.index <= floor);
     let used = state.in_use.iter().chain(state.download.iter().map(|(_, manifest)| &manifest.stream));
@@ -247,10 +250,14 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
     Ok((!was_removing && !state.garbage.is_empty()).then(|| done(Completion::Garbage)))
 }
 
-/// Each removal costs a sync, so the log's writes get a turn between them.
+/// Each removal costs a sync, so the log's writes get a turn between them. If snapshots are written faster than
+/// that, each turn removes more.
 fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
-    let Some(name) = files.lock().garbage.pop() else { return Ok(None) };
-    files.store.remove(&name)?;
+    let count = 2usize.saturating_pow(files.lock().sweeps_behind);
+    for _ in 0..count {
+        let Some(name) = files.lock().garbage.pop() else { return Ok(None) };
+        files.store.remove(&name)?;
+    }
     Ok((!files.lock().garbage.is_empty()).then(|| done(Completion::Garbage)))
 }
 
