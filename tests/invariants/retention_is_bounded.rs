@@ -4,7 +4,8 @@ use quorate_sim::{Step, World};
 use crate::raft::{Host, Seen, seen};
 
 /// A compaction keeps no more entries and bytes behind its snapshot than the config allows. The size of
-/// the entries that were applied before a restart is unknown, so only their number counts.
+/// the entries that were applied before a restart is unknown, so only their number counts. The files of
+/// old snapshots do not pile up.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     move |world, step| {
         if !seen(world, step).iter().any(|seen| matches!(seen, Seen::Told(Event::Compacted { .. }))) {
@@ -21,6 +22,12 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
                 log.snapshot
             ));
         }
-        Ok(())
+        match host.stored_streams() {
+            ..=STREAMS_MAX => Ok(()),
+            streams => Err(format!("the files of {streams} snapshots are on disk")),
+        }
     }
 }
+
+/// Old files are removed in the background, and crashes or a stalled disk interrupt that.
+const STREAMS_MAX: usize = 30;

@@ -1,5 +1,7 @@
 //! Watches the snapshots that a host receives, and crashes it in the middle of some.
 
+use std::collections::BTreeSet;
+
 use quorate_raft::{Payload, SnapshotProgress};
 
 use super::Host;
@@ -14,6 +16,13 @@ pub(super) struct Transfers {
 }
 
 impl Host {
+    /// How many streamed snapshots have files on its disk.
+    pub fn stored_streams(&self) -> usize {
+        let names = self.disk.medium.disk.names();
+        let streams = names.iter().filter_map(|name| name.strip_prefix("parts-0-p-")?.split('-').next());
+        streams.collect::<BTreeSet<_>>().len()
+    }
+
     /// Returns true if the host crashes instead of handling this message.
     pub(super) fn crashes_in_transfer(&mut self, payload: &Payload) -> bool {
         let Payload::Snapshot { total, offset, data, .. } = payload else { return false };
