@@ -10,18 +10,19 @@ mod stop;
 mod work;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use quorate_core::Time;
 use quorate_driver::{Builder, Context, Driver, Host};
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
 use self::applier::Worker;
 pub(crate) use self::applier::guarded;
 use self::disk::{Disk, DiskJob};
+pub(crate) use self::observer::Events;
 use self::observer::Observer;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
@@ -30,7 +31,7 @@ pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::{
-    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots, Status,
+    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Input, Output, Snapshots, Status,
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
@@ -61,7 +62,7 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) token: watch::Receiver<ReadToken>,
-    pub(crate) events: broadcast::Receiver<Event>,
+    pub(crate) events: Weak<Events>,
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
@@ -79,7 +80,7 @@ pub(crate) fn start<S: StateMachine>(
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
     let token = observer.token.subscribe();
-    let (status, events) = (observer.status.subscribe(), observer.events.subscribe());
+    let (status, events) = (observer.status.subscribe(), Arc::downgrade(&observer.events));
     let (jobs, queue) = mpsc::unbounded_channel();
     let worker = Worker {
         jobs: queue,

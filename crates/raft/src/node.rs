@@ -5,21 +5,21 @@ mod sessions;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
-use tokio::sync::{broadcast, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 
 pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
-use crate::engine::{Answer, Applier, Engine, Event, Proposal, Status};
+use crate::engine::{Answer, Applier, Engine, Proposal, Status};
 use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
@@ -80,7 +80,7 @@ struct Shared<S: StateMachine> {
     driver: Driver<RaftHost<S>>,
     status: watch::Receiver<Status>,
     token: watch::Receiver<ReadToken>,
-    events: broadcast::Receiver<Event>,
+    events: Weak<driver::Events>,
     command_bytes_max: usize,
     proposal_timeout: Duration,
     uses_time: bool,

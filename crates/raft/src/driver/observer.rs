@@ -1,5 +1,7 @@
 //! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
 
+use std::sync::{Arc, OnceLock};
+
 use quorate_core::NodeId;
 use tokio::sync::{broadcast, watch};
 use tracing::{debug, error, info, warn};
@@ -9,6 +11,9 @@ use crate::engine::{Event, Status};
 use crate::membership::Members;
 use crate::read_token::ReadToken;
 
+/// The event channel. It is created for the first subscriber, because it takes 6 KiB.
+pub(crate) type Events = OnceLock<broadcast::Sender<Event>>;
+
 pub(super) struct Observer {
     pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
@@ -16,7 +21,7 @@ pub(super) struct Observer {
     pub(super) status: watch::Sender<Status>,
     pub(super) token: watch::Sender<ReadToken>,
     published_token: ReadToken,
-    pub(super) events: broadcast::Sender<Event>,
+    pub(super) events: Arc<Events>,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
 }
@@ -29,7 +34,7 @@ impl Observer {
             status: watch::Sender::new(status),
             token: watch::Sender::new(token),
             published_token: token,
-            events: broadcast::Sender::new(64),
+            events: Arc::default(),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(config),
         }
@@ -59,7 +64,7 @@ impl Observer {
             self.log(&event);
             #[cfg(feature = "metrics")]
             self.metrics.event(&event);
-            let _ = self.events.send(event);
+            let _ = self.events.get().map(|events| events.send(event));
         }
     }
 
