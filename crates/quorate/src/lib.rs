@@ -17,6 +17,10 @@ pub use quorate_check as check;
 pub use quorate_clocks as clocks;
 #[doc(alias("sans-IO"))]
 pub use quorate_core as core;
+#[cfg(feature = "cqrs")]
+#[cfg_attr(docsrs, doc(cfg(feature = "cqrs")))]
+#[doc(alias("event sourcing", "outbox"))]
+pub use quorate_cqrs as cqrs;
 #[cfg(feature = "discovery")]
 #[cfg_attr(docsrs, doc(cfg(feature = "discovery")))]
 #[doc(alias("service discovery", "service registry"))]
@@ -33,10 +37,18 @@ pub use quorate_failure_detector as failure_detector;
 #[cfg_attr(docsrs, doc(cfg(feature = "membership")))]
 #[doc(alias("gossip", "SWIM"))]
 pub use quorate_membership as membership;
+#[cfg(feature = "messaging")]
+#[cfg_attr(docsrs, doc(cfg(feature = "messaging")))]
+#[doc(alias("message queue", "publish/subscribe"))]
+pub use quorate_messaging as messaging;
 #[cfg(feature = "net")]
 #[cfg_attr(docsrs, doc(cfg(feature = "net")))]
 #[doc(alias("RPC", "mTLS"))]
 pub use quorate_net as net;
+#[cfg(feature = "partition")]
+#[cfg_attr(docsrs, doc(cfg(feature = "partition")))]
+#[doc(alias("sharding", "rebalancing"))]
+pub use quorate_partition as partition;
 #[cfg(feature = "raft")]
 #[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
 #[doc(alias("consensus", "leader election"))]
