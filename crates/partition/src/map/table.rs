@@ -1,6 +1,7 @@
 //! A two-level B+ tree of partitions, ordered by start. Searches compare eight-byte integers instead of keys.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use crate::Partition;
 
@@ -96,11 +97,15 @@ struct Level<T> {
     prefix: Vec<u8>,
     /// The next eight bytes of each of those starts.
     heads: Vec<u64>,
+    /// If any heads are equal: those starts without the prefix, back to back, and the range of each.
+    rests: Vec<u8>,
+    spans: Vec<Range<usize>>,
 }
 
 impl<T: Start> Level<T> {
     fn new(items: Vec<T>) -> Self {
-        let mut level = Self { items, prefix: Vec::new(), heads: Vec::new() };
+        let mut level =
+            Self { items, prefix: Vec::new(), heads: Vec::new(), rests: Vec::new(), spans: Vec::new() };
         level.reindex();
         level
     }
@@ -110,6 +115,14 @@ impl<T: Start> Level<T> {
         let [first, last] = [indexed.first(), indexed.last()].map(|item| item.map_or(&[][..], T::start));
         self.prefix = first.iter().zip(last).take_while(|(a, b)| a == b).map(|(byte, _)| *byte).collect();
         self.heads = indexed.iter().map(|item| head(&item.start()[self.prefix.len()..])).collect();
+        (self.rests, self.spans) = (Vec::new(), Vec::new());
+        if self.heads.windows(2).any(|pair| pair[0] == pair[1]) {
+            for item in indexed {
+                let start = self.rests.len();
+                self.rests.extend_from_slice(&item.start()[self.prefix.len()..]);
+                self.spans.push(start..self.rests.len());
+            }
+        }
     }
 
     #[inline]
@@ -126,8 +139,11 @@ impl<T: Start> Level<T> {
         if self.heads[..through].last() != Some(&head) {
             return through;
         }
+        if self.spans.is_empty() {
+            return through - usize::from(self.items[through].start() > position);
+        }
         let below = self.heads[..through].partition_point(|other| *other < head);
-        below + self.items[below + 1..=through].partition_point(|item| item.start() <= position)
+        below + self.spans[below..through].partition_point(|span| self.rests[span.clone()] <= *rest)
     }
 }
 
