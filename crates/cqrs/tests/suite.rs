@@ -104,8 +104,23 @@ async fn one_of_racing_appends_wins(store: EventStore) {
 
 async fn ids_stay_data(store: EventStore) {
     let long = "é".repeat(128);
-    let ids =
-        ["a", "A", "a.b", "a%2Eb", "*", ">", "a.>", " a", ".", "a/b", "\0", "x\r\nNats-Rollup: all", &long];
+    let ids = [
+        "a",
+        "A",
+        "a.b",
+        "a%2Eb",
+        "*",
+        ">",
+        "a.>",
+        " a",
+        ".",
+        "a/b",
+        "\0",
+        "x\r\nNats-Rollup: all",
+        "Nats-Rollup",
+        "Nats-Expected-Last-Subject-Sequence",
+        &long,
+    ];
     let repository = Repository::<Account>::new(&store).with_snapshots(1, 1);
     for (id, amount) in ids.into_iter().zip(1..) {
         repository.execute_with(id, vec![amount], CommandOptions::new().with_id(id)).await.unwrap();

@@ -91,7 +91,8 @@ impl View {
     /// Waits until the view includes the commit at `position`, then runs a query. Position 0 accepts any state.
     ///
     /// It polls the stored checkpoint, so the projector may be in another process. The check and the query share a
-    /// transaction, so a rebuild cannot come between them.
+    /// transaction, so a rebuild cannot come between them. Only a projector can tell that the checkpoint is from
+    /// another store.
     ///
     /// # Errors
     /// [`Error::Timeout`], [`Error::Handler`] with the query's error, or [`Error::Storage`].

@@ -6,8 +6,8 @@ use async_nats::jetstream::message::StreamMessage;
 use async_nats::jetstream::publish::PublishAck;
 use async_nats::jetstream::response::Response;
 use async_nats::jetstream::stream::{Config, Info, RawMessage};
-use async_nats::jetstream::{self, Context, ErrorCode};
-use async_nats::{Client, HeaderMap};
+use async_nats::jetstream::{self, ErrorCode};
+use async_nats::{Client, HeaderMap, Request};
 use quorate_core::Outcome;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,6 @@ use crate::{BoxError, Error};
 #[derive(Debug)]
 pub(super) struct Api {
     client: Client,
-    context: Context,
     timeout: Duration,
 }
 
@@ -42,7 +41,7 @@ pub(super) enum Failure {
 
 impl Api {
     pub(super) fn new(client: Client, timeout: Duration) -> Self {
-        Self { context: jetstream::new(client.clone()), client, timeout }
+        Self { client, timeout }
     }
 
     /// Repeats an attempt until it has a definite answer or the timeout has passed.
@@ -117,9 +116,7 @@ impl Api {
         headers: HeaderMap,
         payload: Vec<u8>,
     ) -> Result<Option<u64>, Failure> {
-        let reply = self.client.request_with_headers(subject.to_owned(), headers, payload.into()).await;
-        let response = serde_json::from_slice(&reply.map_err(transient)?.payload).map_err(transient)?;
-        match answer::<PublishAck>(response) {
+        match self.send::<PublishAck>(subject.to_owned(), Request::new().headers(headers), payload).await {
             Ok(ack) => Ok((!ack.duplicate).then_some(ack.sequence)),
             Err(failure) if CONFLICTS.iter().any(|&code| failure.is(code)) => Ok(None),
             Err(failure) => Err(failure),
@@ -143,7 +140,22 @@ impl Api {
         subject: String,
         body: serde_json::Value,
     ) -> Result<T, Failure> {
-        answer(self.context.request(subject, &body).await.map_err(transient)?)
+        self.send(format!("$JS.API.{subject}"), Request::new(), body.to_string().into()).await
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        subject: String,
+        request: Request,
+        body: Vec<u8>,
+    ) -> Result<T, Failure> {
+        // `retry` limits the wait. The client's own timeout could be too short for a slow link.
+        let reply = self.client.send_request(subject, request.payload(body.into()).timeout(None)).await;
+        match serde_json::from_slice(&reply.map_err(transient)?.payload).map_err(transient)? {
+            Response::Ok(answer) => Ok(answer),
+            Response::Err { error } if TRANSIENT.contains(&error.error_code()) => Err(transient(error)),
+            Response::Err { error } => Err(Failure::Refused(error, Outcome::NotDone)),
+        }
     }
 }
 
@@ -165,14 +177,6 @@ impl Failure {
 
     fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Refused(error, _) if error.error_code() == code)
-    }
-}
-
-fn answer<T>(response: Response<T>) -> Result<T, Failure> {
-    match response {
-        Response::Ok(answer) => Ok(answer),
-        Response::Err { error } if TRANSIENT.contains(&error.error_code()) => Err(transient(error)),
-        Response::Err { error } => Err(Failure::Refused(error, Outcome::NotDone)),
     }
 }
 

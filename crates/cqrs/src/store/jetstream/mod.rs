@@ -94,7 +94,8 @@ impl JetStream {
         // so two concurrent appends can both pass. Equal message IDs make the server drop the second of them.
         let mut headers = HeaderMap::new();
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, last.to_string());
-        headers.insert(NATS_MESSAGE_ID, format!("{subject}.{last}"));
+        // They also find headers by substring search, so an ID must not be able to spell a header's name.
+        headers.insert(NATS_MESSAGE_ID, format!("{subject}.{last}").replace('-', "%2D"));
         if let Some(position) = self.api.publish(subject, headers, commit.to_bytes()).await? {
             return Ok(commit.clone().at(position));
         }
