@@ -29,8 +29,9 @@ pub(crate) async fn run(mut storage: Storage, orders: u32, kills: u32) -> Result
         return Err(format!("`--data {}` is not empty", storage.directory()?.display()).into());
     }
     let result = tokio::select! {
-        result = demonstrate(&storage, orders, kills) => result,
+        biased;
         _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
+        result = demonstrate(&storage, orders, kills) => result,
     };
     #[cfg(feature = "nats")]
     if let (Some(urls), Some(_)) = (&storage.nats, &temporary) {
