@@ -202,3 +202,19 @@ fn starting_without_a_timer_panics_in_the_caller() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(async { drop(start(Builder::new())) });
 }
+
+/// On this runtime a woken task runs next, so without a yield each request would get its own turn.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn concurrent_callers_share_turns_after_a_lone_caller() {
+    let driver = std::sync::Arc::new(start(Builder::new()).0);
+    let calls = tokio::spawn(async move {
+        turn(&driver).await;
+        turn(&driver).await;
+        let before = turn(&driver).await;
+        let callers = std::iter::repeat_n(driver, 100).map(|driver| async move { turn(&driver).await });
+        let turns = tokio::task::JoinSet::from_iter(callers).join_all().await;
+        turns.into_iter().max().unwrap() - before
+    });
+    let turns = calls.await.unwrap();
+    assert!(turns < 30, "{turns} turns");
+}
