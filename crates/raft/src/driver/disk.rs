@@ -29,7 +29,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         let mut newest = None;
         let mut jobs = jobs.peekable();
         while let Some(mut job) = jobs.next() {
-            if let DiskJob::Write(write) = &mut job {
+            if let (DiskJob::Write(write), Some(_)) = (&mut job, jobs.peek()) {
                 let mut bytes = cost(write);
                 while let Some(DiskJob::Write(next)) =
                     jobs.next_if(|job| appends(job, MERGED_BYTES_MAX.saturating_sub(bytes)))

@@ -148,7 +148,8 @@ impl LogView {
         }
         self.before = EntryId::new(term, through);
         let covered = self.tail.len().saturating_sub((self.last - through) as usize);
-        self.tail_bytes -= self.tail.drain(..covered).map(|entry| entry.cost()).sum::<usize>();
+        self.tail_bytes -= self.tail.range(..covered).map(Entry::cost).sum::<usize>();
+        self.tail.drain(..covered);
         while self.runs.get(1).is_some_and(|run| run.first <= through + 1) {
             self.runs.pop_front();
         }

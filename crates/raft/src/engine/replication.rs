@@ -115,7 +115,7 @@ impl Engine {
         if matched > self.log.last() {
             return self.refuse(from, "an acknowledgement of entries that were never sent");
         }
-        let before = self.log.before().index;
+        let (before, commit) = (self.log.before().index, self.commit);
         let Some(peer) = self.peer(from) else { return };
         peer.acknowledged(matched);
         // A peer that has what comes before the first entry needs no snapshot any more.
@@ -127,7 +127,9 @@ impl Engine {
         if covered {
             peer.replicate();
         }
-        self.advance_commit();
+        if peer.matched > commit {
+            self.advance_commit();
+        }
     }
 
     fn append_rejected(&mut self, from: NodeId, previous: Index, hint: EntryId) {
