@@ -7,7 +7,9 @@
 //! which costs both ends more CPU, to a store that keeps each revision in a B+ tree on disk. Clients and servers share
 //! the machine's cores.
 //!
-//! `MILLIS_PER_TURN` defaults to 700. `PLOT=FILE` writes an SVG plot of latency against throughput.
+//! Both first get 160 MB of writes, so that the logs' files have reached their full size.
+//!
+//! `MILLIS_PER_TURN` defaults to 500. `PLOT=FILE` writes an SVG plot of latency against throughput.
 
 use std::time::Duration;
 
@@ -43,10 +45,16 @@ pub(crate) fn compare() {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let peer_name = &Etcd::name();
     let (cluster, etcd) = runtime.block_on(async { tokio::join!(Cluster::start(), Etcd::start()) });
+    runtime.block_on(async {
+        warm_up(cluster.clients(4).await).await;
+        warm_up(etcd.clients(4).await).await;
+    });
     let mut curves = [("quorate (RESP)".to_owned(), Vec::new()), (format!("{peer_name} (gRPC)"), Vec::new())];
     for clients in counts {
-        let mut ours = || runtime.block_on(async { turn(cluster.clients(clients).await).await });
-        let mut peer = || runtime.block_on(async { turn(etcd.clients(clients).await).await });
+        let (mut ours, mut peer) =
+            runtime.block_on(async { (cluster.clients(clients).await, etcd.clients(clients).await) });
+        let (mut ours, mut peer) =
+            (|| runtime.block_on(turn(&mut ours)), || runtime.block_on(turn(&mut peer)));
         let [ours, peer] = alternate(5, [&mut ours, &mut peer]).map(|turns| Point {
             clients,
             per_second: median(turns.iter().map(|turn| turn.per_second)),
@@ -65,10 +73,20 @@ pub(crate) fn compare() {
     }
 }
 
-async fn turn(clients: Vec<impl Client>) -> Point {
+async fn warm_up(clients: Vec<impl Client>) {
+    let tasks = clients.into_iter().map(|mut client| async move {
+        let value = vec![7; 100_000];
+        for _ in 0..400 {
+            client.put(b"warm-up", &value).await;
+        }
+    });
+    JoinSet::from_iter(tasks).join_all().await;
+}
+
+async fn turn(clients: &mut Vec<impl Client>) -> Point {
     let (count, start) = (clients.len(), Instant::now());
-    let end = start + Duration::from_millis(setting("MILLIS_PER_TURN", 700));
-    let tasks = clients.into_iter().enumerate().map(|(number, mut client)| async move {
+    let end = start + Duration::from_millis(setting("MILLIS_PER_TURN", 500));
+    let tasks = clients.drain(..).enumerate().map(|(number, mut client)| async move {
         let (mut millis, mut sent) = (Vec::new(), Instant::now());
         while sent < end {
             let key = (number + millis.len() * count) as u64 % KEYS;
@@ -77,9 +95,13 @@ async fn turn(clients: Vec<impl Client>) -> Point {
             millis.push((answered - sent).as_secs_f64() * 1e3);
             sent = answered;
         }
-        millis
+        (client, millis)
     });
-    let millis = JoinSet::from_iter(tasks).join_all().await.concat();
+    let mut millis = Vec::new();
+    for (client, own) in JoinSet::from_iter(tasks).join_all().await {
+        clients.push(client);
+        millis.extend(own);
+    }
     Point {
         clients: count,
         per_second: millis.len() as f64 / start.elapsed().as_secs_f64(),

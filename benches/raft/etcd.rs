@@ -46,7 +46,8 @@ impl Etcd {
         Self { leader, _nodes: nodes, _directory: directory }
     }
 
-    /// The clients share HTTP/2 connections to the leader, which is faster for etcd than one each.
+    /// The clients share `ETCD_CONNECTIONS` (default 1) HTTP/2 connections to the leader, so that etcd can batch its
+    /// socket calls.
     pub(crate) async fn clients(&self, count: usize) -> Vec<Connection> {
         let connections = (0..setting("ETCD_CONNECTIONS", 1)).map(|_| Connection::open(self.leader));
         let connections = futures::future::try_join_all(connections).await.expect("the leader is running");

@@ -3,6 +3,7 @@
 //! The setup is that of openraft's `benchmarks/minimal`: empty commands, each client with one write in flight at the
 //! leader, and separate Tokio runtimes for clients and nodes. Each runtime has one worker thread. Our nodes use the
 //! default config. Each turn is a new process, so that its CPU time and peak memory belong to one side.
+//! `WRITES` overrides the number of writes in a turn.
 
 use std::sync::Arc;
 
