@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use quorate_core::NodeId;
 
@@ -138,6 +138,9 @@ pub struct Config {
     /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a simulation,
     /// which a second thread would keep from replaying.
     pub snapshot_on_thread: bool,
+    /// For simulations: the wall clock at the node's start, from which Tokio's clock then counts. The default, `None`,
+    /// reads the system's clock.
+    pub start_time: Option<SystemTime>,
     /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
     /// with many groups; set it on all of them. It needs format 2. Default `None`.
     ///
@@ -195,6 +198,7 @@ impl Config {
             snapshot_part_bytes: 4 << 20,
             apply_on_thread: false,
             snapshot_on_thread: true,
+            start_time: None,
             sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,

@@ -55,6 +55,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
     read_timeout: Duration,
     /// When to read the wall clock again.
     next_clock: Time,
+    start_time: Option<SystemTime>,
 }
 
 /// A started node, and the channels through which handles observe it.
@@ -105,6 +106,7 @@ pub(crate) fn start<S: StateMachine>(
         proposal_timeout: config.proposal_timeout,
         read_timeout: config.read_timeout,
         next_clock: Time::ZERO,
+        start_time: config.start_time,
     };
     Ok(Running { driver: builder.start(core, host, Disk(storage, snapshots)), status, token, events })
 }
@@ -171,7 +173,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
         if self.next_clock <= cx.now() {
             self.next_clock = cx.now() + Duration::from_secs(1);
-            cx.handle(EngineInput::WallClock(wall_clock()));
+            let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
+            cx.handle(EngineInput::WallClock(simulated.unwrap_or_else(wall_clock)));
         }
         self.observer.status(cx.core().status());
     }

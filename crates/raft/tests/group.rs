@@ -17,10 +17,9 @@ pub(crate) struct Group<S: StateMachine> {
 }
 
 pub(crate) fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
-    let mut config = quorate_wal::Config::default();
-    config.segment_bytes = 1 << 20;
-    config.record_bytes_max = 256 << 10;
-    config.stage_bytes_max = 512 << 10;
+    let (segment_bytes, record_bytes_max, stage_bytes_max) = (1 << 20, 256 << 10, 512 << 10);
+    let config =
+        quorate_wal::Config { segment_bytes, record_bytes_max, stage_bytes_max, ..Default::default() };
     Log::with_disk(disk.clone(), config).expect("the log opens")
 }
 

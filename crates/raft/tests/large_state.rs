@@ -26,12 +26,12 @@ fn parts(disk: &SimulatedDisk) -> Vec<String> {
 
 async fn fill(group: &Group<Journal>, commands: usize) {
     for number in 0..commands {
-        group[1].propose(vec![number as u8; 1_000]).await.unwrap();
+        group[1].propose(vec![number as u8; 1_000]).await.expect("the write succeeds");
     }
 }
 
 async fn contents(group: &Group<Journal>, id: u64) -> Vec<Bytes> {
-    group[id].read(|journal| journal.0.clone()).await.unwrap()
+    group[id].read(|journal| journal.0.clone()).await.expect("the read succeeds")
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +140,7 @@ impl Register {
 
     fn wait(&self, step: &str) {
         if self.waits_in == step && self.value == "block" {
-            let _ = self.gate.lock().unwrap().recv();
+            let _ = self.gate.lock().expect("no panic").recv();
         }
     }
 }
@@ -201,8 +201,8 @@ async fn alone(machine: Register, tune: fn(&mut Config)) -> quorate_raft::Node<R
         (Arc::new(quorate_raft::MemoryHub::new().links(1)), quorate_raft::Draws { boot: 1.into(), seed: 1 });
     let node = quorate_raft::Node::start_with(config, quorate_raft::Memory::new(1), machine, links, draws)
         .await
-        .unwrap();
-    node.propose("first").await.unwrap();
+        .expect("the node runs");
+    node.propose("first").await.expect("the node runs");
     tokio::time::sleep(Duration::from_secs(1)).await;
     node
 }

@@ -139,6 +139,17 @@ async fn all_nodes_see_the_leaders_time_and_elapsed_time_skips_leader_changes() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_simulation_can_fix_the_wall_clock() {
+    let start = tokio::time::Instant::now();
+    let group = counters(|config| config.start_time = Some(std::time::UNIX_EPOCH)).await;
+    group[2].propose(1).await.unwrap();
+    assert_eq!(
+        group[2].read(|counter| counter.stamps[0].0).await,
+        Ok(std::time::UNIX_EPOCH + start.elapsed())
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn format_1_takes_commands_without_stamps_and_refuses_sessions() {
     let group = counters(|config| config.format_version = 1).await;
     for id in 1..=3 {

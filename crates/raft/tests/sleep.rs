@@ -68,8 +68,8 @@ impl Hosts {
     }
 
     async fn start(&mut self, id: u64) {
-        let groups =
-            TransportGroups::new(Arc::new(Counted(self.network.join(id.into()), self.sent.clone()))).unwrap();
+        let groups = TransportGroups::new(Arc::new(Counted(self.network.join(id.into()), self.sent.clone())))
+            .expect("the node starts");
         for group in 0..GROUPS {
             self.boots += 1;
             let disk = self.disks.entry((id, group)).or_insert(Memory::new(u128::from(self.boots)));
@@ -77,7 +77,7 @@ impl Hosts {
             let (links, draws) =
                 (Arc::new(groups.links(group)), Draws { boot: BootId::new(self.boots), seed: self.boots });
             let node = Node::start_with(config(id, group), disk.clone(), Journal::default(), links, draws);
-            self.nodes.insert((id, group), node.await.unwrap());
+            self.nodes.insert((id, group), node.await.expect("the node starts"));
         }
     }
 

@@ -16,11 +16,11 @@ use crate::group::Group;
 type Stores = Group<OnDisk<Store>>;
 
 fn store(directory: impl AsRef<Path>, name: impl ToString) -> OnDisk<Store> {
-    OnDisk::new(Store::open(directory.as_ref().join(name.to_string()), 1 << 20).unwrap())
+    OnDisk::new(Store::open(directory.as_ref().join(name.to_string()), 1 << 20).expect("the database opens"))
 }
 
 async fn stores(tune: fn(&mut Config), keys: u8) -> (Stores, TempDir) {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().expect("a directory");
     let group = Group::new(tune, |id| store(&directory, id)).await;
     fill(&group, 0..keys).await;
     (group, directory)
@@ -34,8 +34,9 @@ async fn fill(group: &Stores, keys: std::ops::Range<u8>) {
 }
 
 async fn holds(group: &Stores, id: u64, keys: u8) -> bool {
-    let has = |store: &Store, key: u8| store.get(&[key]).unwrap() == Some(vec![key; 1_000]);
-    group[id].read(move |store| (0..keys).all(|key| has(store, key))).await.unwrap()
+    let has =
+        |store: &Store, key: u8| store.get(&[key]).expect("the read succeeds") == Some(vec![key; 1_000]);
+    group[id].read(move |store| (0..keys).all(|key| has(store, key))).await.expect("the read succeeds")
 }
 
 #[tokio::test(start_paused = true)]
