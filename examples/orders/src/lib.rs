@@ -6,7 +6,6 @@
 
 mod audit;
 mod cli;
-#[cfg(feature = "nats")]
 mod nats;
 mod order;
 mod payments;

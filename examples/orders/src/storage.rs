@@ -19,7 +19,6 @@ pub(crate) struct Storage {
     pub(crate) data: Option<PathBuf>,
 
     /// Keep events and messages on NATS JetStream, with a process for each role. Separate several URLs with commas.
-    /// Needs the `nats` feature.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) nats: Option<String>,
 
@@ -36,10 +35,7 @@ impl Storage {
                 EventStore::open(data.join("events")).await?,
                 Arc::new(Embedded::open(data.join("queue")).await?),
             ),
-            #[cfg(feature = "nats")]
             Some(urls) => crate::nats::open(urls, &self.name).await?,
-            #[cfg(not(feature = "nats"))]
-            Some(_) => return Err("`--nats` needs a build with `--features nats`, before the `--`".into()),
         };
         // A killed worker's messages come back quickly, and no number of kills sends one to the dead-letter queue.
         let mut delivery = GroupConfig::default();

@@ -33,7 +33,6 @@ pub(crate) async fn run(mut storage: Storage, orders: u32, kills: u32) -> Result
         _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
         result = demonstrate(&storage, orders, kills) => result,
     };
-    #[cfg(feature = "nats")]
     if let (Some(urls), Some(_)) = (&storage.nats, &temporary) {
         return result.and(crate::nats::delete_streams(urls, &storage.name).await);
     }

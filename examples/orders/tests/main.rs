@@ -8,7 +8,6 @@ use quorate_cqrs::sqlite::rusqlite::Connection;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
-#[cfg(feature = "nats")]
 mod servers;
 
 fn orders(arguments: &str, data: &Path) -> Command {

@@ -1,4 +1,4 @@
-//! The example on real servers: `cargo test -p quorate-example-orders --features nats -- --ignored servers::`
+//! The example on real servers: `cargo test -p quorate-example-orders -- --ignored servers::`
 
 use std::process::Stdio;
 
