@@ -174,7 +174,8 @@ impl Cluster {
         let reads: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, read)).collect();
         self.converge(&[&proposals[..], &reads[..]].concat())?;
         // A follower that gets a snapshot instead of entries can't tell what became of its proposals.
-        let keeps_few = self.options.config.snapshot_keep_entries < 50;
+        let config = &self.options.config;
+        let keeps_few = config.snapshot_keep_entries < 50 || config.snapshot_keep_bytes.is_some();
         let failed = |id: &OperationId| match self.history.answer(*id) {
             Some(Answer::Failed(outcome)) => Some((*id, outcome)),
             _ => None,
