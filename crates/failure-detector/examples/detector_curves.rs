@@ -59,8 +59,8 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     let mut traces = Vec::new();
     for file in &options.recorded {
         let name = file.display();
-        let text = std::fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
-        let trace = Trace::from_text(&text).map_err(|error| format!("{name}: {error}"))?;
+        let bytes = std::fs::read(file).map_err(|error| format!("{name}: {error}"))?;
+        let trace = Trace::from_bytes(&bytes).map_err(|error| format!("{name}: {error}"))?;
         traces.push((file.file_stem().unwrap_or_default().to_string_lossy().into_owned(), trace, true));
     }
     for kind in Kind::ALL {

@@ -21,6 +21,37 @@ fn a_trace_survives_being_written_and_read() {
 }
 
 #[test]
+fn a_trace_is_read_in_any_encoding_and_among_other_text() {
+    let trace = Kind::Wan.generate(3, 20);
+    let text = trace.to_text();
+    let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    for bytes in [
+        text.replace('\n', "\r").into_bytes(),
+        text.replace(' ', "\t").replace('\n', " # noted\n").into_bytes(),
+        format!(
+            "Peer 3, May\n{}stopped after 20 beats",
+            text.replacen('\n', "\narrival seq\n", 1).replace(' ', ",")
+        )
+        .into_bytes(),
+        [b"# caf\xe9\n", text.as_bytes()].concat(),
+        marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        marked.into_bytes(),
+    ] {
+        assert_eq!(Trace::from_bytes(&bytes).as_ref(), Ok(&trace), "{}", String::from_utf8_lossy(&bytes));
+    }
+    let early = Trace::from_text("title\r5 1\rinterval 100000\r").expect_err("a heartbeat would be lost");
+    assert_eq!((early.line, early.problem), (2, TraceProblem::Interval));
+}
+
+proptest::proptest! {
+    #[test]
+    fn arbitrary_bytes_are_read_or_refused(rest: Vec<u8>) {
+        let _ = (Trace::from_bytes(&rest), Trace::from_bytes(&[b"interval 1000\n", &rest[..]].concat()));
+    }
+}
+
+#[test]
 fn a_bad_trace_names_its_line_and_what_it_should_hold() {
     let problem = |text: &str| Trace::from_text(text).map_err(|error| (error.line, error.problem));
     let top = "# taken on a Tuesday\ninterval 100000\n\n";

@@ -32,35 +32,81 @@ impl Trace {
         text
     }
 
-    /// Parses the format of [`to_text`](Self::to_text). Ignores blank lines, `#` comment lines and out-of-order
-    /// heartbeats. Lines must end in LF or CRLF, and a byte-order mark is not accepted.
+    /// Parses the contents of a file in the format of [`to_text`](Self::to_text), encoded as UTF-8 or UTF-16. Comments
+    /// may hold any bytes.
+    ///
+    /// # Errors
+    ///
+    /// See [`from_text`](Self::from_text).
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, TraceError> {
+        let unit = match bytes {
+            [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => u16::from_le_bytes,
+            [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => u16::from_be_bytes,
+            _ => return Self::from_text(&String::from_utf8_lossy(bytes)),
+        };
+        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+        Self::from_text(&String::from_utf16_lossy(&units))
+    }
+
+    /// Parses the format of [`to_text`](Self::to_text).
+    ///
+    /// Lines may end in LF, CRLF or CR. Byte-order marks, blank lines, comments from `#` to the end of the line, and
+    /// out-of-order heartbeats are ignored. So are titles before the header, lines without a number, and sentences with
+    /// only one. Fields are separated by white space, a comma or a semicolon.
     ///
     /// # Errors
     ///
     /// A [`TraceError`] for the first invalid line.
     pub fn from_text(text: &str) -> Result<Self, TraceError> {
-        let lines = text.lines().map(str::trim).enumerate();
-        let mut lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim_matches(is_gap));
+        let mut lines = lines.enumerate().filter(|(_, line)| !line.is_empty());
         let bad = |at: usize, problem| TraceError { line: at + 1, problem };
-        let (at, first) = lines.next().ok_or_else(|| bad(text.lines().count(), TraceProblem::Interval))?;
-        let interval = first.strip_prefix("interval ").and_then(|nanos| nanos.trim().parse::<u64>().ok());
+        let first = lines.clone().next().map_or(text.lines().count(), |(at, _)| at);
+        // A heartbeat before the header must not be dropped as a title.
+        let is_data = |line: &str| line.chars().all(|c| c.is_ascii_digit() || is_gap(c));
+        let header = lines.find(|(_, line)| fields(line).0 == "interval" || is_data(line));
+        let (at, header) = header.ok_or_else(|| bad(first, TraceProblem::Interval))?;
+        let interval =
+            header.strip_prefix("interval").and_then(|nanos| nanos.trim_matches(is_gap).parse::<u64>().ok());
         let interval = interval.filter(|nanos| (INTERVAL_MIN..=INTERVAL_MAX).contains(nanos));
         let interval = interval.ok_or_else(|| bad(at, TraceProblem::Interval))?;
         let mut trace = Self::new(Duration::from_nanos(interval));
         for (at, line) in lines {
-            let (first, second) =
-                line.split_once(char::is_whitespace).ok_or_else(|| bad(at, TraceProblem::Words))?;
+            let (first, second) = fields(line);
             if first == "skip" {
-                let by = second.trim().parse().map_err(|_| bad(at, TraceProblem::Skip))?;
+                let by = second.parse().map_err(|_| bad(at, TraceProblem::Skip))?;
                 trace.skip(Duration::from_nanos(by));
                 continue;
             }
+            if is_prose(line) {
+                continue;
+            }
+            if second.is_empty() {
+                return Err(bad(at, TraceProblem::Words));
+            }
             let time = first.parse().map_err(|_| bad(at, TraceProblem::Time))?;
-            let seq = second.trim().parse().map_err(|_| bad(at, TraceProblem::Number))?;
+            let seq = second.parse().map_err(|_| bad(at, TraceProblem::Number))?;
             trace.record(Beat::new(Time::from_nanos(time), seq));
         }
         Ok(trace)
     }
+}
+
+/// The first field of a line, and the rest.
+fn fields(line: &str) -> (&str, &str) {
+    line.split_once(is_gap).map_or((line, ""), |(first, rest)| (first, rest.trim_start_matches(is_gap)))
+}
+
+/// Whether a line cannot be a damaged heartbeat: it has no number, or it is a sentence with one number inside.
+fn is_prose(line: &str) -> bool {
+    let words = line.split(is_gap).filter(|word| !word.is_empty());
+    let numbers = words.clone().filter(|word| word.contains(|c: char| c.is_ascii_digit())).count();
+    numbers == 0 || (numbers == 1 && words.count() > 2 && !line.starts_with(|c: char| c.is_ascii_digit()))
+}
+
+fn is_gap(c: char) -> bool {
+    c.is_whitespace() || matches!(c, ',' | ';' | '\u{feff}' | '\0' | '\x1a')
 }
 
 /// A syntax error in a text trace. Fix the line and parse again.
