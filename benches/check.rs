@@ -2,23 +2,32 @@
 //!
 //! No comparable Rust crate finishes these histories, so there is no peer. Times are CPU time of one thread.
 
+#[path = "../crates/check/tests/stores.rs"]
+mod stores;
+
 use std::fmt::Write;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
 use quorate_benches::{cpu_nanos, measure, medians, selected};
 use quorate_check::read::{ModelName, parse};
-use quorate_check::txn::{Access, Ordering, Status, Transaction, Workload, list_append};
+use quorate_check::session::{VersionOrder, sessions};
+use quorate_check::txn::{
+    Access, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
+};
 use quorate_check::{
-    Budget, Call, CasRegister, History, Kv, Operation, Register, Reply, Value, linearizable,
+    Budget, Call, CasRegister, History, Kv, Operation, Register, Reply, Value, Verdict, linearizable, minimal,
 };
 use quorate_core::Rng;
+use stores::Store;
 
 fn main() {
     match std::env::var_os("QUORATE_HISTORIES").map(PathBuf::from) {
         Some(folder) => recorded(&folder),
         None => eprintln!("skipped: recorded histories: QUORATE_HISTORIES is not set"),
     }
+    isolation();
+    scaling();
     let history = registers(1_000_000);
     measured("unique-register/operations=1000000", 5, || {
         assert!(linearizable(&Register::default(), &history, &Budget::default()).holds());
@@ -38,6 +47,61 @@ fn main() {
         let read = read.expect("what was written above");
         assert!(list_append(&read.transactions, Ordering::RealTime).anomalies.is_empty());
     });
+}
+
+/// Register transactions on five keys by ten clients, of which 2% time out. Each level is proved.
+fn isolation() {
+    let serial =
+        Store { workload: Workload::RwRegister, has_snapshots: false, lag: 0, keys: 5, timeouts: 20_000 };
+    for (name, store, level) in [
+        ("strict-serializable", serial, Isolation::StrictSerializable),
+        ("serializable/stale-reads", Store { lag: 5, ..serial }, Isolation::Serializable),
+        ("snapshot-isolation", Store { has_snapshots: true, ..serial }, Isolation::SnapshotIsolation),
+        (
+            "snapshot-isolation/stale-reads",
+            Store { has_snapshots: true, lag: 5, ..serial },
+            Isolation::SnapshotIsolation,
+        ),
+    ] {
+        let transactions = store.run(1, 10_000);
+        measured(&format!("rw-register/{name}/transactions=10000"), 5, || {
+            assert_eq!(
+                check(&transactions, store.workload, level, &Budget::default()).finding,
+                Finding::Proved
+            );
+        });
+    }
+}
+
+/// Session checks and counterexamples, at two sizes.
+fn scaling() {
+    for count in [10_000, 100_000] {
+        let history = stores::registers(count, 10, u64::MAX);
+        measured(&format!("sessions/operations={count}"), 5, || {
+            assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
+        });
+        for (name, values) in [("unique", u64::MAX), ("repeated", 7)] {
+            let mut history = stores::registers(count, u64::MAX, values);
+            // A write that times out leaves no point at which nothing is in flight.
+            let (key, call) = (Value::Int(0), Call::Write((-1).into()));
+            history.push(Operation {
+                process: 10,
+                key: key.clone(),
+                call,
+                invoked: 0,
+                reply: Reply::Unknown,
+            });
+            let read = history.invoke(0, key, Call::Read);
+            history.returned(read, Value::Nil);
+            measured(&format!("counterexample/{name}/operations={count}"), 5, || {
+                let model = Register::default();
+                let Verdict::Violated(violation) = linearizable(&model, &history, &Budget::default()) else {
+                    panic!("the last read is stale");
+                };
+                assert!(minimal(&model, &history, &violation, u64::MAX).operations.len() < 5);
+            });
+        }
+    }
 }
 
 fn recorded(folder: &Path) {

@@ -6,6 +6,7 @@ mod pasts;
 use std::fmt;
 
 use super::history::History;
+use super::linear::Budget;
 use accesses::Accesses;
 
 /// The kinds of causal consistency (Bouajjani, Enea, Guerraoui and Hamza, "On Verifying Causal Consistency",
@@ -93,7 +94,19 @@ pub enum CausalError {
 /// is too large.
 #[doc(alias = "causal consistency")]
 pub fn causal(history: &History, causality: Causality) -> Result<Option<BadPattern>, CausalError> {
+    causal_within(history, causality, Budget::default().bytes)
+}
+
+/// The same with a memory limit.
+pub(crate) fn causal_within(
+    history: &History,
+    causality: Causality,
+    bytes: usize,
+) -> Result<Option<BadPattern>, CausalError> {
     let accesses = Accesses::gather(history)?;
+    if accesses.list.len().saturating_mul(accesses.processes.len()) > bytes / CLOCK_ENTRY_BYTES {
+        return Err(CausalError::TooLarge(accesses.list.len()));
+    }
     let found = |kind, operations: &[usize]| {
         Ok(Some(BadPattern { kind, operations: operations.iter().map(|at| accesses.list[*at].id).collect() }))
     };
@@ -187,3 +200,6 @@ impl fmt::Display for CausalError {
 }
 
 impl std::error::Error for CausalError {}
+
+/// Two sets of vector clocks are alive at a time, with four bytes for each operation and process.
+const CLOCK_ENTRY_BYTES: usize = 8;

@@ -2,67 +2,88 @@
 
 mod operations;
 mod options;
+mod outcome;
 mod transactions;
 
-use std::fmt::Display;
 use std::io::{Read, Write};
 use std::process::ExitCode;
-use std::{env, fs, io};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+use std::{env, fs, io, thread};
 
-use crate::read::{self, ModelName};
-use crate::txn::Workload;
+use crate::read::{self, ModelName, ReadError, ReadErrorKind, Recording};
+use crate::txn::{Finding, Workload};
 use crate::{AppendList, Counter, Kv, Lock, Queue, Register, Set, Value};
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use options::{Options, What};
+use outcome::{Outcome, Refusal};
 
-/// Prints a line, ignoring a closed pipe: the exit status still carries the verdict.
-macro_rules! say {
-    ($($text:tt)*) => {
-        {
-            use std::io::Write as _;
-            let _ = writeln!(std::io::stdout(), $($text)*);
-        }
-    };
-}
-use say;
+/// Receives the outcome to report if the time limit is reached from now on.
+type Progress<'a> = &'a dyn Fn(Outcome);
 
 /// Runs the program with this process's arguments and standard streams.
 ///
-/// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error.
+/// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error. When
+/// `--time-limit` is reached, the check goes on in another thread until the process exits.
 pub fn main() -> ExitCode {
     // clap would report an invalid argument that precedes `--help`.
     if env::args_os().skip(1).any(|argument| argument == "--help" || argument == "-h") {
         let _ = Options::command().print_help();
         return ExitCode::SUCCESS;
     }
-    let options = Options::try_parse().map_err(|error| error.to_string().replacen("error: ", "", 1));
-    options.and_then(|options| run(&options)).unwrap_or_else(|message| {
-        warn(message.trim_end());
-        ExitCode::from(UNKNOWN)
-    })
+    let options = match Options::try_parse() {
+        Ok(options) => options,
+        Err(version) if version.kind() == ErrorKind::DisplayVersion => {
+            let _ = version.print();
+            return ExitCode::SUCCESS;
+        }
+        Err(error) => {
+            warn(error.to_string().replacen("error: ", "", 1).trim_end());
+            return ExitCode::from(UNKNOWN);
+        }
+    };
+    let result = match options.time_limit {
+        Some(limit) => run_within(&options, limit),
+        None => run(&options, &drop),
+    };
+    result.map_or_else(|refusal| refusal.deliver(&options), |outcome| outcome.deliver(&options))
 }
 
 fn warn(message: &str) {
     let _ = writeln!(io::stderr(), "quorate-check: {message}");
 }
 
-fn run(options: &Options) -> Result<ExitCode, String> {
+/// Runs the check in another thread, because the checkers never read a clock.
+fn run_within(options: &Options, limit: Duration) -> Result<Outcome, Refusal> {
+    let latest = Arc::new(Mutex::new(Outcome::new(Finding::Unknown, options.property(), None)));
+    let (done, result) = mpsc::channel();
+    let (options, shared) = (options.clone(), Arc::clone(&latest));
+    let progress = move |outcome| *shared.lock().unwrap_or_else(PoisonError::into_inner) = outcome;
+    let worker = thread::Builder::new().spawn(move || done.send(run(&options, &progress)).is_ok());
+    worker.map_err(|error| format!("cannot start a thread for --time-limit: {error}"))?;
+    match result.recv_timeout(limit) {
+        Ok(result) => result,
+        Err(mpsc::RecvTimeoutError::Disconnected) => Err("the check panicked".to_owned().into()),
+        Err(mpsc::RecvTimeoutError::Timeout) => {
+            let latest = latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            Ok(match latest.finding {
+                Finding::Unknown => latest.unknown(format!("the --time-limit of {limit:?} was reached")),
+                _ => latest,
+            })
+        }
+    }
+}
+
+fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
     let bytes = if options.file.as_os_str() == "-" {
         let mut bytes = Vec::new();
         io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
     } else {
         fs::read(&options.file)
     };
-    let bytes =
-        bytes.map_err(|error| format!("{}: cannot read the history: {error}", options.file.display()))?;
-    let failed = |error: &dyn Display| format!("{}: {error}", options.file.display());
-    let mut recording = read::parse(&bytes, options.format).map_err(|error| failed(&error))?;
-    if let Some(tells) = options.failed_cas {
-        recording = recording.failed_cas(tells);
-    }
-    if let Some(tells) = options.nil_read {
-        recording = recording.nil_read(tells);
-    }
+    let bytes = bytes.map_err(|error| format!("cannot read the history: {error}"))?;
+    let recording = recording(options, &bytes)?;
     let has_initial = matches!(
         options.what,
         What::Model(ModelName::Register | ModelName::CasRegister | ModelName::Kv)
@@ -73,37 +94,55 @@ fn run(options: &Options) -> Result<ExitCode, String> {
             read::value(text, recording.format()).map_err(|error| format!("--initial {text}: {error}"))?
         }
         Some(_) => {
-            return Err("--initial applies only to register, cas-register, kv and rw-register".to_owned());
+            return Err("--initial applies only to register, cas-register, kv and rw-register"
+                .to_owned()
+                .into());
         }
         None => Value::Nil,
     };
-    match options.what {
-        What::Transactions(workload) => transactions::check(options, &recording, workload, &initial),
+    let workload = match options.what {
+        What::Transactions(workload) => workload,
         What::Model(name) if recording.has_wide_transactions() => match name {
-            ModelName::AppendList => transactions::check(options, &recording, Workload::ListAppend, &initial),
-            ModelName::Register | ModelName::CasRegister | ModelName::Kv => {
-                transactions::check(options, &recording, Workload::RwRegister, &initial)
+            ModelName::AppendList => Workload::ListAppend,
+            ModelName::Register | ModelName::CasRegister | ModelName::Kv => Workload::RwRegister,
+            _ => {
+                let name = name.name();
+                let advice = "use list-append or rw-register";
+                return Err(
+                    format!("contains transactions, which model {name} does not support; {advice}").into()
+                );
             }
-            _ => Err(failed(&format!(
-                "contains transactions, which model {} does not support; use list-append or rw-register",
-                name.name()
-            ))),
         },
         What::Model(name) => {
-            let recorded = recording.history(name).map_err(|error| failed(&error))?;
-            match name {
-                ModelName::Register | ModelName::CasRegister => {
-                    operations::check(options, &recorded, &Register { initial })
-                }
-                ModelName::Kv => operations::check(options, &recorded, &Kv { initial }),
-                ModelName::Counter => operations::check(options, &recorded, &Counter),
-                ModelName::Queue => operations::check(options, &recorded, &Queue),
-                ModelName::Set => operations::check(options, &recorded, &Set),
-                ModelName::Lock => operations::check(options, &recorded, &Lock),
-                ModelName::AppendList => operations::check(options, &recorded, &AppendList),
-            }
+            let (recorded, counts) = (recording.history(name)?, recording.counts());
+            drop(recording);
+            let check = operations::Check::new(options, &recorded, counts, progress);
+            return match name {
+                ModelName::Register | ModelName::CasRegister => check.run(&Register { initial }),
+                ModelName::Kv => check.run(&Kv { initial }),
+                ModelName::Counter => check.run(&Counter),
+                ModelName::Queue => check.run(&Queue),
+                ModelName::Set => check.run(&Set),
+                ModelName::Lock => check.run(&Lock),
+                ModelName::AppendList => check.run(&AppendList),
+            };
         }
+    };
+    transactions::check(options, &recording, workload, &initial, progress)
+}
+
+fn recording<'a>(options: &Options, bytes: &'a [u8]) -> Result<Recording<'a>, ReadError> {
+    let mut recording = read::parse(bytes, options.format)?;
+    if recording.events().is_empty() {
+        return Err(ReadError { line: 1, column: 1, kind: ReadErrorKind::NoEvents });
     }
+    if let Some(tells) = options.failed_cas {
+        recording = recording.failed_cas(tells);
+    }
+    if let Some(tells) = options.nil_read {
+        recording = recording.nil_read(tells);
+    }
+    Ok(if options.ignore_times { recording.ignore_times() } else { recording })
 }
 
 /// Maps the initial value to nil for checkers that assume it. A non-initial nil becomes a word that no file can
@@ -116,31 +155,5 @@ fn renamed(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
     }
 }
 
-/// `1 operation`, `2 operations`.
-fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
-}
-
-/// Writes the picture, if one is wanted. False if it can't be written.
-fn draw(options: &Options, svg: impl FnOnce() -> String) -> bool {
-    let Some(path) = &options.picture else { return true };
-    match fs::write(path, svg()) {
-        Ok(()) => {
-            say!("  picture: {}", path.display());
-            true
-        }
-        Err(error) => {
-            warn(&format!("cannot write diagram {}: {error}", path.display()));
-            false
-        }
-    }
-}
-
-/// The exit status of a passing history. A failed diagram write changes the status only in this case.
-fn held(is_drawn: bool) -> ExitCode {
-    if is_drawn { ExitCode::SUCCESS } else { ExitCode::from(UNKNOWN) }
-}
-
-const VIOLATED: u8 = 1;
 const UNKNOWN: u8 = 2;
 const TOLD_MAX: usize = 40;

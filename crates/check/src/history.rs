@@ -1,3 +1,5 @@
+use std::fmt;
+
 use super::models::Call;
 use super::value::Value;
 
@@ -59,6 +61,29 @@ pub enum Reply<O = Value> {
     Unknown,
 }
 
+/// The number of operations with each outcome. If none is `ok`, a check of the history proves nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Counts {
+    /// Operations that succeeded.
+    pub ok: usize,
+    /// Operations that had no effect.
+    pub failed: usize,
+    /// Operations with an unknown outcome.
+    pub unknown: usize,
+    /// Events, records and lines of a file that are not part of an operation, such as nemesis events. Blank lines and
+    /// comments do not count.
+    pub skipped: usize,
+}
+
+/// For example, `7 ok, 1 failed, 2 unknown, 0 skipped`.
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { ok, failed, unknown, skipped } = self;
+        write!(f, "{ok} ok, {failed} failed, {unknown} unknown, {skipped} skipped")
+    }
+}
+
 /// An index into [`History::operations`].
 pub type OperationId = usize;
 
@@ -96,6 +121,19 @@ impl<I, O> History<I, O> {
     /// Returns all operations, indexed by ID.
     pub fn operations(&self) -> &[Operation<I, O>] {
         &self.operations
+    }
+
+    /// Counts the operations by outcome.
+    pub fn counts(&self) -> Counts {
+        let mut counts = Counts::default();
+        for operation in &self.operations {
+            match operation.reply {
+                Reply::Returned { .. } => counts.ok += 1,
+                Reply::Failed => counts.failed += 1,
+                Reply::Unknown => counts.unknown += 1,
+            }
+        }
+        counts
     }
 
     fn tick(&mut self) -> u64 {

@@ -36,7 +36,7 @@ pub mod txn;
 mod value;
 mod words;
 
-pub use history::{History, Operation, OperationId, Reply};
+pub use history::{Counts, History, Operation, OperationId, Reply};
 pub use linear::{Budget, Exhausted, Minimal, Start, Verdict, Violation, Witness, linearizable, minimal};
 pub use model::{Access, Decision, Effect, Model, Span, Turn};
 pub use models::{AppendList, Call, CasRegister, Counter, Kv, Lock, Queue, Register, Set};

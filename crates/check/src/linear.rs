@@ -29,7 +29,7 @@ pub(super) use prepare::Item;
 ///
 /// Keys are checked separately, because linearizability is local (Herlihy and Wing, "Linearizability", TOPLAS 1990,
 /// section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its invocation, or
-/// never. A history with no successful operation holds trivially.
+/// never. A history with no successful operation holds trivially, so look at [`History::counts`] too.
 ///
 /// To explain a [`Verdict::Violated`], reduce it with [`minimal()`] and print [`Minimal::lines`].
 ///
@@ -84,11 +84,15 @@ fn decide<M: Model>(
     let mut limit = first_turn;
     let mut spent = 0u64;
     while fresh.len() + open.len() > 0 {
-        let mut still_open = Vec::new();
+        let mut still_open: Vec<(Value, Search<'_, M>)> = Vec::new();
+        // The memory of the open searches, all of which share the budget.
+        let mut held: usize = open.iter().map(|(_, search): &(Value, Search<'_, M>)| search.bytes()).sum();
         for (key, mut search) in fresh.by_ref().chain(open) {
+            held -= if limit == first_turn { 0 } else { search.bytes() };
+            let free = budget.bytes.saturating_sub(held);
             let allowed = limit.min(budget.configurations.saturating_sub(spent));
             let before = search.configurations();
-            let progress = search.run(allowed, budget.bytes);
+            let progress = search.run(allowed, free);
             spent += search.configurations() - before;
             match progress {
                 Progress::Done => orders.push((key, search.order())),
@@ -97,11 +101,12 @@ fn decide<M: Model>(
                     let (longest, blocked) = search.longest();
                     let violation = Violation { key, longest, blocked };
                     // Looking ahead, a search gives up before it comes to the operation that is wrong.
-                    return Verdict::Violated(if search.looks_ahead() {
-                        locate(model, operations, &ids, search.configurations(), violation)
-                    } else {
-                        violation
-                    });
+                    if !search.looks_ahead() {
+                        return Verdict::Violated(violation);
+                    }
+                    let used = Budget { configurations: search.configurations(), bytes: free };
+                    drop(search);
+                    return Verdict::Violated(locate(model, operations, &ids, &used, violation));
                 }
                 Progress::Paused if before == 0 && allowed == first_turn => {
                     let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
@@ -125,25 +130,28 @@ fn decide<M: Model>(
                                 violation,
                             ));
                         }
-                        Decision::Unclear => still_open.push((key, search)),
+                        Decision::Unclear => {
+                            held += search.bytes();
+                            still_open.push((key, search));
+                        }
                     }
                 }
                 Progress::Paused => {
                     // Where depth does not help, chance may.
                     let mut other = Search::new(model, operations, search.prepared.clone());
-                    let found =
-                        other.wander(limit.min(budget.configurations.saturating_sub(spent)), budget.bytes);
+                    let allowed = limit.min(budget.configurations.saturating_sub(spent));
+                    let found = other.wander(allowed, free.saturating_sub(search.bytes()));
                     spent += other.configurations();
                     if found {
                         orders.push((key, other.order()));
                     } else {
+                        held += search.bytes();
                         still_open.push((key, search));
                     }
                 }
             }
         }
-        let bytes: usize = still_open.iter().map(|(_, search)| search.bytes()).sum();
-        if spent >= budget.configurations || bytes >= budget.bytes {
+        if spent >= budget.configurations || held >= budget.bytes {
             if let Some((key, _)) = still_open.into_iter().next() {
                 return Verdict::Unknown(Exhausted { key, configurations: spent });
             }
@@ -203,8 +211,8 @@ pub struct Budget {
     /// The maximum number of search states, across all keys. Each takes about a microsecond; one with many concurrent
     /// operations counts as several. Default: 10 million.
     pub configurations: u64,
-    /// The limit on the estimated size of cached search and model states ([`Model::weight`]), in bytes. Actual memory
-    /// use can be several times higher. Default: 1 GiB.
+    /// The maximum memory of the search, across all keys, in bytes. The history and indexes of linear size are extra. A
+    /// custom model must report its states' size through [`Model::weight`]. Default: 1 GiB.
     pub bytes: usize,
 }
 
@@ -232,20 +240,20 @@ fn locate<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
     ids: &[usize],
-    configurations: u64,
+    used: &Budget,
     mut violation: Violation,
 ) -> Violation {
     let mut returns: Vec<(u64, usize)> =
         ids.iter().filter_map(|id| Some((operations[*id].returned()?, *id))).collect();
     returns.sort_unstable();
-    let limit = configurations.saturating_mul(TURN_GROWTH).saturating_add(FIRST_TURN);
+    let limit = used.configurations.saturating_mul(TURN_GROWTH).saturating_add(FIRST_TURN);
     let (mut low, mut high) = (0, returns.len().saturating_sub(1));
     while low <= high {
         let middle = usize::midpoint(low, high);
         let Some(&(end, blocked)) = returns.get(middle) else { break };
         let items = Item::until(operations, ids, end);
         let mut search = Search::new(model, operations, Prepared::new(model, operations, &items));
-        if search.run(limit, usize::MAX) == Progress::Stuck {
+        if search.run(limit, used.bytes) == Progress::Stuck {
             let (longest, _) = search.longest();
             violation = Violation { longest, blocked, ..violation };
             match middle.checked_sub(1) {
@@ -319,8 +327,14 @@ pub(super) fn joined<I, O>(
     orders.chunk_by(|a, b| a.0 == b.0).map(join).collect()
 }
 
+/// The heap memory that a stored state takes, with a margin for the allocator.
+pub(super) fn state_bytes<M: Model>(model: &M, state: &M::State) -> usize {
+    let weight = model.weight(state);
+    weight.saturating_add(weight / 4 + ALLOCATION_BYTES)
+}
+
 // Most objects are decided within their first turn; the factor wastes at most a third of all turns.
 const FIRST_TURN: u64 = 1_000;
 const TURN_GROWTH: u64 = 4;
-/// What a state costs beside itself: its places in the table of states and in the table of steps.
-pub(super) const STATE_BYTES: usize = 128;
+/// The allocator's header and padding for what a state owns.
+const ALLOCATION_BYTES: usize = 16;

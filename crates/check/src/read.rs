@@ -22,16 +22,35 @@
 //! |---|---|
 //! | EDN | `{:process 0, :type :invoke, :f :write, :value 3}`, in sequence or in one vector or list |
 //! | porcupine | `{:process 0, :type :ok, :f :get, :key "a", :value "x"}` |
-//! | Jepsen's log | `INFO  jepsen.util - 0 :invoke :cas [1 2]`; lines without an event are skipped |
+//! | Jepsen's log | `INFO  jepsen.util - 0 :invoke :cas [1 2]` |
 //! | JSON lines | `{"process":0,"type":"ok","f":"read","value":3}`, in sequence or in one array |
 //!
 //! A process is a number or a name. The type is `invoke`, `ok`, `fail` (no effect) or `info` (unknown outcome). A key
-//! is given in `:key`, or by making every value a `[key value]` pair.
+//! is given in `:key`, or by making every value a `[key value]` pair. As in Elle, a transaction needs no `:f`, and a
+//! file of transactions may hold completions only.
+//!
+//! Files may be UTF-8, UTF-16 or UTF-32, with any line ending. Bytes that are not UTF-8 are read as Latin-1.
+//!
+//! # What is skipped
+//!
+//! Nemesis events, other records and lines of other text are skipped, and [`Recording::counts`] counts them. Other
+//! fields may hold anything with matching brackets. Whatever looks like a client's event but cannot be understood is an
+//! error. So is a write without a value, and a response that has an unrecognized field in place of its value.
+//!
+//! # Order
+//!
+//! Events are in real-time order, unless their times contradict the file, as in joined files. They are then sorted.
+//! A time is a number or an RFC 3339 date in `:time`, `:timestamp` or `:ts`, or a date at the start of a log line.
+//! [`Recording::ignore_times`] turns sorting off.
 //!
 //! # Interpretation
 //!
 //! An operation is unknown if it has no completion, or if its process invokes another first. So is a `fail` whose value
-//! or `:error` is `:timed-out` or `:timeout`. In a text log, the error follows the value.
+//! is `:timed-out` or `:timeout`, or whose `:error` starts with one of them; the error of a transaction is ignored. In
+//! a text log, the error follows the value.
+//!
+//! The completion's value counts: it replaces the argument of a write, compare-and-set or transaction, and supplies any
+//! argument that was nil. An acknowledgement such as `"ok"`, `true` or nil does not.
 //!
 //! A queue `drain` is a sequence of dequeues. A counter increment without a value adds 1. If any increment's response
 //! differs from its argument, all such responses are read as new totals.
@@ -41,61 +60,75 @@
 //!
 //! A read of nil means that no value was present. Knossos instead accepts it in any state, which hides lost values.
 //! [`Recording::nil_read`] selects that behaviour.
-//!
-//! # Limits
-//!
-//! Events must be in real-time order; timestamps are ignored. Unrecognized fields and text-log lines are skipped
-//! silently, as are events whose process is nil or starts with `nemesis`. A missing value is nil. A file in another
-//! layout can therefore pass wrongly: inspect [`Recording::events`] when you use a new source.
 
 mod calls;
 mod cursor;
 mod edn;
+mod encoding;
 mod error;
 mod event;
+mod fields;
 mod json;
 mod log;
 mod name;
 mod number;
 mod pairing;
+mod recording;
 mod texts;
+mod time;
+mod transactions;
 
 pub use error::{ReadError, ReadErrorKind};
 pub use event::{Event, EventKind, FailedCas, NilRead};
 pub use name::{Format, ModelName};
-pub use pairing::{Recorded, Recording, Transactions};
+pub use pairing::Recorded;
+pub use recording::Recording;
+pub use transactions::Transactions;
+
+use std::borrow::Cow;
 
 use super::value::Value;
-use cursor::Cursor;
+use cursor::{Cursor, Flaw};
+use event::Events;
 
-/// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the start of the file.
+/// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first events.
 ///
 /// # Errors
 ///
-/// Fails on invalid UTF-8, a malformed event, nesting deeper than 64 levels, or input of 4 GiB or more.
+/// Fails on a malformed event, a value nested deeper than 64 levels, or input of 4 GiB or more.
 #[doc(alias = "Jepsen")]
 pub fn parse(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, ReadError> {
-    let text = match std::str::from_utf8(bytes) {
-        Ok(text) => text,
-        Err(error) => {
-            let valid = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-            return Err(Cursor::new(&valid).error_at(valid.len(), ReadErrorKind::NotUtf8));
-        }
+    let text = encoding::decode(bytes);
+    let format = format.unwrap_or_else(|| Format::of(&text));
+    let events = match &text {
+        Cow::Borrowed(text) => events(text, format),
+        Cow::Owned(text) => events(text, format).map(|Events { list, skipped }| Events {
+            list: list.into_iter().map(Event::into_owned).collect(),
+            skipped,
+        }),
     };
+    let error = match events {
+        Ok(events) => return Ok(Recording::new(text, format, events)),
+        Err(flaw) => flaw.locate(&text),
+    };
+    // A stray byte explains a syntax error on its line. UTF-16 and UTF-32 have zero bytes.
+    Err(match encoding::invalid_column(bytes, error.line).filter(|_| !bytes.contains(&0)) {
+        Some(column) => ReadError { column, kind: ReadErrorKind::NotUtf8, ..error },
+        None => error,
+    })
+}
+
+fn events(text: &str, format: Format) -> Result<Events<'_>, Flaw> {
     if u32::try_from(text.len()).is_err() {
-        return Err(Cursor::new("").error_at(0, ReadErrorKind::TooLong));
+        return Err(Flaw { at: 0, kind: ReadErrorKind::TooLong });
     }
-    let text_start = if text.starts_with('\u{feff}') { 3 } else { 0 };
-    let format = format.unwrap_or_else(|| Format::of(&text[text_start..]));
-    let mut cursor = Cursor::new(text);
-    cursor.skip(text_start);
-    let events = match format {
-        Format::Edn | Format::PorcupineKv => edn::events(&mut cursor)?,
-        Format::JsonLines => json::events(&mut cursor)?,
+    let mut events = match format {
+        Format::Edn | Format::PorcupineKv => edn::events(&mut Cursor::new(text))?,
+        Format::JsonLines => json::events(&mut Cursor::new(text))?,
         Format::JepsenLog => log::events(text)?,
     };
-    let failed_cas = if format == Format::JepsenLog { FailedCas::Mismatch } else { FailedCas::Nothing };
-    Ok(Recording { text, format, events, failed_cas, nil_read: NilRead::Absent })
+    fields::name_functions(&mut events.list)?;
+    Ok(events)
 }
 
 /// Parses one value in the syntax of `format`. Unquoted text is accepted as a string.
@@ -114,7 +147,7 @@ pub fn value(text: &str, format: Format) -> Result<Value, ReadError> {
     match value {
         Ok(Value::Word(word)) if !word.starts_with([':', '\\']) => Ok(text.into()),
         Ok(value) if is_whole => Ok(value),
-        Err(error) if text.trim_start().starts_with(['[', '(', '{', '"', '#']) => Err(error),
+        Err(error) if text.trim_start().starts_with(['[', '(', '{', '"', '#']) => Err(error.locate(text)),
         _ => Ok(text.into()),
     }
 }

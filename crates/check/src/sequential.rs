@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::history::{History, Operation, Reply};
 use super::linear::intern::{Interner, QuickMap, Seen};
-use super::linear::{Budget, Exhausted, STATE_BYTES, Verdict, Violation, Witness, joined, linearizable};
+use super::linear::{Budget, Exhausted, Verdict, Violation, Witness, joined, linearizable, state_bytes};
 use super::model::{Effect, Model};
 use super::value::Value;
 
@@ -48,7 +48,11 @@ pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, b
         verdict => return verdict,
     }
     if awaits_answers(operations) {
-        match linearizable(model, history, &half) {
+        match linearizable(
+            model,
+            history,
+            &Budget { bytes: budget.bytes.saturating_sub(search.bytes()), ..half },
+        ) {
             Verdict::Holds(Witness { orders }) => {
                 let orders = orders.into_iter().map(|(_, order)| (Value::Nil, order)).collect();
                 return Verdict::Holds(Witness { orders: joined(operations, orders) });
@@ -195,13 +199,13 @@ impl<'a, M: Model> Search<'a, M> {
         let count = self.states.len();
         let number = self.states.number(next);
         if self.states.len() > count {
-            self.states_bytes += STATE_BYTES + self.model.weight(self.states.value(number));
+            self.states_bytes += state_bytes(self.model, self.states.value(number));
         }
         Some(number)
     }
 
     fn bytes(&self) -> usize {
-        self.seen.bytes() + self.states_bytes
+        self.seen.bytes() + self.states.bytes() + self.states_bytes
     }
 
     /// Lets everything that only observes happen: it changes nothing, so the others can follow it as before.

@@ -1,5 +1,6 @@
 //! Session guarantees: read your writes, monotonic reads, monotonic writes and writes follow reads.
 
+mod demands;
 mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,8 @@ use super::history::{History, Reply};
 use super::linear::intern::QuickMap;
 use super::models::Call;
 use super::value::Value;
-use order::{Demand, Order};
+use demands::Ranked;
+use order::Order;
 
 /// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section
 /// 4). Each process is one session.
@@ -93,8 +95,9 @@ pub enum SessionError {
 ///
 /// # Cost
 ///
-/// For n operations and s sessions, this takes O(n · s · log n) time and about O(n) memory. An unknown write that was
-/// read adds work for each read since its session's last known write.
+/// For n operations, this takes about O(n · log n) time and O(n) memory, however many sessions there are. Each read adds
+/// work for the writers that its session saw since it last read that object, and for the writes that a stale read
+/// skips.
 ///
 /// # Errors
 ///
@@ -102,15 +105,9 @@ pub enum SessionError {
 #[doc(alias = "session guarantees")]
 pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
     let log = Log::gather(history, order);
-    let writers = log.writers();
-    let demands = (0..log.sessions.len()).map(|own| [log.within(own), log.across(own, &writers)].concat());
     let mut broken = match order {
-        VersionOrder::Values => demands
-            .flatten()
-            .filter(|demand| demand.newer.value < demand.older.value)
-            .map(|demand| demand.breach())
-            .collect(),
-        VersionOrder::Sessions => Order::new(&log)?.breaches(demands),
+        VersionOrder::Values => log.breaches_by_value(),
+        VersionOrder::Sessions => Order::new(&log)?.breaches(&log),
     };
     let place = |breach: &BrokenGuarantee| {
         let last = breach.seen.map_or(breach.second, |(_, last)| last);
@@ -124,6 +121,8 @@ pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuar
 /// A read or a write.
 struct Step<'a> {
     id: usize,
+    /// The position among all invocations.
+    time: usize,
     object: usize,
     is_write: bool,
     /// An unknown write may happen after what its session did next, so nothing is held against it.
@@ -134,12 +133,8 @@ struct Step<'a> {
 struct Log<'a> {
     /// The steps of each session, in order.
     sessions: Vec<Vec<Step<'a>>>,
-    /// For each session and object the places of its reads and of its known writes.
-    places: Vec<QuickMap<usize, [Vec<usize>; 2]>>,
+    objects: usize,
 }
-
-/// Who wrote a value: the session and the place, unless several did.
-type Writers<'a> = QuickMap<(usize, &'a Value), Option<(usize, usize)>>;
 
 impl<'a> Log<'a> {
     fn gather(history: &'a History, order: VersionOrder) -> Self {
@@ -156,7 +151,7 @@ impl<'a> Log<'a> {
             ids.retain(|id| !unclear.contains(&operations[*id].key));
         }
         ids.sort_by_key(|id| (operations[*id].invoked, *id));
-        for id in ids {
+        for (time, id) in ids.into_iter().enumerate() {
             let operation = &operations[id];
             let (is_write, value) = match (&operation.call, &operation.reply) {
                 (Call::Read, Reply::Returned { output, .. }) => (false, output),
@@ -166,88 +161,22 @@ impl<'a> Log<'a> {
             };
             let next = objects.len();
             let object = *objects.entry(&operation.key).or_insert(next);
-            let step = Step { id, object, is_write, is_known: operation.output().is_some(), value };
+            let step = Step { id, time, object, is_write, is_known: operation.output().is_some(), value };
             sessions.entry(operation.process).or_default().push(step);
         }
-        let sessions: Vec<Vec<Step<'a>>> = sessions.into_values().collect();
-        let mut places: Vec<QuickMap<usize, [Vec<usize>; 2]>> = Vec::new();
-        for steps in &sessions {
-            let mut own: QuickMap<usize, [Vec<usize>; 2]> = QuickMap::default();
-            for (place, step) in steps.iter().enumerate().filter(|(_, step)| step.is_known) {
-                own.entry(step.object).or_default()[usize::from(step.is_write)].push(place);
-            }
-            places.push(own);
-        }
-        Self { sessions, places }
+        Self { sessions: sessions.into_values().collect(), objects: objects.len() }
     }
 
-    fn writers(&self) -> Writers<'a> {
-        let mut writers: Writers<'a> = QuickMap::default();
-        for (session, steps) in self.sessions.iter().enumerate() {
-            for (place, step) in steps.iter().enumerate().filter(|(_, step)| step.is_write) {
-                let own = Some((session, place));
-                writers.entry((step.object, step.value)).and_modify(|writer| *writer = None).or_insert(own);
-            }
-        }
-        writers
-    }
-
-    /// Holds each step against the last that the session wrote and read before of the same object.
-    fn within(&self, session: usize) -> Vec<Demand<'_>> {
-        let mut demands = Vec::new();
-        let mut last: QuickMap<usize, [Option<&Step<'a>>; 2]> = QuickMap::default();
-        for newer in self.sessions[session].iter().filter(|step| step.is_known) {
-            let last = last.entry(newer.object).or_default();
-            demands.extend(last.iter().flatten().map(|older| Demand { older, newer, through: None }));
-            last[usize::from(newer.is_write)] = Some(newer);
-        }
-        demands
-    }
-
-    /// Holds each read against what the writers of what was read before had written and read by then.
-    fn across(&self, session: usize, writers: &Writers<'a>) -> Vec<Demand<'_>> {
-        let mut demands = Vec::new();
-        // Of each other session and object, how many reads and writes an earlier read was held against. Later
-        // reads must not fall behind that one, so each is demanded once.
-        let mut passed: QuickMap<(usize, usize), [usize; 2]> = QuickMap::default();
-        // Of each other session the two latest writes of different objects that were seen, and by which read.
-        let mut learnt: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
-        for read in self.sessions[session].iter().filter(|step| !step.is_write) {
-            for (other, seen) in &learnt {
-                let steps = &self.sessions[*other];
-                let latest = seen.iter().find(|(place, _)| steps[*place].object != read.object);
-                let (Some((write, by)), Some(places)) = (latest, self.places[*other].get(&read.object))
-                else {
-                    continue;
-                };
-                let through = Some((steps[*write].id, *by));
-                for (places, passed) in places.iter().zip(passed.entry((*other, read.object)).or_default()) {
-                    let before = places.partition_point(|place| place < write);
-                    let news = places[*passed..before].iter().rev();
-                    demands.extend(news.map(|place| Demand { older: &steps[*place], newer: read, through }));
-                    *passed = before;
-                }
-            }
-            if let Some(Some((other, place))) = writers.get(&(read.object, read.value)) {
-                if *other != session {
-                    self.learn(*other, *place, read.id, learnt.entry(*other).or_default());
-                }
-            }
-        }
-        demands
-    }
-
-    fn learn(&self, other: usize, place: usize, by: usize, seen: &mut Vec<(usize, usize)>) {
-        let object = |place: usize| self.sessions[other][place].object;
-        if let Some(known) = seen.iter_mut().find(|(known, _)| object(*known) == object(place)) {
-            if known.0 < place {
-                *known = (place, by);
-            }
-        } else {
-            seen.push((place, by));
-        }
-        seen.sort_unstable_by_key(|(place, _)| std::cmp::Reverse(*place));
-        seen.truncate(2);
+    /// The broken guarantees if values are in version order.
+    fn breaches_by_value(&self) -> Vec<BrokenGuarantee> {
+        let ranked = Ranked::new(self, |step| step.value);
+        let all = (0..self.sessions.len()).flat_map(|session| ranked.demands(session));
+        all.filter_map(|demands| {
+            let own = demands.newer.value;
+            demands.highest().filter(|highest| *highest > own)?;
+            demands.at_least(own).find(|(value, _)| *value > own).map(|(_, demand)| demand.breach())
+        })
+        .collect()
     }
 }
 

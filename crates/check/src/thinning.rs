@@ -41,17 +41,18 @@ pub(super) trait Thinning<M: Model> {
         self.without_unread(left.collect())
     }
 
-    /// Forgets all answers but the `kept` one without which there still is no order.
-    fn relax(&mut self, items: &mut Vec<Item>, kept: Option<OperationId>) {
-        self.by_pieces(items, |this, items, piece| {
+    /// Forgets all answers but the `kept` one without which there still is no order. False if too many are left.
+    fn relax(&mut self, items: &mut Vec<Item>, kept: Option<OperationId>) -> bool {
+        let is_spare = |_: &Self, item: Item| !item.relaxed && Some(item.id) != kept;
+        self.by_pieces(items, is_spare, |this, items, piece| {
             let left =
                 this.without_answers(items, |place| piece.contains(&place) && Some(items[place].id) != kept);
             (left != items && this.has_order(&left) == Some(false)).then_some(left)
-        });
+        })
     }
 
     /// Leaves out operations without an answer as long as that makes nothing look wrong that was not: neither the `blamed`
-    /// answer by itself, nor all others together. False if there are too many answers to try.
+    /// answer by itself, nor all others together. False if there are too many answers to try, or too many operations are left.
     fn drop_optional(&mut self, items: &mut Vec<Item>, blamed: OperationId) -> bool {
         let needed: Vec<_> = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id).collect();
         if needed.len() > NEEDED_MAX {
@@ -63,39 +64,55 @@ pub(super) trait Thinning<M: Model> {
         let mut groups = vec![vec![blamed], needed.into_iter().filter(|id| *id != blamed).collect()];
         // A read of an unwritten value depends on no other operation.
         groups.retain(|answers| explains(self, items, answers) != Some(false));
-        self.by_pieces(items, |this, items, piece| {
+        let is_spare = |this: &Self, item| !this.is_needed(item);
+        self.by_pieces(items, is_spare, |this, items, piece| {
             let stays = |place: &usize| !piece.contains(place) || this.is_needed(items[*place]);
             let left: Vec<Item> = (0..items.len()).filter(stays).map(|place| items[place]).collect();
             let is_fair =
                 left != items && groups.iter().all(|answers| explains(this, &left, answers) == Some(true));
             is_fair.then_some(left)
-        });
-        true
+        })
     }
 
     /// Offers ever smaller pieces to `thinner`, which answers with what is left if it can do without one, until it takes
-    /// no single item any more.
+    /// no single item any more. Pieces without an item that `is_spare` are not offered.
+    ///
+    /// Each offer takes linear time. So this gives up, and returns false, if many items are left and many of their
+    /// pieces are needed: nobody would read such a counterexample to its end.
     fn by_pieces(
         &mut self,
         items: &mut Vec<Item>,
+        is_spare: impl Fn(&Self, Item) -> bool,
         thinner: impl Fn(&mut Self, &[Item], Range<usize>) -> Option<Vec<Item>>,
-    ) {
+    ) -> bool {
         let (mut length, mut any) = (items.len(), true);
         while length > 1 || any {
             (length, any) = (length.div_ceil(2), false);
-            let mut start = 0;
+            let (mut start, mut refused) = (0, 0);
             while start < items.len() && !self.is_spent() {
                 let piece = start..(start + length).min(items.len());
                 start = piece.end;
+                if !items[piece.clone()].iter().any(|item| is_spare(self, *item)) {
+                    continue;
+                }
+                if refused >= REFUSED_MAX && items.len() > EXACT_MAX {
+                    return false;
+                }
                 if let Some(left) = thinner(self, items, piece) {
                     // The next piece lies further left by what is gone.
                     start = start.saturating_sub(items.len() - left.len());
                     (*items, any) = (left, true);
+                } else {
+                    refused += 1;
                 }
             }
         }
+        true
     }
 }
 
 /// So many answers are more than a person reads; what they need is then kept whole.
 const NEEDED_MAX: usize = 64;
+/// Up to this many items are minimized exactly. Of more, at most so many pieces of one size may be needed.
+const EXACT_MAX: usize = 256;
+const REFUSED_MAX: usize = 32;

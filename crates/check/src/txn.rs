@@ -1,17 +1,16 @@
 //! Transaction isolation checking, from read uncommitted to strict serializability.
 //!
-//! [`list_append`] and [`rw_register`] check the workloads of Elle (Kingsbury and Alvaro, "Elle: Inferring Isolation
-//! Anomalies from Experimental Observations", VLDB 2020). They infer dependencies from reads of unique values and
-//! report cycles as Adya's anomalies ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5). Their cost is linear
-//! in operations and dependencies.
+//! [`check`] decides an isolation level for the workloads of Elle (Kingsbury and Alvaro, "Elle: Inferring Isolation
+//! Anomalies from Experimental Observations", VLDB 2020), and says whether a pass is a proof.
 //!
-//! An empty report is not a proof, because reads may reveal only part of the version order: use [`Report::proves`].
-//! Register histories are often undecided at snapshot isolation and above. [`serial()`] decides serializability
-//! exactly, even with repeated values, but can exhaust its budget.
+//! Its parts are public too. [`list_append`] and [`rw_register`] infer dependencies from reads of unique values and
+//! report cycles as Adya's anomalies ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5). Their cost is linear
+//! in operations and dependencies, but an empty report is not a proof: see [`Report::proves`]. [`serial()`] decides
+//! serializability exactly, even with repeated values, but can exhaust its budget.
 //!
 //! ```
-//! use quorate_check::Value;
-//! use quorate_check::txn::{Access, Isolation, Ordering, Status, Transaction, rw_register};
+//! use quorate_check::txn::{Access, Finding, Isolation, Status, Transaction, Workload, check};
+//! use quorate_check::{Budget, Value};
 //!
 //! // Write skew: each transaction reads the key that the other writes.
 //! let transaction = |process, read: &str, write: &str| Transaction {
@@ -23,9 +22,10 @@
 //!     invoked: 1,
 //!     status: Status::Committed { at: 2 },
 //! };
-//! let report = rw_register(&[transaction(1, "x", "y"), transaction(2, "y", "x")], Ordering::Free);
-//! assert!(report.proves(Isolation::SnapshotIsolation));
-//! assert!(report.refutes(Isolation::Serializable));
+//! let history = [transaction(1, "x", "y"), transaction(2, "y", "x")];
+//! let finding = |level| check(&history, Workload::RwRegister, level, &Budget::default()).finding;
+//! assert_eq!(finding(Isolation::SnapshotIsolation), Finding::Proved);
+//! assert_eq!(finding(Isolation::Serializable), Finding::Violated);
 //! ```
 
 mod append;
@@ -33,14 +33,17 @@ mod components;
 mod contents;
 mod cycle;
 mod graph;
+mod level;
 mod register;
 mod serial;
+mod versions;
 
 use std::fmt;
 
 use super::value::Value;
 
 pub use append::list_append;
+pub use level::{Checked, Finding, check};
 pub use register::rw_register;
 pub use serial::serial;
 
@@ -113,8 +116,8 @@ pub enum Workload {
 pub struct Anomaly {
     /// The kind of anomaly.
     pub kind: AnomalyKind,
-    /// The indices of the transactions involved, in cycle order if they form one. For [`AnomalyKind::NoOrder`], the
-    /// last is the one that cannot be ordered.
+    /// The indices of the transactions involved, in cycle order if they form one. For [`AnomalyKind::NoOrder`]
+    /// from [`serial()`], the last is the one that cannot be ordered.
     pub transactions: Vec<usize>,
     /// The dependency from each transaction to the next, and from the last to the first. Empty unless the anomaly is a
     /// cycle.
@@ -157,7 +160,7 @@ pub enum Edge {
     RealTime,
 }
 
-/// The kinds of anomaly, most severe first.
+/// The kinds of anomaly. Those of the dependency graph are ordered most severe first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum AnomalyKind {
@@ -193,8 +196,10 @@ pub enum AnomalyKind {
     /// G2, such as write skew: any other cycle with anti-dependencies.
     #[doc(alias = "write skew")]
     G2,
-    /// [`serial()`] found that no serial order exists.
+    /// A search found that no serial order exists.
     NoOrder,
+    /// A search found that each order of the writes violates snapshot isolation.
+    NoSnapshotOrder,
 }
 
 /// Ordering constraints in addition to data dependencies.
@@ -268,7 +273,7 @@ impl Isolation {
         match kind {
             K::IncompatibleOrder | K::Duplicate | K::ThinAirRead | K::Internal | K::G0 => true,
             K::G1a | K::G1b | K::G1c => self >= Self::ReadCommitted,
-            K::LostUpdate | K::NonRepeatableRead | K::GSingle | K::GNonAdjacent => {
+            K::LostUpdate | K::NonRepeatableRead | K::GSingle | K::GNonAdjacent | K::NoSnapshotOrder => {
                 self >= Self::SnapshotIsolation
             }
             K::G2 | K::NoOrder => self >= Self::Serializable,
@@ -286,7 +291,7 @@ impl Report {
     /// Returns whether the history satisfies `level`: no forbidden anomaly was found or could be hidden.
     ///
     /// The report must have been built with that level's [`ordering`](Isolation::ordering). If the level is neither
-    /// proved nor refuted, try [`serial()`].
+    /// proved nor refuted, use [`check`].
     pub fn proves(&self, level: Isolation) -> bool {
         !self.refutes(level) && self.hidden.is_none_or(|weakest| level < weakest)
     }
@@ -338,12 +343,18 @@ impl Access {
         })
     }
 
-    /// Whether it is the answer to `asked`.
+    /// The access of a list such as `[:w key value]`. A read may leave out its value.
+    pub(super) fn parse(item: &Value) -> Option<Self> {
+        let Value::List(parts) = item else { return None };
+        let [Value::Word(name) | Value::Text(name), key, value @ ..] = &**parts else { return None };
+        let access =
+            Self::new(name.trim_start_matches(':'), key.clone(), value.first().cloned().unwrap_or_default())?;
+        (value.len() == 1 || (value.is_empty() && access.written().is_none())).then_some(access)
+    }
+
+    /// Whether it can be the completion of `asked`.
     pub(super) fn answers(&self, asked: &Self) -> bool {
-        match (self, asked) {
-            (Self::Read { key, .. }, Self::Read { key: asked, .. }) => key == asked,
-            _ => self == asked,
-        }
+        std::mem::discriminant(self) == std::mem::discriminant(asked) && self.key() == asked.key()
     }
 
     fn key(&self) -> &Value {
@@ -399,6 +410,7 @@ impl AnomalyKind {
             Self::GNonAdjacent => "G-nonadjacent",
             Self::G2 => "G2",
             Self::NoOrder => "no-order",
+            Self::NoSnapshotOrder => "no-snapshot-order",
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The levels of isolation, held against their definitions by operation: some order of commits explains all.
 
-use quorate_check::Value;
 use quorate_check::txn::{
-    Access, AnomalyKind, Isolation, Ordering, Status, Transaction, Workload, list_append, rw_register,
+    Access, AnomalyKind, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
+    rw_register,
 };
+use quorate_check::{Budget, Value};
 use quorate_core::Rng;
 
 use super::transactions::{a, cases, g, history, kinds, r, random, w};
@@ -182,6 +183,60 @@ fn a_level_is_proved_only_where_it_holds() {
     }
     assert!(proved[..4].iter().all(|count| count * 4 > cases()), "{proved:?} of {}", cases());
     assert!(proved[4..].iter().all(|count| count * 10 > cases()), "{proved:?} of {}", cases());
+}
+
+/// Up to eight transactions with blind writes, which read a random earlier state.
+fn blind(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
+    let mut states: Vec<State> = vec![[Vec::new(), Vec::new()]];
+    let mut all = Vec::new();
+    for id in 0..3 + rng.index(6) {
+        let mut seen = states[states.len().saturating_sub(1 + rng.index(3))].clone();
+        let mut next = states[states.len() - 1].clone();
+        let accesses = (0..=rng.index(3)).map(|place| {
+            let (at, value) = (rng.index(2), (id * 3 + place + 1) as i64);
+            let key = ["x", "y"][at];
+            if rng.chance(500_000) {
+                return if registers {
+                    g(key, seen[at].last().copied().unwrap_or(0))
+                } else {
+                    r(key, &seen[at])
+                };
+            }
+            seen[at].push(value);
+            next[at].push(value);
+            if registers { w(key, value) } else { a(key, value) }
+        });
+        let accesses = accesses.collect();
+        states.push(next);
+        let status = if rng.chance(100_000) && id > 0 {
+            Status::Unknown
+        } else {
+            Status::Committed { at: rng.range(2..99) }
+        };
+        all.push(Transaction { process: id as u64, accesses, invoked: 1, status });
+    }
+    all
+}
+
+#[test]
+fn a_check_decides_what_the_dependencies_leave_open() {
+    let mut searched = [0; 2];
+    for seed in 0..cases() {
+        let workload = if seed % 4 == 0 { Workload::ListAppend } else { Workload::RwRegister };
+        let registers = workload == Workload::RwRegister;
+        let all = blind(&mut Rng::from_seed(seed), registers);
+        for level in [Isolation::SnapshotIsolation, Isolation::Serializable] {
+            let report = workload.anomalies(&all, Ordering::Free);
+            if !report.refutes(level) && !report.proves(level) {
+                let holds = extend(&all, registers, level, 0, &mut vec![[Vec::new(), Vec::new()]]);
+                let expected = if holds { Finding::Proved } else { Finding::Violated };
+                let found = check(&all, workload, level, &Budget::default()).finding;
+                assert_eq!(found, expected, "{}, seed {seed}: {all:#?}", level.name());
+                searched[usize::from(holds)] += 1;
+            }
+        }
+    }
+    assert!(searched.iter().all(|count| count * 1_000 > cases()), "{searched:?} of {}", cases());
 }
 
 #[test]

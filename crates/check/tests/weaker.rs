@@ -44,6 +44,20 @@ fn bad(history: &History, causality: Causality) -> Option<BadPatternKind> {
 }
 
 #[test]
+fn thousands_of_short_sessions_hide_no_stale_read() {
+    let mut history = super::stores::registers(20_000, 5, u64::MAX);
+    assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
+    let write = history.operations().iter().position(|one| one.call != Call::Read).expect("half are writes");
+    let (process, key) = (history.operations()[write].process, history.operations()[write].key.clone());
+    let read = history.invoke(process, key, Call::Read);
+    history.returned(read, Value::Nil);
+    for order in [VersionOrder::Sessions, VersionOrder::Values] {
+        let found = sessions(&history, order).expect("values are unique");
+        assert!(found.iter().any(|one| (one.guarantee, one.second) == (Guarantee::ReadYourWrites, read)));
+    }
+}
+
+#[test]
 fn what_is_late_may_still_be_sequential() {
     // The read comes after the write was over, which only linearizability forbids.
     let late = history(&[&[w("x", 1)], &[r("y", 0), r("x", 0)]]);

@@ -1,5 +1,6 @@
 //! `quorate-check`, from outside.
 
+mod reports;
 mod transactions;
 mod wording;
 
@@ -201,8 +202,11 @@ fn help_lists_the_options_whatever_else_is_passed() {
         let output = run(arguments);
         assert_eq!(output.status.code(), Some(0), "{arguments:?}");
         let text = String::from_utf8_lossy(&output.stdout);
-        for option in "model format picture consistency failed-cas nil-read initial budget".split(' ') {
-            assert!(text.contains(&format!("--{option} ")), "{text}");
+        for option in
+            "model format picture consistency failed-cas nil-read initial budget time-limit memory-limit json"
+                .split(' ')
+        {
+            assert!(text.split_whitespace().any(|word| word == format!("--{option}")), "{text}");
         }
     }
 }

@@ -97,9 +97,6 @@ impl Accesses {
                 this.list[at].source = source;
             }
         }
-        if this.list.len().saturating_mul(this.processes.len()) > COUNTS_MAX {
-            return Err(CausalError::TooLarge(this.list.len()));
-        }
         Ok(this)
     }
 
@@ -108,6 +105,3 @@ impl Accesses {
         reads.filter_map(|(at, access)| Some((access.source?, at))).collect()
     }
 }
-
-/// Counts that are kept: 256 MiB.
-const COUNTS_MAX: usize = 1 << 26;

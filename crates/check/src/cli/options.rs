@@ -1,5 +1,6 @@
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::time::Duration;
 
 use clap::Parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -9,8 +10,8 @@ use crate::read::{FailedCas, Format, ModelName, NilRead};
 use crate::txn::Workload;
 
 /// Checks a recorded history against a consistency model or isolation level.
-#[derive(Parser)]
-#[command(name = "quorate-check", args_override_self = true, after_help = EXIT_STATUS)]
+#[derive(Clone, Parser)]
+#[command(name = "quorate-check", version, args_override_self = true, after_help = EXIT_STATUS)]
 pub(super) struct Options {
     /// The history file, or - for standard input
     #[arg(value_parser = PathBuf::from_str)]
@@ -45,6 +46,18 @@ pub(super) struct Options {
     /// Search states to visit before reporting unknown
     #[arg(long, value_name = "N", default_value_t = Budget::default().configurations)]
     budget: u64,
+    /// Stop after this long and report what is known, such as 500ms, 30s or 5m [default: none]
+    #[arg(long, value_name = "DURATION", alias = "timeout", value_parser = duration)]
+    pub(super) time_limit: Option<Duration>,
+    /// Memory for the search, such as 512MiB or 4GiB; the history itself is extra
+    #[arg(long, value_name = "SIZE", alias = "memory", default_value = "1GiB", value_parser = size)]
+    memory_limit: usize,
+    /// Take the file's order as real-time order, even if its timestamps disagree
+    #[arg(long)]
+    pub(super) ignore_times: bool,
+    /// Print the result as one JSON object
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -55,8 +68,43 @@ pub(super) enum What {
 
 impl Options {
     pub(super) fn budget(&self) -> Budget {
-        Budget { configurations: self.budget, ..Budget::default() }
+        Budget { configurations: self.budget, bytes: self.memory_limit }
     }
+
+    /// The name of the consistency model or isolation level.
+    pub(super) fn property(&self) -> &str {
+        self.consistency.as_deref().unwrap_or(match self.what {
+            What::Model(_) => "linearizable",
+            What::Transactions(_) => "strict-serializable",
+        })
+    }
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let units = [("", 1.0), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("min", 60.0), ("h", 3_600.0)];
+    let duration = quantity(text, units).and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    duration.ok_or("expected a positive duration such as 500ms, 30s or 5m")
+}
+
+fn size(text: &str) -> Result<usize, &'static str> {
+    let units = [("k", 10), ("m", 20), ("g", 30), ("t", 40)].into_iter().flat_map(|(prefix, bits)| {
+        let (binary, decimal) = (2f64.powi(bits), 1_000f64.powi(bits / 10));
+        [("", binary), ("i", binary), ("ib", binary), ("b", decimal)]
+            .map(|(end, bytes)| (format!("{prefix}{end}"), bytes))
+    });
+    let bytes = quantity(text, units.chain([(String::new(), 1.0), ("b".to_owned(), 1.0)]));
+    // A smaller number is probably meant as mebibytes.
+    bytes
+        .filter(|bytes| *bytes >= 65_536.0)
+        .map(|bytes| bytes as usize)
+        .ok_or("expected a size of at least 64KiB, such as 512MiB or 4GiB")
+}
+
+/// A positive number times the value of its unit.
+fn quantity(text: &str, units: impl IntoIterator<Item = (impl AsRef<str>, f64)>) -> Option<f64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (_, factor) = units.into_iter().find(|(name, _)| name.as_ref().eq_ignore_ascii_case(unit))?;
+    number.trim().parse().ok().filter(|number| *number > 0.0).map(|number: f64| number * factor)
 }
 
 fn models() -> impl Iterator<Item = (&'static str, What)> {

@@ -1,80 +1,88 @@
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
-use crate::read::{ModelName, Recording};
-use crate::txn::{self, Access, Anomaly, Isolation, Ordering, Transaction, Workload};
-use crate::{Budget, Exhausted, Value, picture};
+use crate::read::{ModelName, Recording, Transactions};
+use crate::txn::{self, Access, Checked, Finding, Isolation, Transaction, Workload};
+use crate::{Value, picture};
 
 use super::options::{Options, What};
-use super::{TOLD_MAX, UNKNOWN, VIOLATED, counted, draw, held, renamed, say};
+use super::outcome::{Anomaly, Input, NOTHING_SUCCEEDED, Outcome, Refusal};
+use super::{Progress, TOLD_MAX, renamed};
 
 pub(super) fn check(
     options: &Options,
     recording: &Recording<'_>,
     workload: Workload,
     initial: &Value,
-) -> Result<ExitCode, String> {
-    let file = options.file.display();
+    progress: Progress<'_>,
+) -> Result<Outcome, Refusal> {
     let level = options.consistency.as_deref().unwrap_or("strict-serializable");
     let level = Isolation::named(level).ok_or_else(|| {
         let names = Isolation::ALL.map(Isolation::name).join(", ");
         format!("--consistency for transactions must be one of {names}, not {level}")
     })?;
-    let read = recording.transactions(workload).map_err(|error| format!("{file}: {error}"))?;
-    let mut checked = from_nil(&read.transactions, initial);
+    let read = recording.transactions(workload)?;
+    let input = Input { counts: recording.counts(), size: read.transactions.len(), has_transactions: true };
+    progress(Outcome::new(Finding::Unknown, level.name(), Some(input)));
+    let mut transactions = from_nil(&read.transactions, initial);
     if matches!(options.what, What::Model(ModelName::Kv)) {
-        read_empty_as(&mut checked, &renamed(&Value::Nil, |value| value == initial));
+        read_empty_as(&mut transactions, &renamed(&Value::Nil, |value| value == initial));
     }
-    let mut report = workload.anomalies(&checked, level.ordering());
-    let order = if report.refutes(level) || report.proves(level) {
-        Ok(None)
-    } else {
-        order(&checked, workload, level, &options.budget())
+    let outcome = |checked: &Checked| {
+        let anomalies =
+            checked.report.anomalies.iter().map(|anomaly| explained(anomaly, level, &read)).collect();
+        let outcome = Outcome { anomalies, ..Outcome::new(checked.finding, level.name(), Some(input)) };
+        let outcome = match (checked.finding, checked.report.repeated.first()) {
+            (Finding::Violated, _) => outcome,
+            _ if input.counts.ok == 0 => outcome.unknown(NOTHING_SUCCEEDED),
+            (Finding::Unknown, Some(key)) => outcome.unknown(format!(
+                "reads of {key} are ambiguous because a value was written more than once, and no serial order was found"
+            )),
+            _ => match unverifiable(recording, level) {
+                Some(reason) => outcome.unknown(reason),
+                None => outcome,
+            },
+        };
+        let forbidden = checked.report.anomalies.iter().find(|anomaly| level.forbids(anomaly.kind));
+        let shown = forbidden.or(checked.report.anomalies.first());
+        outcome.drawn(options, |title| picture::cycle(title, shown, &read.transactions))
     };
-    if let Ok(Some(anomaly)) = &order {
-        report.anomalies.push(anomaly.clone());
-    }
-    for anomaly in &report.anomalies {
-        let allowed = if level.forbids(anomaly.kind) { "" } else { " (allowed)" };
-        say!("  {anomaly}{allowed}");
-        // What has no place among the others is the last.
-        let untold = anomaly.transactions.len().saturating_sub(TOLD_MAX);
-        if untold > 0 {
-            say!("    ({untold} earlier omitted)");
+    let checked = Checked::by_graph(&transactions, workload, level);
+    progress(outcome(&checked));
+    Ok(outcome(&checked.by_search(&transactions, workload, level, &options.budget())))
+}
+
+/// What the file lacks to show that `level` holds.
+fn unverifiable(recording: &Recording<'_>, level: Isolation) -> Option<&'static str> {
+    match level {
+        Isolation::StrictSerializable if !recording.has_invocations() => {
+            Some("real-time order needs invoke events; record them, or use --consistency serializable")
         }
-        for id in &anomaly.transactions[untold..] {
-            let accesses: Vec<String> =
-                read.transactions[*id].accesses.iter().map(ToString::to_string).collect();
-            say!("    T{id} on line {}: {}", read.lines[*id], accesses.join(", "));
+        Isolation::SessionSerializable
+            if recording.events().iter().any(|event| event.process == Value::Nil) =>
+        {
+            Some("session order needs a process in each event; record it, or use --consistency serializable")
         }
-        for (id, proof) in anomaly.proofs.iter().take(TOLD_MAX) {
-            say!("    T{id} on line {} {proof}", read.lines[*id]);
-        }
+        _ => None,
     }
-    let (name, count) = (level.name(), read.transactions.len());
-    let verdict = match &order {
-        _ if report.refutes(level) => format!("not {name}"),
-        Ok(_) => name.to_owned(),
-        Err(_) => "unknown".to_owned(),
-    };
-    let title = format!("{file}: {verdict}");
-    let is_drawn = draw(options, || picture::cycle(&title, report.anomalies.first(), &read.transactions));
-    if report.refutes(level) {
-        say!("{file}: NOT {name} ({})", counted(count, "transaction"));
-        return Ok(ExitCode::from(VIOLATED));
+}
+
+fn explained(anomaly: &txn::Anomaly, level: Isolation, read: &Transactions) -> Anomaly {
+    let is_allowed = !level.forbids(anomaly.kind);
+    let mut explanation = vec![format!("{anomaly}{}", if is_allowed { " (allowed)" } else { "" })];
+    // What has no place among the others is the last.
+    let untold = anomaly.transactions.len().saturating_sub(TOLD_MAX);
+    if untold > 0 {
+        explanation.push(format!("  ({untold} earlier omitted)"));
     }
-    if order.is_ok() {
-        say!("{file}: {name} ({})", counted(count, "transaction"));
-        return Ok(held(is_drawn));
+    for id in &anomaly.transactions[untold..] {
+        let accesses: Vec<String> = read.transactions[*id].accesses.iter().map(ToString::to_string).collect();
+        explanation.push(format!("  T{id} on line {}: {}", read.lines[*id], accesses.join(", ")));
     }
-    let why = match report.repeated.first() {
-        Some(object) => {
-            format!("reads of {object} are ambiguous because a value was written more than once")
-        }
-        None => "the reads do not determine the order of writes".to_owned(),
-    };
-    say!("{file}: unknown; {why}, and no serial order of the {count} transactions was found");
-    Ok(ExitCode::from(UNKNOWN))
+    for (id, proof) in anomaly.proofs.iter().take(TOLD_MAX) {
+        explanation.push(format!("  T{id} on line {} {proof}", read.lines[*id]));
+    }
+    let lines = anomaly.transactions.iter().map(|id| read.lines[*id]).collect();
+    Anomaly { kind: anomaly.kind.to_string(), is_allowed, lines, explanation }
 }
 
 /// The transactions as if every register had held nil at first.
@@ -106,28 +114,5 @@ fn read_empty_as(transactions: &mut [Transaction], absent: &Value) {
             }
             _ => {}
         }
-    }
-}
-
-/// Looks for an order of all transactions: an anomaly if there is none where the level demands one. With an order in real
-/// time every level holds.
-fn order(
-    transactions: &[Transaction],
-    workload: Workload,
-    level: Isolation,
-    budget: &Budget,
-) -> Result<Option<Anomaly>, Exhausted> {
-    let unknown = Exhausted { key: Value::Nil, configurations: 0 };
-    let serial = |ordering| txn::serial(transactions, workload, ordering, budget);
-    match (serial(Ordering::RealTime), level) {
-        (Ok(None), _) => Ok(None),
-        (found, Isolation::StrictSerializable) => found,
-        (_, Isolation::Serializable | Isolation::SessionSerializable) => serial(level.ordering()),
-        (Err(exhausted), _) => Err(exhausted),
-        (Ok(Some(_)), _) => match serial(Ordering::Free) {
-            // Weaker levels may hold without any order.
-            Ok(Some(_)) => Err(unknown),
-            found => found,
-        },
     }
 }

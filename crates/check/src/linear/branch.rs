@@ -47,7 +47,7 @@ impl<M: Model> Search<'_, M> {
     /// Drops candidates that lead nowhere and puts the most hopeful first.
     fn rank(&mut self, first: usize, blocked: u32, target: Option<u32>, is_in_sight: bool) {
         let wanted = self.prepared.operations[blocked as usize].class;
-        let mut kept = first;
+        let (mut kept, mut restorer) = (first, None);
         for index in first..self.candidates.len() {
             let mut candidate = self.candidates[index];
             let class = self.prepared.operations[candidate.operation as usize].class;
@@ -59,9 +59,12 @@ impl<M: Model> Search<'_, M> {
             if candidate.returned == NEVER && after == self.state {
                 continue;
             }
-            if !target.is_none_or(|target| self.keeps_sight(candidate.operation, after, target, is_in_sight))
+            if target.is_some_and(|target| !self.keeps_sight(candidate.operation, after, target, is_in_sight))
             {
-                continue;
+                let restorer = *restorer.get_or_insert_with(|| self.restorer(target));
+                if restorer == Restorer::None || restorer == Restorer::One(candidate.operation) {
+                    continue;
+                }
             }
             // Nor need what is unknown and leaves nothing that anybody sees.
             if candidate.returned == NEVER
@@ -153,10 +156,10 @@ impl<M: Model> Search<'_, M> {
         sees
     }
 
-    /// Whether the target can still be seen once `operation` has led to `after`.
+    /// Whether growth alone can still lead to what the target saw, once `operation` has led to `after`.
     fn keeps_sight(&mut self, operation: u32, after: u32, target: u32, is_in_sight: bool) -> bool {
         let class = self.class(target);
-        let sees = match self.sights.read(after, class) {
+        match self.sights.read(after, class) {
             Some(known) => known != ILLEGAL,
             None if is_in_sight && self.prepared.effect(operation) == Effect::Grow => {
                 let by = &self.history[self.prepared.operations[operation as usize].id].call;
@@ -167,11 +170,6 @@ impl<M: Model> Search<'_, M> {
                 sees
             }
             None => self.foresees(after, target),
-        };
-        sees || match self.restorer(Some(target)) {
-            Restorer::None => false,
-            Restorer::One(only) => only != operation,
-            Restorer::Several => true,
         }
     }
 

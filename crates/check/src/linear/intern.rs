@@ -1,5 +1,5 @@
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 
 /// A fast hasher for in-process tables whose iteration order is not observed: one rotate, XOR and multiply per word. A
 /// final mix spreads all bits into the low ones.
@@ -41,14 +41,32 @@ impl Hasher for Quick {
 
 pub(crate) type QuickMap<K, V> = HashMap<K, V, BuildHasherDefault<Quick>>;
 
-/// Small numbers for values, the same number for equal ones.
+/// The bytes of a map's table.
+pub(crate) fn map_bytes<K, V>(map: &QuickMap<K, V>) -> usize {
+    table_bytes(map.len(), map.capacity(), map.capacity() / 7 * 8 * (size_of::<(K, V)>() + 1))
+}
+
+/// The bytes of a vector. When it is about to double, that includes the growth.
+pub(crate) fn vec_bytes<T>(items: &Vec<T>) -> usize {
+    let capacity = items.capacity();
+    capacity * size_of::<T>() * if items.len() > capacity - capacity / 16 { 2 } else { 1 }
+}
+
+/// The memory to reserve for a hash table of `bytes`. When it is about to grow, that includes the next table, of twice
+/// the size.
+const fn table_bytes(count: usize, capacity: usize, bytes: usize) -> usize {
+    if count > capacity - capacity / 16 { 3 * bytes } else { bytes }
+}
+
+/// Small numbers for values, the same number for equal ones. Each value is stored once.
 #[derive(Clone, Debug)]
 pub(crate) struct Interner<T> {
-    numbers: QuickMap<T, u32>,
+    /// Numbers by hash. After a collision, the next free hash is used.
+    numbers: QuickMap<u64, u32>,
     values: Vec<T>,
 }
 
-impl<T: Clone + Eq + Hash> Interner<T> {
+impl<T: Eq + Hash> Interner<T> {
     pub(crate) fn new() -> Self {
         Self::with_capacity(0)
     }
@@ -61,10 +79,24 @@ impl<T: Clone + Eq + Hash> Interner<T> {
     }
 
     pub(crate) fn number(&mut self, value: T) -> u32 {
-        *self.numbers.entry(value).or_insert_with_key(|value| {
-            self.values.push(value.clone());
-            self.values.len() as u32 - 1
-        })
+        let mut hash = self.numbers.hasher().hash_one(&value);
+        loop {
+            let next = self.values.len() as u32;
+            let number = *self.numbers.entry(hash).or_insert(next);
+            if number == next {
+                self.values.push(value);
+                return next;
+            }
+            if self.values[number as usize] == value {
+                return number;
+            }
+            hash = hash.wrapping_add(1);
+        }
+    }
+
+    /// Its memory, without what the values own.
+    pub(crate) fn bytes(&self) -> usize {
+        map_bytes(&self.numbers) + vec_bytes(&self.values)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -117,7 +149,8 @@ impl Seen {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.keys.len() * size_of::<u64>() + self.table.len() * size_of::<u32>()
+        let (count, slots) = (self.keys.len() / self.width, self.table.len());
+        vec_bytes(&self.keys) + table_bytes(count, slots / 4 * 3, slots * size_of::<u32>())
     }
 
     fn grow(&mut self) {

@@ -1,4 +1,4 @@
-use super::intern::Seen;
+use super::intern::{Seen, vec_bytes};
 
 /// Configurations that led nowhere, or are being looked at. Of those that differ only in which of the operations
 /// that need never happen have happened, the ones with the fewest are kept: whatever can follow a configuration can
@@ -55,9 +55,7 @@ impl Memo {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.keys.bytes()
-            + (self.heads.len() + self.nexts.len()) * size_of::<u32>()
-            + self.masks.len() * size_of::<u64>()
+        self.keys.bytes() + vec_bytes(&self.heads) + vec_bytes(&self.nexts) + vec_bytes(&self.masks)
     }
 }
 

@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::super::history::{History, Operation, OperationId};
@@ -6,7 +7,7 @@ use super::super::picture::{cut, cut_middle};
 use super::super::thinning::Thinning;
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
-use super::{FIRST_TURN, Violation, blocks, decided, objects};
+use super::{Budget, FIRST_TURN, Violation, blocks, decided, objects};
 
 /// A minimized counterexample: a subset of a history that has no valid order.
 #[doc(alias = "counterexample")]
@@ -124,7 +125,8 @@ pub fn minimal<M: Model>(
     violation: &Violation,
     effort: u64,
 ) -> Minimal {
-    minimal_spelt(model, history, violation, effort, |state, _| model.spell(state))
+    let budget = Budget { configurations: effort, ..Budget::default() };
+    minimal_spelt(model, history, violation, &budget, |state, _| model.spell(state))
 }
 
 /// The same, where `spell` puts in words what of a state the operations that are left are about.
@@ -132,7 +134,7 @@ pub(crate) fn minimal_spelt<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,
     violation: &Violation,
-    effort: u64,
+    budget: &Budget,
     spell: impl Fn(&M::State, &[OperationId]) -> String,
 ) -> Minimal {
     let operations = history.operations();
@@ -140,10 +142,11 @@ pub(crate) fn minimal_spelt<M: Model>(
     let items = prefix(operations, &whole, violation.blocked);
     let places = places(model, operations, &items);
     let mut least: Option<Minimal> = None;
-    let mut left = effort;
+    let mut left = budget.configurations;
     for (tried, place) in places.iter().enumerate() {
         let share = left / (places.len() - tried) as u64;
-        let mut shrink = Shrink::new(model, operations, violation.blocked, share);
+        let mut shrink =
+            Shrink { bytes: budget.bytes, ..Shrink::new(model, operations, violation.blocked, share) };
         let found = match place {
             0 => Some(shrink.refute(&items, &whole)),
             _ => shrink.refute_from(&items, *place),
@@ -219,6 +222,8 @@ pub(super) struct Shrink<'a, M: Model> {
     operations: &'a [Operation<M::Input, M::Output>],
     blocked: OperationId,
     effort: u64,
+    /// The memory limit of each search.
+    bytes: usize,
     complete: bool,
     /// What the object can hold before the items.
     states: Vec<M::State>,
@@ -234,7 +239,16 @@ impl<'a, M: Model> Shrink<'a, M> {
         effort: u64,
     ) -> Self {
         let states = vec![model.initial()];
-        Self { model, operations, blocked, effort, complete: true, states, start: None }
+        Self {
+            model,
+            operations,
+            blocked,
+            effort,
+            bytes: Budget::default().bytes,
+            complete: true,
+            states,
+            start: None,
+        }
     }
 
     /// What of the items can't be explained from the initial state on; of the `whole` object, if what has no order came
@@ -259,7 +273,7 @@ impl<'a, M: Model> Shrink<'a, M> {
         self.effort = self.effort.checked_sub(before.len() as u64)?;
         let prepared = Prepared::new(self.model, self.operations, before);
         let mut search = Search::new(self.model, self.operations, prepared);
-        let states = search.all_states(self.effort.min(SEARCH_MAX), STATES_MAX);
+        let states = search.all_states(self.effort.min(SEARCH_MAX), self.bytes, STATES_MAX);
         self.effort -= search.configurations().min(self.effort);
         self.states = states.filter(|states| !states.is_empty())?;
         let is_pending = |item: &&Item| may_come_late(self.model, &self.operations[item.id]);
@@ -278,7 +292,7 @@ impl<'a, M: Model> Shrink<'a, M> {
 
     /// What is needed of items that have no order.
     fn thin(&mut self, mut items: Vec<Item>) -> Vec<Item> {
-        self.relax(&mut items, Some(self.blocked));
+        self.complete &= self.relax(&mut items, Some(self.blocked));
         // What was decided without a search may blame a later answer than the first that is wrong.
         let others = self.without_answers(&items, |place| items[place].id == self.blocked);
         if self.has_order(&others) == Some(false) {
@@ -299,7 +313,8 @@ impl<'a, M: Model> Shrink<'a, M> {
             let mut held: Vec<String> = self.states.iter().map(|state| spell(state, &operations)).collect();
             held.sort();
             held.dedup();
-            pending.retain(|id| held.len() > 1 || operations.contains(id));
+            let kept: BTreeSet<_> = operations.iter().collect();
+            pending.retain(|id| held.len() > 1 || kept.contains(id));
             Start { after, held, pending }
         });
         Minimal { operations, optional, complete, start }
@@ -334,7 +349,9 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
                 Some(_) => Search::from(self.model, self.operations, prepared, state),
                 None => Search::new(self.model, self.operations, prepared),
             };
-            let mut progress = search.run(self.effort.min(FIRST_TURN), usize::MAX);
+            // A first turn is too short for so many operations, but would look at each of them.
+            let first_turn = if items.len() as u64 > FIRST_TURN { 0 } else { FIRST_TURN };
+            let mut progress = search.run(self.effort.min(first_turn), self.bytes);
             if progress == Progress::Paused && self.start.is_none() {
                 progress = match blocks::decide(self.model, self.operations, items) {
                     Some(Ok(_)) => Progress::Done,
@@ -347,7 +364,7 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
                 };
             }
             if progress == Progress::Paused {
-                progress = search.run(self.effort.min(SEARCH_MAX), usize::MAX);
+                progress = search.run(self.effort.min(SEARCH_MAX), self.bytes);
             }
             self.effort -= search.configurations().min(self.effort);
             match progress {

@@ -1,9 +1,9 @@
 use super::super::history::Operation;
 use super::super::model::{Effect, Model};
-use super::STATE_BYTES;
-use super::intern::Interner;
+use super::intern::{Interner, vec_bytes};
 use super::memo::Memo;
 use super::prepare::Prepared;
+use super::state_bytes;
 use super::table::Table;
 
 /// A depth-first search for an order of one object's operations that can be paused and continued.
@@ -14,6 +14,7 @@ pub(super) struct Search<'a, M: Model> {
     pub(super) states: Interner<M::State>,
     /// What the states take, about.
     states_bytes: usize,
+    measure_at: u64,
     steps: Table,
     /// Which states foresee which observers, and which classes may restore the sight of which.
     pub(super) sights: Table,
@@ -117,6 +118,7 @@ impl<'a, M: Model> Search<'a, M> {
             restorers: Table::new(prepared.classes.len()),
             states,
             states_bytes: 0,
+            measure_at: 0,
             slots: vec![0; words * 64],
             open: vec![0; words],
             done: vec![0; words],
@@ -144,7 +146,7 @@ impl<'a, M: Model> Search<'a, M> {
         loop {
             let Some(blocked) = self.forward() else { return Progress::Done };
             self.remember();
-            if self.configurations >= last || self.bytes() > bytes {
+            if self.configurations >= last || self.exceeds(bytes) {
                 return Progress::Paused;
             }
             self.configurations += 1;
@@ -158,11 +160,11 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// All states in which an order of all operations can end; `None` if that takes more configurations than `limit`,
-    /// or they are more than `count`.
-    pub(super) fn all_states(&mut self, limit: u64, count: usize) -> Option<Vec<M::State>> {
+    /// more memory than `bytes`, or they are more than `count`.
+    pub(super) fn all_states(&mut self, limit: u64, bytes: usize, count: usize) -> Option<Vec<M::State>> {
         let mut found: Vec<u32> = Vec::new();
         loop {
-            match self.run(limit.saturating_sub(self.configurations), usize::MAX) {
+            match self.run(limit.saturating_sub(self.configurations), bytes) {
                 Progress::Paused => return None,
                 Progress::Stuck => break,
                 Progress::Done => {
@@ -214,8 +216,21 @@ impl<'a, M: Model> Search<'a, M> {
         self.configurations
     }
 
+    /// Whether it takes more than `bytes`. That is measured only every few configurations.
+    pub(super) fn exceeds(&mut self, bytes: usize) -> bool {
+        if self.configurations < self.measure_at {
+            return false;
+        }
+        if self.bytes() > bytes {
+            return true;
+        }
+        self.measure_at = self.configurations + MEASURED;
+        false
+    }
+
     pub(super) fn bytes(&self) -> usize {
-        self.memo.bytes() + self.states_bytes
+        let tables = self.steps.bytes() + self.sights.bytes() + self.restorers.bytes();
+        self.memo.bytes() + self.states.bytes() + self.states_bytes + tables + vec_bytes(&self.candidates)
     }
 
     /// The order that was found.
@@ -324,7 +339,7 @@ impl<'a, M: Model> Search<'a, M> {
             let count = self.states.len();
             let number = self.states.number(after);
             if self.states.len() > count {
-                self.states_bytes += STATE_BYTES + self.model.weight(self.states.value(number));
+                self.states_bytes += state_bytes(self.model, self.states.value(number));
             }
             number
         });
@@ -408,4 +423,6 @@ pub(super) fn place(slot: u32) -> (usize, u64) {
 
 /// Masks that are compared in the time of one configuration, about.
 const COMPARED: u64 = 64;
+/// Configurations between two measurements of memory.
+const MEASURED: u64 = 32;
 pub(super) const ILLEGAL: u32 = u32::MAX;

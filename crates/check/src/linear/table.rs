@@ -1,4 +1,4 @@
-use super::intern::QuickMap;
+use super::intern::{QuickMap, map_bytes, vec_bytes};
 
 /// What is known of pairs of a state and a class. The first states have rows of their own, because most
 /// histories have few; the others share a map.
@@ -11,6 +11,10 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(classes: usize) -> Self {
         Self { classes, rows: Vec::new(), others: QuickMap::default() }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        vec_bytes(&self.rows) + map_bytes(&self.others)
     }
 
     fn row(&self, state: u32) -> Option<usize> {
@@ -52,4 +56,4 @@ const ROWS_MAX: usize = 1 << 16;
 /// Entries of the rows for which room is made at once.
 const ROWS_FIRST: usize = 1 << 12;
 /// Entries of the shared map before it is begun anew.
-const OTHERS_MAX: usize = 1 << 21;
+const OTHERS_MAX: usize = 3 << 19;

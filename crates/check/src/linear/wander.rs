@@ -12,7 +12,7 @@ impl<M: Model> Search<'_, M> {
         let mut rng = Rng::from_seed(limit);
         let mut retreat = Retreat::new(self.prepared.operations.len());
         while let Some(blocked) = self.forward() {
-            if self.configurations >= limit || self.bytes() > bytes {
+            if self.configurations >= limit || self.exceeds(bytes) {
                 return false;
             }
             self.configurations += 1;

@@ -4,6 +4,9 @@
 //! `b`'s enqueue began. With unique items, any order that respects this is valid (after Henzinger, Sezgin and
 //! Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4).
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use quorate_core::Rng;
 
 use super::super::linear::intern::QuickMap;
@@ -177,9 +180,11 @@ struct Run<'a> {
     latest: u64,
     /// Items as they came and went, and who found nothing between them.
     passed: Vec<Passed>,
-    /// For each item, the in-flight operation that returns first, stamped with the effort counter.
-    firsts: Vec<(usize, usize)>,
-    /// Operations that were looked at.
+    /// The enqueues in flight, for each item and by their returns. Unknown ones stay in flight, so these can be many.
+    offered: Vec<Vec<usize>>,
+    spare: BinaryHeap<Reverse<(u64, usize)>>,
+    in_flight: usize,
+    /// The operations in flight, summed over all steps.
     effort: usize,
 }
 
@@ -252,7 +257,9 @@ impl<'a> Run<'a> {
             left: queue.takes.len() + queue.empties.len(),
             latest: 0,
             passed: Vec::new(),
-            firsts: vec![(0, 0); queue.counts.len()],
+            offered: vec![Vec::new(); queue.counts.len()],
+            spare: BinaryHeap::new(),
+            in_flight: 0,
             effort: 0,
         }
     }
@@ -263,6 +270,7 @@ impl<'a> Run<'a> {
         self.is_done[take] = true;
         if let Some(put) = put {
             self.is_done[put] = true;
+            self.in_flight -= 1;
         }
     }
 
@@ -285,6 +293,9 @@ impl<'a> Run<'a> {
         for line in [&mut self.puts, &mut self.takes, &mut self.empties] {
             line.begin();
         }
+        self.offered.iter_mut().for_each(Vec::clear);
+        self.spare.clear();
+        self.in_flight = 0;
         self.effort += self.is_done.len() / 8;
     }
 
@@ -317,19 +328,21 @@ impl<'a> Run<'a> {
         let queue = self.queue;
         self.puts.advance(&queue.times, &self.is_done, put);
         self.takes.advance(&queue.times, &self.is_done, take);
-        self.effort += 1 + self.puts.begun.len() + self.takes.begun.len();
-        for op in &self.puts.begun {
-            let first = &mut self.firsts[queue.items[*op] as usize];
-            if first.0 != self.effort || queue.times[*op].1 < queue.times[first.1].1 {
-                *first = (self.effort, *op);
+        self.in_flight += self.puts.begun.len();
+        self.effort += 1 + self.in_flight + self.takes.begun.len();
+        while let Some(op) = self.puts.begun.pop() {
+            self.offered[queue.items[op] as usize].push(op);
+            if self.unknown < queue.unknown.len() && self.is_spare(op) {
+                self.spare.push(Reverse((queue.times[op].1, op)));
             }
         }
         let mut best: Option<((u64, u64), usize, usize)> = None;
         for take in &self.takes.begun {
-            let (noted, put) = self.firsts[queue.items[*take] as usize];
-            if noted != self.effort {
+            let offered = &mut self.offered[queue.items[*take] as usize];
+            offered.retain(|op| !self.is_done[*op]);
+            let Some(put) = offered.iter().copied().min_by_key(|op| (queue.times[*op].1, *op)) else {
                 continue;
-            }
+            };
             let ((put_from, put_to), (take_from, take_to)) = (queue.times[put], queue.times[*take]);
             let rank = match self.next {
                 Next::Earliest => (put_from.max(take_from), take_to),
@@ -349,15 +362,21 @@ impl<'a> Run<'a> {
         true
     }
 
+    /// Whether an enqueue is left whose item no known dequeue needs.
+    fn is_spare(&self, put: usize) -> bool {
+        let item = self.queue.items[put] as usize;
+        let (puts, takes) = self.queue.counts[item];
+        !self.is_done[put] && puts > takes + self.lost[item]
+    }
+
     /// Uses an unknown dequeue to remove a blocking item that no known dequeue returns.
     fn lose(&mut self) -> bool {
         let (_, limit) = self.limits();
         let queue = self.queue;
-        let is_spare = |op: &usize| {
-            let (puts, takes) = queue.counts[queue.items[*op] as usize];
-            puts > takes + self.lost[queue.items[*op] as usize]
-        };
-        let spare = self.puts.begun.iter().copied().filter(is_spare).min_by_key(|op| queue.times[*op].1);
+        while self.spare.peek().is_some_and(|Reverse((_, op))| !self.is_spare(*op)) {
+            self.spare.pop();
+        }
+        let spare = self.spare.peek().map(|Reverse((_, op))| *op);
         let take = queue.unknown.get(self.unknown).copied().filter(|op| queue.times[*op].0 <= limit);
         let (Some(put), Some(take)) = (spare, take) else { return false };
         self.unknown += 1;

@@ -100,9 +100,11 @@ impl Model for Set {
 fn same_items(state: &Trie, read: &Value) -> bool {
     match read {
         Value::Set(items) => items.len() == state.len() && items.iter().all(|item| state.contains(item)),
+        // Sorting is left for last, because most states fail at once.
         Value::List(items) => {
-            let items: BTreeSet<&Value> = items.iter().collect();
-            items.len() == state.len() && items.into_iter().all(|item| state.contains(item))
+            items.len() >= state.len()
+                && items.iter().rev().all(|item| state.contains(item))
+                && items.iter().collect::<BTreeSet<_>>().len() == state.len()
         }
         Value::Nil => state.len() == 0,
         _ => false,

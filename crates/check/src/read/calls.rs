@@ -1,8 +1,11 @@
+use std::mem::discriminant;
+
 use super::super::history::{Operation, Reply};
 use super::super::models::Call;
 use super::super::value::Value;
 use super::error::ReadErrorKind;
-use super::event::Event;
+use super::event::{Event, EventKind};
+use super::fields::is_transaction;
 use super::name::ModelName;
 
 /// What an event asks of a model. `value` is that of the invocation, without the key.
@@ -66,9 +69,9 @@ pub(super) fn output(model: ModelName, call: &Call, told: &Value) -> Result<Valu
         Call::Dequeue => told.clone(),
         Call::Cas { .. } => Value::Bool(*told != Value::Bool(false)),
         Call::Add(item) | Call::Remove(item) if item != told => truth(told),
-        Call::Contains(_) => match told.pair() {
-            Some((_, answer)) => truth(answer),
-            None => truth(told),
+        Call::Contains(_) => match truth(told.pair().map_or(told, |(_, answer)| answer)) {
+            Value::Nil => return Err("true or false"),
+            answer => answer,
         },
         Call::Acquire | Call::Release => Value::Bool(*told != Value::Bool(false)),
         Call::Increment(_) if matches!(told, Value::Int(_)) => told.clone(),
@@ -103,17 +106,70 @@ pub(super) fn is_value(model: ModelName, call: &Call) -> bool {
     *call == Call::Read && matches!(model, ModelName::Register | ModelName::CasRegister | ModelName::Kv)
 }
 
-/// Whether an operation that failed did so because no answer came in time, so that it may have happened all the same.
-/// A value that was asked for is no reason.
-pub(super) fn is_timeout(asked: &Event<'_>, event: &Event<'_>) -> bool {
-    let is_late = |told: &Value| match told {
+/// Whether the value of a completion is the operation's argument, in place of the one that was `asked` for. It is not
+/// if it is only an acknowledgement, or another kind of value.
+pub(super) fn replaces(model: ModelName, function: &str, asked: &Value, told: &Value) -> bool {
+    if told == asked {
+        return false;
+    }
+    let is_acknowledgement = match told {
+        Value::Nil | Value::Bool(_) => true,
         Value::Word(text) | Value::Text(text) => {
-            matches!(text.trim_start_matches(':'), "timed-out" | "timed out" | "timeout")
+            text.is_empty() || text.trim_start_matches(':').eq_ignore_ascii_case("ok") || is_late(told)
         }
         _ => false,
     };
-    let tells = |told: &Value| is_late(told) || told.items().is_some_and(|items| items.iter().any(is_late));
-    tells(&event.error) || (event.value != asked.value && tells(&event.value))
+    let is_open = *asked == Value::Nil;
+    match verb(model, function) {
+        _ if is_acknowledgement => false,
+        Some(Verb::Cas) => told.pair().or_else(|| named_pair(told)).is_some(),
+        Some(Verb::Write) => is_open || discriminant(asked) == discriminant(told),
+        // These may also answer with a length.
+        Some(Verb::Append | Verb::Add | Verb::Remove | Verb::Enqueue) => is_open,
+        _ => false,
+    }
+}
+
+/// The event of an operation whose value is missing or probably stands under another name. `has_values` is whether
+/// any event of the file has a value other than nil.
+pub(super) fn lacks_value<'e>(
+    model: ModelName,
+    (function, value): (&str, &Value),
+    (begin, end): (&'e Event<'e>, Option<&'e Event<'e>>),
+    has_values: bool,
+) -> Option<&'e Event<'e>> {
+    let is_misnamed = |event: &Event<'_>| !event.has_value && event.has_unknown_field;
+    let is_suspect = |event: &Event<'_>| !has_values && event.has_unknown_field;
+    let success = end.filter(|end| end.kind == EventKind::Ok);
+    if (begin.has_value && has_values && success.is_none_or(|end| end.has_value))
+        || end.is_some_and(|end| end.kind == EventKind::Fail)
+    {
+        return None;
+    }
+    let is_absent = !begin.has_value && *value == Value::Nil;
+    match verb(model, function)? {
+        // Some encoders leave out a null result.
+        Verb::Read | Verb::Dequeue | Verb::Drain | Verb::Contains => success.filter(|end| is_misnamed(end)),
+        Verb::Write | Verb::Append | Verb::Add | Verb::Remove | Verb::Enqueue | Verb::Cas => {
+            (is_absent || is_suspect(begin) || success.is_some_and(is_suspect)).then_some(begin)
+        }
+        Verb::Increment(_) => (is_absent && is_misnamed(begin)).then_some(begin),
+        Verb::Acquire | Verb::Release | Verb::Delete => None,
+    }
+}
+
+/// Whether a `fail` reports only a timeout, so that the operation may have happened all the same. A value that was
+/// asked for is no reason, and neither is the error of a transaction, which Elle takes as aborted.
+pub(super) fn is_timeout(asked: &Event<'_>, event: &Event<'_>) -> bool {
+    let cause = event.error.items().and_then(<[Value]>::first).unwrap_or(&event.error);
+    let parts = event.value.items().unwrap_or(std::slice::from_ref(&event.value));
+    (is_late(cause) && !is_transaction(&asked.value))
+        || (event.value != asked.value && parts.iter().any(is_late))
+}
+
+fn is_late(told: &Value) -> bool {
+    matches!(told, Value::Word(text) | Value::Text(text)
+        if matches!(text.trim_start_matches(':'), "timed-out" | "timed out" | "timeout"))
 }
 
 /// Whether nothing but a key belongs to an operation, which may then stand without a pair around it.

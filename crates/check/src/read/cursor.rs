@@ -1,5 +1,23 @@
 use super::error::{ReadError, ReadErrorKind};
 
+/// An error at a byte offset. Finding its line takes linear time, so that waits until it is reported.
+#[derive(Clone, Debug)]
+pub(super) struct Flaw {
+    pub(super) at: usize,
+    pub(super) kind: ReadErrorKind,
+}
+
+impl Flaw {
+    pub(super) fn locate(self, text: &str) -> ReadError {
+        let before = &text.as_bytes()[..self.at.min(text.len())];
+        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
+        // Each character has one byte that does not continue another.
+        let column =
+            before.iter().rev().take_while(|byte| **byte != b'\n').filter(|byte| **byte & 0xc0 != 0x80);
+        ReadError { line: line as u32, column: column.count() as u32 + 1, kind: self.kind }
+    }
+}
+
 /// A place in a text.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {
@@ -102,18 +120,33 @@ impl<'a> Cursor<'a> {
         self.text.get(from..self.at).unwrap_or("")
     }
 
-    pub(super) fn error(&self, kind: ReadErrorKind) -> ReadError {
-        self.error_at(self.at, kind)
+    pub(super) fn rest(&self) -> &'a str {
+        self.text.get(self.at..).unwrap_or("")
     }
 
-    pub(super) fn error_at(&self, at: usize, kind: ReadErrorKind) -> ReadError {
-        let (line, column) = locate(self.text, at);
-        ReadError { line, column, kind }
+    /// Passes the string that starts here, whatever escapes it has. False if it does not end.
+    pub(super) fn skip_string(&mut self) -> bool {
+        self.skip(1);
+        loop {
+            self.take_plain();
+            match self.next_char() {
+                Some('\\') => _ = self.next_char(),
+                end => return end.is_some(),
+            }
+        }
     }
 
-    pub(super) fn expected<T>(&self, what: &'static str) -> Result<T, ReadError> {
+    pub(super) fn error(&self, kind: ReadErrorKind) -> Flaw {
+        Flaw { at: self.at, kind }
+    }
+
+    pub(super) fn expected<T>(&self, what: &'static str) -> Result<T, Flaw> {
         Err(self.error(ReadErrorKind::Expected(what)))
     }
+}
+
+pub(super) fn unfinished(at: usize, what: &'static str) -> Flaw {
+    Flaw { at, kind: ReadErrorKind::Unfinished(what) }
 }
 
 /// Whether a text begins with a remark that no format here has of its own. A `#` right before something else is
@@ -123,19 +156,6 @@ pub(super) fn starts_remark(text: &str) -> bool {
         Some(rest) => rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n', '!']),
         None => text.starts_with("//"),
     }
-}
-
-/// The line and the column of a byte, both from 1.
-pub(super) fn locate(text: &str, at: usize) -> (u32, u32) {
-    let mut at = at.min(text.len());
-    while !text.is_char_boundary(at) {
-        at -= 1;
-    }
-    let before = &text[..at];
-    let line = before.bytes().filter(|byte| *byte == b'\n').count() + 1;
-    let start = before.rfind('\n').map_or(0, |end| end + 1);
-    let column = before[start..].chars().count() + 1;
-    (line as u32, column as u32)
 }
 
 /// How deep brackets may be nested.

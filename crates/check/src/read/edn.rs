@@ -1,16 +1,18 @@
 use std::borrow::Cow;
 
 use super::super::value::Value;
-use super::cursor::{Cursor, DEPTH_MAX};
-use super::error::{ReadError, ReadErrorKind};
-use super::event::{Event, EventKind, Met};
+use super::cursor::{Cursor, DEPTH_MAX, Flaw, unfinished};
+use super::error::ReadErrorKind;
+use super::event::{Event, Events};
+use super::fields::{Field, Met, skip_other_line};
+use super::name::starts_events;
 use super::number;
 use super::texts::Texts;
 
 /// All events of a text: maps one after the other, or in one vector or list.
-pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, ReadError> {
+pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
     // Most events take more bytes; growing would copy them all again.
-    let mut events = Vec::with_capacity(cursor.length() / EVENT_BYTES);
+    let mut events = Events { list: Vec::with_capacity(cursor.length() / EVENT_BYTES), skipped: 0 };
     let mut around: Option<(u8, usize)> = None;
     let (mut anything, mut is_over) = (false, false);
     let mut texts = Texts::new();
@@ -21,15 +23,18 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, Read
             if cursor.skip_remark() {
                 continue;
             }
+            if around.is_none() && cursor.peek().is_some() && !starts_events(cursor.rest()) {
+                skip_other_line(cursor, &mut events)?;
+                continue;
+            }
             skip_tags(cursor)?;
         }
         let Some(next) = cursor.peek() else { break };
-        let is_first = !std::mem::replace(&mut anything, true);
         let offset = cursor.at;
         match (next, around) {
             _ if is_over => return cursor.expected("nothing more after the end of the history"),
             (b'{', _) => event(cursor, &mut texts, &mut events)?,
-            (b'[' | b'(', None) if is_first => {
+            (b'[' | b'(', None) if events.list.is_empty() => {
                 cursor.skip(1);
                 around = Some((if next == b'[' { b']' } else { b')' }, offset));
             }
@@ -41,51 +46,40 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, Read
             (_, None) => return cursor.expected("an event in braces"),
             (_, Some(_)) => return cursor.expected("an event in braces, or the end of the history"),
         }
+        anything = true;
     }
     match around {
-        Some((_, offset)) => Err(cursor.error_at(offset, ReadErrorKind::Unfinished("history"))),
+        Some((_, offset)) => Err(unfinished(offset, "history")),
         None if !anything => Err(cursor.error(ReadErrorKind::NoEvents)),
         None => Ok(events),
     }
 }
 
-fn event<'a>(
-    cursor: &mut Cursor<'a>,
-    texts: &mut Texts<'a>,
-    events: &mut Vec<Event<'a>>,
-) -> Result<(), ReadError> {
-    let (offset, index) = (cursor.at, events.len());
-    events.push(Event::blank(offset));
-    let event = &mut events[index];
+fn event<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>, events: &mut Events<'a>) -> Result<(), Flaw> {
+    let (offset, index) = (cursor.at, events.list.len());
+    events.list.push(Event::blank(offset));
+    let event = &mut events.list[index];
     let mut met = Met::default();
     cursor.skip(1);
     // To expect the fields in their usual order is much cheaper than to find out which one comes.
-    expected(cursor, texts, ":process", event, &mut met)?;
-    expected(cursor, texts, ":type", event, &mut met)?;
-    expected(cursor, texts, ":f", event, &mut met)?;
-    expected(cursor, texts, ":key", event, &mut met)?;
-    expected(cursor, texts, ":value", event, &mut met)?;
+    expected(cursor, texts, (":process", Field::Process), event, &mut met)?;
+    expected(cursor, texts, (":type", Field::Type), event, &mut met)?;
+    expected(cursor, texts, (":f", Field::Function), event, &mut met)?;
+    expected(cursor, texts, (":key", Field::Key), event, &mut met)?;
+    expected(cursor, texts, (":value", Field::Value), event, &mut met)?;
     loop {
         skip_blank(cursor)?;
-        match cursor.peek() {
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("event"))),
+        let which = match cursor.peek() {
+            None => return Err(unfinished(offset, "event")),
             Some(b'}') => {
                 cursor.skip(1);
-                if !event.counts(&met, cursor)? {
-                    events.pop();
-                }
-                return Ok(());
+                return met.finish(events, cursor);
             }
-            Some(b':') => {
-                let name = word(cursor);
-                skip_blank(cursor)?;
-                field(cursor, texts, name, event, &mut met)?;
-            }
-            Some(_) => {
-                value(cursor, 1)?;
-                value(cursor, 1)?;
-            }
-        }
+            Some(b':') => Field::named(word(cursor)),
+            Some(_) => value(cursor, 1).map(|_| Field::Unknown)?,
+        };
+        skip_blank(cursor)?;
+        field(cursor, texts, which, event, &mut met)?;
     }
 }
 
@@ -94,76 +88,66 @@ fn event<'a>(
 fn expected<'a>(
     cursor: &mut Cursor<'a>,
     texts: &mut Texts<'a>,
-    name: &str,
+    (name, which): (&str, Field),
     event: &mut Event<'a>,
     met: &mut Met,
-) -> Result<(), ReadError> {
+) -> Result<(), Flaw> {
     if cursor.pass_word(name) {
         if cursor.peek().is_some_and(|byte| BLANK[byte as usize]) {
             skip_all_blank(cursor)?;
         }
-        field(cursor, texts, name, event, met)?;
+        field(cursor, texts, which, event, met)?;
         cursor.pass_word(",");
     }
     Ok(())
 }
 
+/// Reads the value of a field, with shortcuts for the usual forms.
 #[inline(always)]
 fn field<'a>(
     cursor: &mut Cursor<'a>,
     texts: &mut Texts<'a>,
-    name: &str,
+    which: Field,
     event: &mut Event<'a>,
     met: &mut Met,
-) -> Result<(), ReadError> {
-    let mut shared = |cursor: &mut Cursor<'a>| match texts.next(cursor) {
-        Some(text) => Ok(Value::Text(text)),
-        None => value(cursor, 1),
+) -> Result<(), Flaw> {
+    let at = cursor.at;
+    let usual = match (which, cursor.peek()) {
+        (Field::Type, Some(b':')) => {
+            met.set_kind(event, at, &word(cursor)[1..]);
+            return Ok(());
+        }
+        (Field::Function, Some(b':')) => {
+            event.function = Cow::Borrowed(&word(cursor)[1..]);
+            return Ok(());
+        }
+        (_, Some(b'"')) => texts.next(cursor).map(Value::Text),
+        _ => number::small(cursor).map(Value::Int),
     };
-    match name {
-        ":process" => {
-            met.process = true;
-            event.process = match number::small(cursor) {
-                Some(number) => Value::Int(number),
-                None => value(cursor, 1)?,
-            };
-        }
-        ":type" => {
-            met.kind = true;
-            let at = cursor.at;
-            let name = label(cursor)?;
-            let unknown = || cursor.error_at(at, ReadErrorKind::UnknownType(name.to_string()));
-            event.kind = EventKind::of(&name).ok_or_else(unknown)?;
-        }
-        ":f" => {
-            met.function = true;
-            event.function = label(cursor)?;
-        }
-        ":key" => event.key = Some(shared(cursor)?),
-        ":value" => event.value = shared(cursor)?,
-        ":error" => event.error = value(cursor, 1)?,
-        _ => {
-            value(cursor, 1)?;
+    let found = match usual {
+        Some(found) => Ok(found),
+        None if which.is_read() => value(cursor, 1),
+        None => Ok(skip_value(cursor).map(|()| Value::Nil)?),
+    };
+    match found {
+        Ok(found) => met.set(event, which, at, found),
+        Err(flaw) => {
+            cursor.at = at;
+            skip_value(cursor).map_err(|_| flaw.clone())?;
+            met.unreadable(event, which, cursor.slice(at), flaw);
         }
     }
     Ok(())
 }
 
-/// A keyword without its colon, a symbol or a string.
-#[inline(always)]
-fn label<'a>(cursor: &mut Cursor<'a>) -> Result<Cow<'a, str>, ReadError> {
-    match cursor.peek() {
-        Some(b':') => Ok(Cow::Borrowed(&word(cursor)[1..])),
-        _ => match value(cursor, 1)? {
-            Value::Text(text) | Value::Word(text) => Ok(Cow::Owned(text.to_string())),
-            Value::Nil => Ok(Cow::Borrowed("nil")),
-            _ => cursor.expected("a keyword"),
-        },
-    }
+/// Passes a value that need not be valid EDN, as long as its brackets match.
+fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+    skip_tags(cursor)?;
+    bare_value(cursor)
 }
 
 /// One value. `depth` counts the brackets around it.
-pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
+pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> {
     skip_blank(cursor)?;
     skip_tags(cursor)?;
     let Some(next) = cursor.peek() else { return cursor.expected("a value") };
@@ -185,6 +169,7 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadEr
             word(cursor);
             Ok(Value::Number(cursor.slice(from).into()))
         }
+        b'#' if matches!(cursor.peek_second(), Some(b'"' | b'<')) => cursor.expected("a value"),
         b'\\' => {
             let from = cursor.at;
             cursor.skip(1);
@@ -206,14 +191,14 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadEr
     }
 }
 
-fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, ReadError> {
+fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, Flaw> {
     let offset = cursor.at;
     cursor.skip(1);
     let mut items = Vec::new();
     loop {
         skip_blank(cursor)?;
         match cursor.peek() {
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("collection"))),
+            None => return Err(unfinished(offset, "collection")),
             Some(byte) if byte == close => {
                 cursor.skip(1);
                 return Ok(items);
@@ -223,13 +208,16 @@ fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, R
     }
 }
 
-fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
+fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> {
     let offset = cursor.at;
     let mut entries: Vec<(Value, Value)> = Vec::new();
     let mut flat = items(cursor, b'}', depth)?.into_iter();
     while let Some(key) = flat.next() {
         let Some(value) = flat.next() else {
-            return Err(cursor.error_at(offset, ReadErrorKind::Expected("a map with a value for each key")));
+            return Err(Flaw {
+                at: offset,
+                kind: ReadErrorKind::Expected("a map with a value for each key"),
+            });
         };
         entries.push((key, value));
     }
@@ -237,7 +225,7 @@ fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, ReadError> {
     Ok(Value::Map(entries.into()))
 }
 
-fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
+fn text(cursor: &mut Cursor<'_>) -> Result<Value, Flaw> {
     let offset = cursor.at;
     cursor.skip(1);
     let plain = cursor.take_plain();
@@ -251,7 +239,7 @@ fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
             return Ok(built.into());
         }
         if !cursor.pass(b'\\') {
-            return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("text")));
+            return Err(unfinished(offset, "text"));
         }
         match cursor.next_char() {
             Some('n') => built.push('\n'),
@@ -262,13 +250,13 @@ fn text(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
             Some('u') => built.push(unicode(cursor)?),
             Some(plain @ ('"' | '\\' | '/' | '\'')) => built.push(plain),
             Some(_) => return cursor.expected("a valid EDN escape"),
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("text"))),
+            None => return Err(unfinished(offset, "text")),
         }
     }
 }
 
 /// The character of four hexadecimal digits, or of a pair of surrogates.
-fn unicode(cursor: &mut Cursor<'_>) -> Result<char, ReadError> {
+fn unicode(cursor: &mut Cursor<'_>) -> Result<char, Flaw> {
     let first = four_digits(cursor)?;
     if !(0xd800..0xdc00).contains(&first) {
         return char::from_u32(first).map_or_else(|| cursor.expected("a character"), Ok);
@@ -284,7 +272,7 @@ fn unicode(cursor: &mut Cursor<'_>) -> Result<char, ReadError> {
     }
 }
 
-fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, ReadError> {
+fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, Flaw> {
     let mut number = 0;
     for _ in 0..4 {
         let digit = cursor.peek().and_then(|byte| char::from(byte).to_digit(16));
@@ -320,7 +308,7 @@ const fn table(mut members: &[u8]) -> [bool; 256] {
 
 /// Passes blanks, comments and discarded values.
 #[inline(always)]
-pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
+pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     // Mostly a comma and a blank, one of them, or none.
     cursor.pass(b',');
     cursor.pass(b' ');
@@ -331,7 +319,7 @@ pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
 }
 
 #[inline(never)]
-fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
+fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     loop {
         match cursor.peek() {
             Some(b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | b',') => cursor.skip(1),
@@ -345,7 +333,7 @@ fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
 }
 
 /// Passes `#_` and the value after it. Several in a row discard as many values.
-fn discard(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
+fn discard(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     let mut count = 0u32;
     loop {
         while cursor.peek() == Some(b'#') && cursor.peek_second() == Some(b'_') {
@@ -367,13 +355,13 @@ fn discard(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
     }
 }
 
-/// A value with what is discarded inside it counted as one more level, so that nesting stays bounded.
-fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
+/// Passes a value without building it or recursing.
+fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     let mut open: Vec<u8> = Vec::new();
     let offset = cursor.at;
     loop {
         match cursor.peek() {
-            None => return Err(cursor.error_at(offset, ReadErrorKind::Unfinished("discarded value"))),
+            None => return Err(unfinished(offset, "value")),
             Some(b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | b',') => {
                 cursor.skip(1);
                 continue;
@@ -391,11 +379,13 @@ fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
                 cursor.skip(1);
             }
             Some(b'"') => {
-                text(cursor)?;
+                if !cursor.skip_string() {
+                    return Err(unfinished(offset, "text"));
+                }
             }
             Some(close @ (b']' | b')' | b'}')) => {
                 if open.pop() != Some(close) {
-                    return cursor.expected("a value to discard");
+                    return cursor.expected("a value");
                 }
                 cursor.skip(1);
             }
@@ -404,12 +394,14 @@ fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
                 cursor.next_char();
                 cursor.take_while(is_word);
             }
-            Some(b'#') => {
-                cursor.skip(1);
-                // A tag belongs to the value after it.
-                if cursor.peek().is_some_and(is_word) {
-                    cursor.take_while(is_word);
-                }
+            // How Clojure used to print an object: `#<Socket addr=…>`.
+            Some(b'#') if cursor.peek_second() == Some(b'<') => {
+                cursor.take_while(|byte| byte != b'>' && byte != b'\n');
+                cursor.pass(b'>');
+            }
+            // A tag belongs to the value after it, unlike `##Inf` and `#'var`.
+            Some(b'#') if !matches!(cursor.peek_second(), Some(b'#' | b'\'')) => {
+                word(cursor);
                 continue;
             }
             Some(_) => {
@@ -423,7 +415,7 @@ fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
 }
 
 /// Passes tags and metadata, which say nothing that matters here: `#jepsen.history.Op{…}`, `^{:line 3} […]`.
-fn skip_tags(cursor: &mut Cursor<'_>) -> Result<(), ReadError> {
+fn skip_tags(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     loop {
         match (cursor.peek(), cursor.peek_second()) {
             (Some(b'#'), Some(b':')) => {

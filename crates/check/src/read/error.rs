@@ -50,6 +50,8 @@ pub enum ReadErrorKind {
     Orphan,
     /// The input contains no events.
     NoEvents,
+    /// The timestamps contradict the order of the file, and sorting by them fails for this reason.
+    Unordered(&'static str),
 }
 
 impl fmt::Display for ReadError {
@@ -80,6 +82,11 @@ impl fmt::Display for ReadErrorKind {
                 "completion does not match a pending invocation of its process; record an invoke event first, \
                  and keep events in real-time order"),
             Self::NoEvents => f.write_str("no events found; check the file's format"),
+            Self::Unordered(why) => write!(
+                f,
+                "the file is not in time order and cannot be sorted: {why}; record all events with one precise \
+                 clock, or ignore the times if the file order is right"
+            ),
         }
     }
 }

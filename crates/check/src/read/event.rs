@@ -1,8 +1,6 @@
 use std::borrow::Cow;
 
 use super::super::value::Value;
-use super::cursor::Cursor;
-use super::error::{ReadError, ReadErrorKind};
 
 /// An invocation or completion in a history file.
 #[derive(Clone, PartialEq, Debug)]
@@ -21,6 +19,19 @@ pub struct Event<'a> {
     pub error: Value,
     /// The byte offset in the file.
     pub(super) offset: u32,
+    /// The `time` field, or nil.
+    pub(super) time: Value,
+    pub(super) has_value: bool,
+    /// Whether it has a field that might hold a value under another name.
+    pub(super) has_unknown_field: bool,
+}
+
+/// The client events of a file.
+#[derive(Default)]
+pub(super) struct Events<'a> {
+    pub(super) list: Vec<Event<'a>>,
+    /// The number of other events, records and lines. Blank lines and comments do not count.
+    pub(super) skipped: usize,
 }
 
 /// A Jepsen event type.
@@ -57,22 +68,13 @@ pub enum NilRead {
 impl EventKind {
     pub(super) fn of(name: &str) -> Option<Self> {
         Some(match name {
-            "invoke" | "Invoke" => Self::Invoke,
-            "ok" | "Ok" => Self::Ok,
-            "fail" | "Fail" => Self::Fail,
-            "info" | "Info" => Self::Info,
+            "invoke" | "Invoke" | "INVOKE" => Self::Invoke,
+            "ok" | "Ok" | "OK" => Self::Ok,
+            "fail" | "Fail" | "FAIL" => Self::Fail,
+            "info" | "Info" | "INFO" => Self::Info,
             _ => return None,
         })
     }
-}
-
-/// Which fields of an event were met. The event itself is filled where it stays, because moving its many parts takes as
-/// long as reading them.
-#[derive(Default)]
-pub(super) struct Met {
-    pub(super) process: bool,
-    pub(super) kind: bool,
-    pub(super) function: bool,
 }
 
 impl Event<'_> {
@@ -86,28 +88,20 @@ impl Event<'_> {
             value: Value::Nil,
             error: Value::Nil,
             offset: offset as u32,
+            time: Value::Nil,
+            has_value: false,
+            has_unknown_field: false,
         }
     }
 
-    /// Whether this is a client event rather than a nemesis event. Fails if a required field is missing.
-    #[inline]
-    pub(super) fn counts(&self, met: &Met, cursor: &Cursor<'_>) -> Result<bool, ReadError> {
-        let missing = |field| Err(cursor.error_at(self.offset as usize, ReadErrorKind::Missing(field)));
-        match met {
-            Met { process: false, .. } => missing("process"),
-            _ if is_nemesis(&self.process) => Ok(false),
-            Met { kind: false, .. } => missing("type"),
-            Met { function: false, .. } => missing("f"),
-            _ => Ok(true),
-        }
+    pub(super) fn into_owned(self) -> Event<'static> {
+        let Self { process, kind, function, key, value, error, offset, time, has_value, has_unknown_field } =
+            self;
+        let function = Cow::Owned(function.into_owned());
+        Event { process, kind, function, key, value, error, offset, time, has_value, has_unknown_field }
     }
 }
 
 pub(super) fn is_nemesis(process: &Value) -> bool {
-    match process {
-        Value::Word(name) => name.trim_start_matches(':').starts_with("nemesis"),
-        Value::Text(name) => name.starts_with("nemesis"),
-        Value::Nil => true,
-        _ => false,
-    }
+    matches!(process, Value::Word(name) | Value::Text(name) if name.trim_start_matches(':').starts_with("nemesis"))
 }

@@ -1,89 +1,125 @@
-//! JSON histories. serde_json parses each event, after [`Strict`] has rewritten what it would reject or round.
+//! JSON histories. serde_json parses each field that matters, after [`Strict`] has rewritten what it would reject or
+//! round. Other fields are skipped, so they may hold `NaN`, bad escapes or any nesting.
 
-use std::borrow::Cow;
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::super::value::Value;
-use super::cursor::{Cursor, DEPTH_MAX};
-use super::error::{ReadError, ReadErrorKind};
-use super::event::{Event, EventKind, Met};
+use super::cursor::{Cursor, DEPTH_MAX, Flaw, unfinished};
+use super::error::ReadErrorKind;
+use super::event::{Event, Events};
+use super::fields::{Field, Met, skip_other_line};
+use super::name::starts_events;
 use super::number;
+use super::texts::Texts;
 
 /// All events of a text: objects one after the other, or in one array.
-pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Vec<Event<'a>>, ReadError> {
-    let mut events = Vec::new();
-    skip_blank(cursor);
-    while cursor.skip_remark() {
-        skip_blank(cursor);
-    }
-    let start = cursor.at;
-    let in_array = cursor.pass(b'[');
-    let mut anything = in_array;
+pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
+    let (mut events, mut texts) = (Events::default(), Texts::new());
+    let (mut array, mut anything, mut is_over) = (None, false, false);
     loop {
-        skip_blank(cursor);
+        // Lines cut from an array keep their commas.
+        cursor.take_while(|byte| is_blank(byte) || byte == b',');
         if cursor.skip_remark() {
             continue;
         }
-        match cursor.peek() {
-            Some(b'{') => events.extend(event(cursor)?),
-            Some(b']') if in_array => {
-                cursor.skip(1);
-                skip_blank(cursor);
-                return if cursor.peek().is_none() { Ok(events) } else { cursor.expected("nothing more") };
+        match (cursor.peek(), array) {
+            (None, Some(start)) => return Err(unfinished(start, "array")),
+            (None, None) if !anything => return Err(cursor.error(ReadErrorKind::NoEvents)),
+            (None, None) => return Ok(events),
+            (Some(_), None) if !starts_events(cursor.rest()) => {
+                skip_other_line(cursor, &mut events)?;
+                continue;
             }
-            Some(_) => return cursor.expected("an event in braces"),
-            None if in_array => return Err(cursor.error_at(start, ReadErrorKind::Unfinished("array"))),
-            None if !anything => return Err(cursor.error(ReadErrorKind::NoEvents)),
-            None => return Ok(events),
+            _ if is_over => return cursor.expected("nothing more"),
+            (Some(b'{'), _) => event(cursor, &mut texts, &mut events)?,
+            (Some(b'['), None) if events.list.is_empty() => {
+                array = Some(cursor.at);
+                cursor.skip(1);
+            }
+            (Some(b']'), Some(_)) => {
+                (array, is_over) = (None, true);
+                cursor.skip(1);
+            }
+            _ => return cursor.expected("an event in braces"),
         }
         anything = true;
-        if in_array {
-            skip_blank(cursor);
-            if !cursor.pass(b',') && cursor.peek() != Some(b']') {
-                return cursor.expected("a comma or the end of the array");
-            }
-        } else {
-            // Lines cut from an array keep their commas.
-            skip_blank(cursor);
-            cursor.pass(b',');
-        }
     }
 }
 
-fn event<'a>(cursor: &mut Cursor<'a>) -> Result<Option<Event<'a>>, ReadError> {
-    let (mut event, mut met) = (Event::blank(cursor.at), Met::default());
-    let strict = Strict::scan(cursor);
-    let Value::Map(fields) = strict.parse(cursor, Keys::InFileOrder)? else {
-        return cursor.expected("an event in braces");
+fn event<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>, events: &mut Events<'a>) -> Result<(), Flaw> {
+    let offset = cursor.at;
+    let (mut event, mut met) = (Event::blank(offset), Met::default());
+    let expected = |cursor: &Cursor<'_>, what| match cursor.peek() {
+        Some(_) => cursor.expected(what),
+        None => Err(unfinished(offset, "object")),
     };
-    for ((name, value), at) in fields.iter().zip(strict.fields) {
-        let Value::Text(name) = name else { continue };
-        let label = || match value {
-            Value::Text(text) => Ok(text.strip_prefix(':').unwrap_or(text)),
-            _ => Err(cursor.error_at(at, ReadErrorKind::Expected("a string"))),
-        };
-        match &**name {
-            "process" => (event.process, met.process) = (value.clone(), true),
-            "type" => {
-                let name = label()?;
-                let unknown = || cursor.error_at(at, ReadErrorKind::UnknownType(name.to_owned()));
-                (event.kind, met.kind) = (EventKind::of(name).ok_or_else(unknown)?, true);
-            }
-            "f" => (event.function, met.function) = (Cow::Owned(label()?.to_owned()), true),
-            "key" => event.key = Some(value.clone()),
-            "value" => event.value = value.clone(),
-            "error" => event.error = value.clone(),
-            _ => {}
+    cursor.skip(1);
+    skip_blank(cursor);
+    while !cursor.pass(b'}') {
+        if cursor.peek() != Some(b'"') {
+            return expected(cursor, "a field name in double quotes");
         }
+        let Value::Text(name) = shared(cursor, texts)? else { return expected(cursor, "a field name") };
+        skip_blank(cursor);
+        if !cursor.pass(b':') {
+            return expected(cursor, "`:`");
+        }
+        skip_blank(cursor);
+        let (field, at) = (Field::named(&name), cursor.at);
+        let found = if field.is_read() {
+            shared(cursor, texts)
+        } else {
+            Ok(skip_value(cursor).map(|()| Value::Nil)?)
+        };
+        match found {
+            Ok(found) => met.set(&mut event, field, at, found),
+            Err(flaw) => {
+                cursor.at = at;
+                skip_value(cursor).map_err(|_| flaw.clone())?;
+                met.unreadable(&mut event, field, cursor.slice(at), flaw);
+            }
+        }
+        skip_blank(cursor);
+        if !cursor.pass(b',') && cursor.peek() != Some(b'}') {
+            return expected(cursor, "`,` or `}`");
+        }
+        skip_blank(cursor);
     }
-    Ok(event.counts(&met, cursor)?.then_some(event))
+    events.list.push(event);
+    met.finish(events, cursor)
 }
 
-pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, ReadError> {
+/// A value, with shortcuts for plain strings and small integers.
+fn shared<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>) -> Result<Value, Flaw> {
+    let usual = texts.next(cursor).map(Value::Text).or_else(|| number::small(cursor).map(Value::Int));
+    usual.map_or_else(|| value(cursor), Ok)
+}
+
+pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, Flaw> {
     skip_blank(cursor);
-    Strict::scan(cursor).parse(cursor, Keys::Sorted)
+    Strict::scan(cursor).parse(cursor)
+}
+
+/// Passes a value that need not be valid JSON, as long as its brackets match.
+fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+    let (offset, mut depth) = (cursor.at, 0usize);
+    loop {
+        match cursor.peek() {
+            Some(b'"') if cursor.skip_string() => {}
+            Some(b'[' | b'{') => (depth, cursor.at) = (depth + 1, cursor.at + 1),
+            Some(b']' | b'}') if depth > 0 => (depth, cursor.at) = (depth - 1, cursor.at + 1),
+            Some(b',' | b']' | b'}') if depth == 0 => return cursor.expected("a value"),
+            Some(b'"') | None => return Err(unfinished(offset, "value")),
+            Some(_) => {
+                _ = cursor.take_while(|byte| !b"\"[]{}".contains(&byte) && (depth > 0 || byte != b','))
+            }
+        }
+        if depth == 0 {
+            return Ok(());
+        }
+    }
 }
 
 /// One value, rewritten as a line of standard JSON.
@@ -96,8 +132,6 @@ struct Strict {
     numbers: Vec<Value>,
     /// The file offset of each byte of `json`.
     offsets: Vec<usize>,
-    /// The file offsets of the outermost object's values.
-    fields: Vec<usize>,
     /// Where and why the scan stopped before the end of the value.
     stop: Option<(usize, ReadErrorKind)>,
 }
@@ -124,10 +158,6 @@ impl Strict {
                 }
                 ('[', _) => open.push((at, "array")),
                 ('{', _) => open.push((at, "object")),
-                (':', _) if open.len() == 1 => {
-                    skip_blank(cursor);
-                    strict.fields.push(cursor.at);
-                }
                 ('-' | '0'..='9', _) => {
                     cursor.take_while(|byte| byte.is_ascii_alphanumeric() || b"-+.".contains(&byte));
                     rewritten = Some(strict.numbers.len().to_string());
@@ -145,17 +175,17 @@ impl Strict {
         }
     }
 
-    fn parse(&self, cursor: &Cursor<'_>, keys: Keys) -> Result<Value, ReadError> {
-        let seed = Seed { numbers: &self.numbers, keys };
+    fn parse(&self, cursor: &Cursor<'_>) -> Result<Value, Flaw> {
+        let seed = Seed { numbers: &self.numbers };
         let mut json = serde_json::Deserializer::from_str(&self.json);
         seed.deserialize(&mut json).and_then(|value| json.end().map(|()| value)).map_err(|error| {
             if let (true, Some((at, kind))) = (error.is_eof(), &self.stop) {
-                return cursor.error_at(*at, kind.clone());
+                return Flaw { at: *at, kind: kind.clone() };
             }
             let message = error.to_string();
             let known = ["`:`", "`,` or `}`", "`,` or `]`"].into_iter().find(|what| message.contains(what));
             let at = self.offsets.get(error.column().saturating_sub(1)).copied().unwrap_or(cursor.at);
-            cursor.error_at(at, ReadErrorKind::Expected(known.unwrap_or("valid JSON")))
+            Flaw { at, kind: ReadErrorKind::Expected(known.unwrap_or("valid JSON")) }
         })
     }
 }
@@ -164,13 +194,6 @@ impl Strict {
 #[derive(Clone, Copy)]
 struct Seed<'a> {
     numbers: &'a [Value],
-    keys: Keys,
-}
-
-#[derive(Clone, Copy, PartialEq)]
-enum Keys {
-    Sorted,
-    InFileOrder,
 }
 
 impl<'de> DeserializeSeed<'de> for Seed<'_> {
@@ -211,17 +234,19 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        let (inner, mut entries) = (Self { keys: Keys::Sorted, ..self }, Vec::new());
-        while let Some(entry) = map.next_entry_seed(inner, inner)? {
+        let mut entries = Vec::new();
+        while let Some(entry) = map.next_entry_seed(self, self)? {
             entries.push(entry);
         }
-        if self.keys == Keys::Sorted {
-            entries.sort();
-        }
+        entries.sort();
         Ok(Value::Map(entries.into()))
     }
 }
 
 fn skip_blank(cursor: &mut Cursor<'_>) {
-    cursor.take_while(|byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r'));
+    cursor.take_while(is_blank);
+}
+
+fn is_blank(byte: u8) -> bool {
+    byte.is_ascii_whitespace()
 }

@@ -1,110 +1,165 @@
+//! Jepsen's text log. An event is a process, a type, a function and a value, as in `… jepsen.util - 3 :ok :read 1`.
+
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::super::value::Value;
-use super::cursor::{Cursor, locate};
+use super::cursor::{Cursor, Flaw, starts_remark};
 use super::edn;
-use super::error::{ReadError, ReadErrorKind};
-use super::event::{Event, EventKind, is_nemesis};
+use super::error::ReadErrorKind;
+use super::event::{Event, EventKind, Events, is_nemesis};
 
-/// Parses a Jepsen log. An event line has a process followed by a type, as in `… jepsen.util - 3 :ok :read 1`. Other
-/// lines are skipped.
-pub(super) fn events(text: &str) -> Result<Vec<Event<'_>>, ReadError> {
-    let mut events = Vec::with_capacity(text.len() / 32);
-    let (mut start, mut has_nemesis) = (0, false);
-    for line in text.split('\n') {
-        events.extend(event(text, start, line, &mut has_nemesis)?);
-        start += line.len() + 1;
+/// Parses a log. Lines without an event are skipped.
+pub(super) fn events(text: &str) -> Result<Events<'_>, Flaw> {
+    let mut events = Events { list: Vec::with_capacity(text.len() / 32), skipped: 0 };
+    let (mut start, mut names) = (0, BTreeSet::new());
+    for raw in text.split('\n') {
+        let line = Line { text: &text[..start + raw.trim_end().len()], start };
+        start += raw.len() + 1;
+        if line.is_blank() {
+            continue;
+        }
+        match line.find(&names) {
+            Some((name, kind, rest)) => {
+                let process = name.parse().map_or_else(|_| Value::Word(name.into()), Value::Int);
+                if is_nemesis(&process) {
+                    events.skipped += 1;
+                    continue;
+                }
+                if !matches!(process, Value::Int(_)) {
+                    names.insert(name);
+                }
+                events.list.push(line.event(process, kind, rest)?);
+            }
+            None => {
+                line.refuse_damaged(&names)?;
+                events.skipped += 1;
+            }
+        }
     }
-    if events.is_empty() && !has_nemesis {
-        let (line, column) = locate(text, 0);
-        return Err(ReadError { line, column, kind: ReadErrorKind::NoEvents });
+    if events.list.is_empty() && !text.contains("nemesis") {
+        return Err(Flaw { at: 0, kind: ReadErrorKind::NoEvents });
     }
     Ok(events)
 }
 
-fn event<'a>(
+/// Whether a line of `text` is an event.
+pub(super) fn has_event(text: &str) -> bool {
+    text.lines().any(|text| Line { text, start: 0 }.find(&BTreeSet::new()).is_some())
+}
+
+/// The last line of `text`, which starts at `start`.
+struct Line<'a> {
     text: &'a str,
     start: usize,
-    line: &'a str,
-    has_nemesis: &mut bool,
-) -> Result<Option<Event<'a>>, ReadError> {
-    let mut before = "";
-    let mut rest = line;
-    let kind = loop {
-        rest = rest.trim_start_matches(is_blank);
-        if rest.is_empty() {
-            return unmarked(text, start, line);
-        }
-        let length = rest.find(is_blank).unwrap_or(rest.len());
-        let (word, after) = rest.split_at(length);
-        rest = after;
-        match word.strip_prefix(':').and_then(EventKind::of) {
-            Some(kind) if !before.is_empty() => break kind,
-            _ => before = word,
-        }
-    };
-    let process = match before.parse() {
-        Ok(number) => Value::Int(number),
-        Err(_) => Value::Word(before.into()),
-    };
-    if !matches!(process, Value::Int(_)) {
-        *has_nemesis |= is_nemesis(&process);
-        return Ok(None);
-    }
-    rest = rest.trim_start_matches(is_blank);
-    let length = rest.find(is_blank).unwrap_or(rest.len());
-    let (name, value) = rest.split_at(length);
-    let at = start + line.len() - rest.len();
-    let error = |at: usize, kind| {
-        let (line, column) = locate(text, at);
-        ReadError { line, column, kind }
-    };
-    let Some(function) = name.strip_prefix(':').filter(|name| !name.is_empty()) else {
-        return Err(error(at, ReadErrorKind::Expected("a function such as :read")));
-    };
-    let mut because = Value::Nil;
-    let value = match value.trim() {
-        "" | "nil" => Value::Nil,
-        number if number.len() < 19 && number.bytes().all(|byte| byte.is_ascii_digit()) => {
-            number.parse().map_or(Value::Nil, Value::Int)
-        }
-        other => {
-            let offset = other.as_ptr() as usize - line.as_ptr() as usize;
-            let mut cursor = Cursor::new(line);
-            cursor.skip(offset);
-            let value = edn::value(&mut cursor, 1).map_err(|found| {
-                let (line, _) = locate(text, start);
-                ReadError { line, ..found }
-            })?;
-            because = reason(line.get(cursor.at..).unwrap_or(""));
-            value
-        }
-    };
-    let function = Cow::Borrowed(function);
-    Ok(Some(Event { process, kind, function, key: None, value, error: because, offset: start as u32 }))
 }
 
-/// What stands after the value of an event: why it failed.
-fn reason(text: &str) -> Value {
-    let text = text.trim();
-    if text.is_empty() {
-        return Value::Nil;
+impl<'a> Line<'a> {
+    fn whole(&self) -> &'a str {
+        &self.text[self.start..]
     }
-    edn::value(&mut Cursor::new(text), 1).unwrap_or_else(|_| text.into())
+
+    fn is_blank(&self) -> bool {
+        let line = self.whole().trim_start();
+        line.is_empty() || line.starts_with(';') || starts_remark(line)
+    }
+
+    /// The line without the prefix of Jepsen's history logger.
+    fn message(&self) -> &'a str {
+        self.whole().split_once("jepsen.util - ").map_or(self.whole(), |(_, message)| message)
+    }
+
+    /// A flaw at `rest`, which is an end of the line.
+    fn expected(&self, rest: &str, what: &'static str) -> Flaw {
+        Flaw { at: self.text.len() - rest.len(), kind: ReadErrorKind::Expected(what) }
+    }
+
+    /// The process and type of the line's event, and the text after them. `names` are the named processes so far.
+    fn find(&self, names: &BTreeSet<&str>) -> Option<(&'a str, EventKind, &'a str)> {
+        let (mut name, mut rest) = word(self.whole());
+        while !rest.is_empty() {
+            let (next, after) = word(rest);
+            if let Some(kind) = next.strip_prefix(':').and_then(EventKind::of) {
+                let function = word(after).0;
+                let is_first = || word(self.message()).0 == name;
+                // Jepsen also logs operations and statistics as maps: `:type :ok :f :read`, `:fail 3 :ok 5`.
+                let is_event = if is_number(name) {
+                    !function.starts_with(|c: char| c.is_ascii_digit()) || is_first()
+                } else {
+                    let is_process = kind == EventKind::Invoke || names.contains(name);
+                    !name.ends_with(":type") && (is_process || (function.starts_with(':') && is_first()))
+                };
+                if is_event {
+                    return Some((name, kind, after));
+                }
+            }
+            (name, rest) = (next, after);
+        }
+        None
+    }
+
+    fn event(&self, process: Value, kind: EventKind, rest: &'a str) -> Result<Event<'a>, Flaw> {
+        let (name, value) = word(rest);
+        let Some(function) = name.strip_prefix(':').filter(|name| !name.is_empty()) else {
+            return Err(self.expected(rest.trim_start(), "a function such as :read"));
+        };
+        let mut event =
+            Event { process, kind, function: Cow::Borrowed(function), ..Event::blank(self.start) };
+        event.has_value = !value.is_empty();
+        match value.trim_start() {
+            "" | "nil" => {}
+            number if number.len() < 19 && is_number(number) => {
+                event.value = number.parse().map_or(Value::Nil, Value::Int);
+            }
+            other => (event.value, event.error) = self.value(kind, other)?,
+        }
+        Ok(event)
+    }
+
+    /// The value at the start of `rest`, and the error after it.
+    fn value(&self, kind: EventKind, rest: &str) -> Result<(Value, Value), Flaw> {
+        let mut cursor = Cursor::new(self.text);
+        cursor.skip(self.text.len() - rest.len());
+        let is_failure = matches!(kind, EventKind::Fail | EventKind::Info);
+        let value = match edn::value(&mut cursor, 1) {
+            Err(_) if is_failure => return Ok((Value::Nil, rest.into())),
+            value => value?,
+        };
+        match self.text[cursor.at..].trim_start() {
+            "" => Ok((value, Value::Nil)),
+            // In `:write x 1`, the value is not `x`.
+            after if !is_failure && !after.starts_with([';', '#', '/', ':', '(', '{']) => {
+                Err(self.expected(after, "one value; put a key and its value in brackets"))
+            }
+            after => Ok((value, edn::value(&mut Cursor::new(after), 1).unwrap_or_else(|_| after.into()))),
+        }
+    }
+
+    /// Fails if this line, in which no event was found, looks like a damaged event or one of another format.
+    fn refuse_damaged(&self, names: &BTreeSet<&str>) -> Result<(), Flaw> {
+        let (line, (first, rest)) = (self.whole(), word(self.message()));
+        let (second, after) = word(rest);
+        let is_type = |word: &str| EventKind::of(word).is_some();
+        let is_logged = self.message().len() < line.len();
+        let is_typed = second.starts_with(':') || (is_type(second) && !after.is_empty());
+        if ((is_number(first) || names.contains(first)) && (is_logged || is_typed)) || second == "invoke" {
+            return Err(self.expected(rest, "one of :invoke, :ok, :fail and :info"));
+        }
+        let lacks_process = line.strip_prefix(':').is_some_and(|line| is_type(word(line).0));
+        if (lacks_process && second.starts_with(':')) || (line.starts_with('{') && line.contains("invoke")) {
+            return Err(self.expected(line, "an event such as `0 :invoke :read nil`"));
+        }
+        Ok(())
+    }
 }
 
-/// A line without a type is an error only where the history's own logger wrote it for a process.
-fn unmarked<'a>(text: &str, start: usize, line: &str) -> Result<Option<Event<'a>>, ReadError> {
-    let Some((_, said)) = line.split_once("jepsen.util - ") else { return Ok(None) };
-    let first = said.split(is_blank).find(|word| !word.is_empty()).unwrap_or("");
-    if first.is_empty() || !first.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Ok(None);
-    }
-    let at = start + line.len() - said.len() + first.len();
-    let (line, column) = locate(text, at);
-    Err(ReadError { line, column, kind: ReadErrorKind::Expected("one of :invoke, :ok, :fail and :info") })
+/// The first word of `text`, and what follows it.
+fn word(text: &str) -> (&str, &str) {
+    let text = text.trim_start();
+    text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()))
 }
 
-fn is_blank(c: char) -> bool {
-    matches!(c, ' ' | '\t' | '\r')
+fn is_number(word: &str) -> bool {
+    let digits = word.strip_prefix('-').unwrap_or(word);
+    !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
 }

@@ -1,4 +1,5 @@
 use super::cursor::starts_remark;
+use super::log;
 
 /// The format of a history file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,34 +54,49 @@ impl Format {
         Self::ALL.into_iter().find(|format| format.name() == name)
     }
 
-    /// Detects the format from the start of a file.
+    /// Detects the format from the first events of a file.
     pub(super) fn of(text: &str) -> Self {
-        let blank = |c: char| c.is_whitespace() || c == ',';
-        let mut start = text.trim_start_matches(blank);
-        while start.starts_with(';') || starts_remark(start) {
-            start = start.split_once('\n').map_or("", |(_, rest)| rest).trim_start_matches(blank);
+        let mut start = skip_remarks(text);
+        if !starts_events(start) && log::has_event(start) {
+            return Self::JepsenLog;
         }
-        let inner = match start.strip_prefix('[') {
-            Some(inner) => inner.trim_start_matches(blank),
-            None => start,
-        };
-        let is_vector = inner.len() != start.len();
-        match inner.as_bytes().first() {
-            Some(b'{') => {
-                let field = inner[1..].trim_start_matches(blank);
-                if field.starts_with('"') || (field.starts_with('}') && !is_vector) {
-                    Self::JsonLines
-                } else if inner.lines().next().is_some_and(|line| line.contains(":key ")) {
-                    Self::PorcupineKv
-                } else {
-                    Self::Edn
-                }
+        while !start.is_empty() && !starts_events(start) {
+            start = skip_remarks(start.split_once('\n').map_or("", |(_, rest)| rest));
+        }
+        let inner = start.strip_prefix('[').map_or(start, skip_remarks);
+        match inner.strip_prefix('{').map(str::trim_start) {
+            Some(field) if field.starts_with('"') || (field.starts_with('}') && inner == start) => {
+                Self::JsonLines
             }
-            Some(b'(' | b'#') => Self::Edn,
-            Some(b']' | b'[') if is_vector => Self::Edn,
-            None if !text.trim_start_matches(blank).is_empty() => Self::Edn,
-            _ => Self::JepsenLog,
+            Some(_) if inner.lines().next().is_some_and(|line| line.contains(":key ")) => Self::PorcupineKv,
+            None if start.is_empty() => Self::JepsenLog,
+            _ => Self::Edn,
         }
+    }
+}
+
+/// Whether `text` starts with an EDN or JSON event, or a list of them, unlike a line such as `[main] started`.
+pub(super) fn starts_events(text: &str) -> bool {
+    let inner = text.strip_prefix(['[', '(']).map_or(text, skip_remarks);
+    let is_tag = |c: char| c.is_ascii_alphanumeric() || "./-:_".contains(c);
+    match inner.as_bytes() {
+        [b'{' | b'^', ..] | [b'#', b'_', ..] => true,
+        [b'#', ..] => {
+            inner[1..].trim_start_matches(is_tag).trim_start_matches(' ').starts_with(['{', '[', '(', '#'])
+        }
+        [] | [b']' | b')', ..] => inner.len() < text.len(),
+        _ => false,
+    }
+}
+
+/// The text from its first character that is neither blank nor in a comment line.
+fn skip_remarks(mut text: &str) -> &str {
+    loop {
+        text = text.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
+        if !(text.starts_with(';') || starts_remark(text)) {
+            return text;
+        }
+        text = text.split_once('\n').map_or("", |(_, rest)| rest);
     }
 }
 

@@ -30,7 +30,7 @@ pub fn minimal_sequential<M: Model>(
     if shrink.has_order(&items) != Some(false) {
         return Minimal::whole(violation);
     }
-    shrink.relax(&mut items, None);
+    shrink.complete &= shrink.relax(&mut items, None);
     let blocked = shrink.blocked;
     let complete = shrink.drop_optional(&mut items, blocked) && shrink.complete && !shrink.is_spent();
     let optional = items.iter().filter(|item| !shrink.is_needed(**item)).map(|item| item.id).collect();

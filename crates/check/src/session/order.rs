@@ -1,80 +1,73 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
 
-use super::super::history::OperationId;
 use super::super::linear::intern::QuickMap;
 use super::super::value::Value;
+use super::demands::{Demand, Demands, Ranked};
 use super::{BrokenGuarantee, Guarantee, Log, SessionError, Step};
 
-/// What a guarantee asks for: that the version of one step is not older than that of another.
-#[derive(Clone, Copy)]
-pub(super) struct Demand<'a> {
-    pub(super) older: &'a Step<'a>,
-    pub(super) newer: &'a Step<'a>,
-    /// Where they are of two sessions: a write that followed the older one, and the read of it that the newer one followed.
-    pub(super) through: Option<(OperationId, OperationId)>,
-}
-
-impl Demand<'_> {
-    pub(super) fn breach(&self) -> BrokenGuarantee {
-        let guarantee = match (self.older.is_write, self.newer.is_write || self.through.is_some()) {
-            (true, false) => Guarantee::ReadYourWrites,
-            (false, false) => Guarantee::MonotonicReads,
-            (true, true) => Guarantee::MonotonicWrites,
-            (false, true) => Guarantee::WritesFollowReads,
-        };
-        let second = self.through.map_or(self.newer.id, |(write, _)| write);
-        let seen = self.through.map(|(_, read)| (read, self.newer.id));
-        BrokenGuarantee { guarantee, first: self.older.id, second, seen }
-    }
-}
-
-/// What is demanded of the order of writes. There is such an order unless the demands have a cycle.
+/// The versions in a reference order, which keeps each write after what its session had read and written. A session's
+/// demands can be met unless they close a cycle with those common edges.
+///
+/// Each cycle lies within the spans of edges that point backward in the reference order, so only those are searched.
 pub(super) struct Order<'a> {
-    /// The number of each version, and who wrote it.
-    versions: QuickMap<(usize, &'a Value), (usize, OperationId)>,
-    /// From a version to a later one.
-    edges: Vec<(usize, usize, Demand<'a>)>,
+    /// The position of each version.
+    versions: QuickMap<(usize, &'a Value), usize>,
+    /// For each position, those that directly precede it for all sessions.
+    common: Vec<Vec<usize>>,
     broken: Vec<BrokenGuarantee>,
     cycles: usize,
 }
 
+/// From the position of a version to that of one that must be later.
+type Edge<'a> = (usize, usize, Demand<'a>);
+
 impl<'a> Order<'a> {
-    /// What holds for all sessions: each write comes after what its own had read and written.
     pub(super) fn new(log: &'a Log<'a>) -> Result<Self, SessionError> {
         let mut this =
-            Self { versions: QuickMap::default(), edges: Vec::new(), broken: Vec::new(), cycles: 0 };
+            Self { versions: QuickMap::default(), common: Vec::new(), broken: Vec::new(), cycles: 0 };
         let steps = log.sessions.iter().flatten();
-        for (number, write) in steps.clone().filter(|step| step.is_write).enumerate() {
-            let other = this.versions.insert((write.object, write.value), (number, write.id));
+        let writes: Vec<&Step<'a>> = steps.clone().filter(|step| step.is_write).collect();
+        for (number, write) in writes.iter().enumerate() {
+            let other = this.versions.insert((write.object, write.value), number);
             if other.is_some() || *write.value == Value::Nil {
-                return Err(SessionError::NotDifferentiated(other.map_or(write.id, |(_, id)| id), write.id));
+                return Err(SessionError::NotDifferentiated(writes[other.unwrap_or(number)].id, write.id));
             }
         }
-        let mut happened = BTreeSet::new();
+        // When each version was first acknowledged or read.
+        let mut seen = vec![NEVER; writes.len()];
         for step in steps.filter(|step| step.is_known && *step.value != Value::Nil) {
-            if let Some(version) = this.version(step) {
-                happened.insert(version);
-            } else {
-                let (first, second) = (step.id, step.id);
-                this.broken.push(BrokenGuarantee {
-                    guarantee: Guarantee::NoThinAir,
-                    first,
-                    second,
-                    seen: None,
-                });
+            let (guarantee, id) = (Guarantee::NoThinAir, step.id);
+            match this.position(step) {
+                Some(version) => seen[version] = seen[version].min(step.time),
+                None => this.broken.push(BrokenGuarantee { guarantee, first: id, second: id, seen: None }),
             }
         }
+        this.common = vec![Vec::new(); writes.len()];
+        let edges = this.common_edges(log, &seen);
+        let edges = this.break_cycles(0..writes.len(), edges);
+        let mut positions = vec![0; writes.len()];
+        for (position, version) in topological(&seen, &edges).into_iter().enumerate() {
+            positions[version] = position;
+        }
+        this.versions.values_mut().for_each(|version| *version = positions[*version]);
+        for (from, to, _) in edges {
+            this.common[positions[to]].push(positions[from]);
+        }
+        Ok(this)
+    }
+
+    fn common_edges(&self, log: &'a Log<'a>, seen: &[usize]) -> Vec<Edge<'a>> {
+        let mut edges = Vec::new();
         for steps in &log.sessions {
             // The last known write and what was read since; all before is implied by that write.
             let mut before: BTreeMap<usize, &Step<'a>> = BTreeMap::new();
             for newer in steps {
-                let Some(to) = this.version(newer).filter(|to| happened.contains(to)) else { continue };
+                let Some(to) = self.position(newer).filter(|to| seen[*to] != NEVER) else { continue };
                 if newer.is_write {
-                    this.edges.extend(
-                        before
-                            .iter()
-                            .map(|(from, older)| (*from, to, Demand { older, newer, through: None })),
-                    );
+                    let demand = |older| Demand { older, newer, through: None };
+                    edges.extend(before.iter().map(|(from, older)| (*from, to, demand(*older))));
                 }
                 match (newer.is_known, newer.is_write) {
                     (true, true) => before = BTreeMap::from([(to, newer)]),
@@ -83,72 +76,147 @@ impl<'a> Order<'a> {
                 }
             }
         }
-        this.break_cycles(0);
-        Ok(this)
+        edges
     }
 
-    /// All that is broken, given what is demanded of each session.
-    pub(super) fn breaches(
-        mut self,
-        sessions: impl Iterator<Item = Vec<Demand<'a>>>,
-    ) -> Vec<BrokenGuarantee> {
-        let common = self.edges.len();
-        for demands in sessions {
-            for demand in demands.into_iter().filter(|demand| !demand.newer.is_write) {
-                match (self.version(demand.older), self.version(demand.newer)) {
-                    (Some(from), Some(to)) if from != to => self.edges.push((from, to, demand)),
-                    (Some(_), None) if *demand.newer.value == Value::Nil => self.broken.push(demand.breach()),
+    /// Finds all broken guarantees.
+    pub(super) fn breaches(mut self, log: &'a Log<'a>) -> Vec<BrokenGuarantee> {
+        let ranked = Ranked::new(log, |step| self.position(step));
+        for session in 0..log.sessions.len() {
+            let mut spans: Vec<Range<usize>> = Vec::new();
+            let mut demands = ranked.demands(session);
+            demands.retain(|demands| !demands.newer.is_write);
+            for demands in &demands {
+                match (self.position(demands.newer), demands.highest().flatten()) {
+                    (Some(to), Some(from)) if to < from => spans.push(to..from + 1),
+                    (None, _) if *demands.newer.value == Value::Nil => {
+                        self.broken
+                            .extend(demands.at_least(Some(0)).next().map(|(_, demand)| demand.breach()));
+                    }
                     _ => {}
                 }
             }
-            self.break_cycles(common);
-            self.edges.truncate(common);
+            if self.cycles < CYCLES_MAX {
+                self.check_spans(merged(spans), &demands);
+            }
         }
         self.broken
     }
 
-    fn version(&self, step: &Step<'_>) -> Option<usize> {
-        self.versions.get(&(step.object, step.value)).map(|(number, _)| *number)
+    fn check_spans(&mut self, spans: Vec<Range<usize>>, demands: &[Demands<'_, 'a, Option<usize>>]) {
+        let mut edges: Vec<Vec<Edge<'a>>> = vec![Vec::new(); spans.len()];
+        for demands in demands {
+            let Some(to) = self.position(demands.newer) else { continue };
+            let place = spans.partition_point(|span| span.end <= to);
+            let Some(span) = spans.get(place).filter(|span| span.contains(&to)) else { continue };
+            let inside =
+                demands.at_least(Some(span.start)).filter_map(|(from, demand)| Some((from?, to, demand)));
+            edges[place].extend(inside.filter(|(from, ..)| *from != to));
+        }
+        for (span, edges) in spans.into_iter().zip(edges) {
+            self.break_cycles(span, edges);
+        }
     }
 
-    /// Blames and takes away each edge after the `sound` ones that closes a cycle with those of earlier operations.
-    fn break_cycles(&mut self, mut sound: usize) {
-        self.edges[sound..].sort_by_key(|(_, _, demand)| demand.newer.id);
-        while self.cycles < CYCLES_MAX && sound < self.edges.len() && self.has_cycle(self.edges.len()) {
-            let suspects: Vec<usize> = (sound..self.edges.len()).collect();
-            sound += suspects.partition_point(|last| !self.has_cycle(last + 1));
-            let (_, _, guilty) = self.edges.remove(sound);
+    fn position(&self, step: &Step<'_>) -> Option<usize> {
+        self.versions.get(&(step.object, step.value)).copied()
+    }
+
+    /// Blames and removes each edge that closes a cycle with those of earlier operations. Returns the other edges.
+    fn break_cycles(&mut self, span: Range<usize>, mut edges: Vec<Edge<'a>>) -> Vec<Edge<'a>> {
+        edges.sort_by_key(|(_, _, demand)| demand.newer.id);
+        let mut sound = 0;
+        while self.cycles < CYCLES_MAX && self.has_cycle(&span, &edges) {
+            let suspects: Vec<usize> = (sound..edges.len()).collect();
+            sound += suspects.partition_point(|last| !self.has_cycle(&span, &edges[..=*last]));
+            let (_, _, guilty) = edges.remove(sound);
             // The same operation may break the same guarantee by many more.
             let told = |demand: &Demand<'_>| (demand.newer.id, demand.breach().guarantee);
-            let later = self.edges.split_off(sound);
-            self.edges.extend(later.into_iter().filter(|(_, _, demand)| told(demand) != told(&guilty)));
+            let later = edges.split_off(sound);
+            edges.extend(later.into_iter().filter(|(_, _, demand)| told(demand) != told(&guilty)));
             self.broken.push(guilty.breach());
             self.cycles += 1;
         }
+        edges
     }
 
-    /// Whether the first `count` edges have a cycle: then some are left when those are taken away that nothing leads to.
-    fn has_cycle(&self, mut count: usize) -> bool {
-        let mut incoming = vec![0u32; self.versions.len()];
-        // The edges out of each version are a linked list.
-        let mut first = vec![None; self.versions.len()];
-        let mut links = Vec::with_capacity(count);
-        for (edge, (from, to, _)) in self.edges[..count].iter().enumerate() {
-            incoming[*to] += 1;
-            links.push((*to, first[*from].replace(edge)));
-        }
-        let mut ready: Vec<usize> = (0..incoming.len()).filter(|version| incoming[*version] == 0).collect();
+    /// Whether `edges` close a cycle with the common edges inside `span`.
+    fn has_cycle(&self, span: &Range<usize>, edges: &[Edge<'a>]) -> bool {
+        let common = span.clone().flat_map(|to| self.common[to].iter().map(move |from| (*from, to)));
+        let all =
+            common.filter(|(from, _)| *from >= span.start).chain(edges.iter().map(|edge| (edge.0, edge.1)));
+        let mut graph = Graph::new(span.len(), all.map(|(from, to)| (from - span.start, to - span.start)));
+        let mut ready: Vec<usize> = graph.sources().collect();
+        let mut left = span.len();
         while let Some(from) = ready.pop() {
-            while let Some((to, next)) = first[from].map(|edge| links[edge]) {
-                first[from] = next;
-                count -= 1;
-                incoming[to] -= 1;
-                ready.extend((incoming[to] == 0).then_some(to));
-            }
+            left -= 1;
+            graph.remove(from, |to| ready.push(to));
         }
-        count > 0
+        left > 0
     }
 }
 
+/// The versions in an order that respects `edges` and otherwise `times`. Those after a cycle come last.
+fn topological(times: &[usize], edges: &[Edge<'_>]) -> Vec<usize> {
+    let mut graph = Graph::new(times.len(), edges.iter().map(|edge| (edge.0, edge.1)));
+    let mut ready: BinaryHeap<_> =
+        graph.sources().map(|version| Reverse((times[version], version))).collect();
+    let mut order = Vec::with_capacity(times.len());
+    while let Some(Reverse((_, version))) = ready.pop() {
+        order.push(version);
+        graph.remove(version, |next| ready.push(Reverse((times[next], next))));
+    }
+    order.extend((0..times.len()).filter(|version| graph.incoming[*version] > 0));
+    order
+}
+
+/// Joins overlapping spans, and sorts them.
+fn merged(mut spans: Vec<Range<usize>>) -> Vec<Range<usize>> {
+    spans.sort_unstable_by_key(|span| span.start);
+    spans.dedup_by(|next, last| {
+        let overlaps = next.start < last.end;
+        if overlaps {
+            last.end = last.end.max(next.end);
+        }
+        overlaps
+    });
+    spans
+}
+
+/// A graph from which nodes without predecessors are removed one by one (Kahn's algorithm).
+struct Graph {
+    incoming: Vec<u32>,
+    /// The edges out of each node are a linked list.
+    first: Vec<Option<usize>>,
+    links: Vec<(usize, Option<usize>)>,
+}
+
+impl Graph {
+    fn new(nodes: usize, edges: impl Iterator<Item = (usize, usize)>) -> Self {
+        let mut this = Self { incoming: vec![0; nodes], first: vec![None; nodes], links: Vec::new() };
+        for (edge, (from, to)) in edges.enumerate() {
+            this.incoming[to] += 1;
+            this.links.push((to, this.first[from].replace(edge)));
+        }
+        this
+    }
+
+    fn sources(&self) -> impl Iterator<Item = usize> {
+        (0..self.incoming.len()).filter(|node| self.incoming[*node] == 0)
+    }
+
+    /// Removes the edges out of `from`, and reports each node that has no predecessor left.
+    fn remove(&mut self, from: usize, mut ready: impl FnMut(usize)) {
+        while let Some((to, next)) = self.first[from].map(|edge| self.links[edge]) {
+            self.first[from] = next;
+            self.incoming[to] -= 1;
+            if self.incoming[to] == 0 {
+                ready(to);
+            }
+        }
+    }
+}
+
+const NEVER: usize = usize::MAX;
 /// The maximum number of cycles to report.
 const CYCLES_MAX: usize = 64;

@@ -14,6 +14,8 @@ use super::{Access, Workload};
 pub(super) struct Contents {
     pages: Vec<Arc<Vec<Held>>>,
     hash: u64,
+    /// The bytes that it does not share with the contents that it was made from.
+    weight: usize,
 }
 
 /// What one object holds.
@@ -31,7 +33,7 @@ impl Contents {
             Workload::RwRegister => Held::Value(Value::Nil),
         };
         let page = Arc::new(vec![held; width.min(PAGE)]);
-        Self { pages: vec![page; width.div_ceil(PAGE)], hash: 0 }
+        Self { pages: vec![page; width.div_ceil(PAGE)], hash: 0, weight: 0 }
     }
 
     pub(super) fn of(&self, object: usize) -> &Held {
@@ -41,12 +43,20 @@ impl Contents {
     pub(super) fn set(&mut self, object: usize, held: Held) {
         let before = hash_of(object, self.of(object));
         self.hash = self.hash.wrapping_sub(before).wrapping_add(hash_of(object, &held));
-        Arc::make_mut(&mut self.pages[object / PAGE])[object % PAGE] = held;
+        let page = &mut self.pages[object / PAGE];
+        if Arc::strong_count(page) > 1 {
+            self.weight += size_of_val(&page[..]) + ACCESS_BYTES;
+        }
+        Arc::make_mut(page)[object % PAGE] = held;
     }
 
-    /// Bytes that it does not share, about.
-    pub(super) fn weight(&self) -> usize {
-        self.pages.len() * size_of::<usize>() + self.pages.first().map_or(0, |page| size_of_val(&page[..]))
+    /// A copy for a transaction of so many accesses to change.
+    pub(super) fn successor(&self, accesses: usize) -> Self {
+        Self { weight: size_of_val(&self.pages[..]) + accesses * ACCESS_BYTES, ..self.clone() }
+    }
+
+    pub(super) const fn weight(&self) -> usize {
+        self.weight
     }
 }
 
@@ -100,3 +110,5 @@ impl fmt::Display for Held {
 
 /// Objects that are copied together when one of them changes.
 const PAGE: usize = 32;
+/// A small allocation, such as the link of an appended item.
+const ACCESS_BYTES: usize = 80;

@@ -1,3 +1,5 @@
+use std::collections::VecDeque;
+
 use super::super::linear::intern::{Interner, QuickMap};
 use super::super::value::Value;
 use super::{Edge, Ordering, Status, Transaction};
@@ -206,13 +208,13 @@ pub(super) fn real_time_pairs(transactions: &[Transaction], ids: &[usize]) -> Ve
     }
     events.sort_unstable();
     // The latest completed transactions. Earlier ones follow by transitivity.
-    let mut frontier: Vec<(u64, usize)> = Vec::new();
+    let mut frontier: VecDeque<(u64, usize)> = VecDeque::new();
     let mut pairs = Vec::new();
     for (moment, is_end, id) in events {
         if is_end {
             let invoked = transactions[id].invoked;
-            frontier.retain(|(end, _)| *end >= invoked);
-            frontier.push((moment, id));
+            frontier.drain(..frontier.partition_point(|(end, _)| *end < invoked));
+            frontier.push_back((moment, id));
         } else {
             pairs.extend(frontier.iter().map(|(_, before)| (*before, id)));
         }

@@ -7,7 +7,11 @@ use super::super::model::{Effect, Model};
 use super::super::sequential::sequential;
 use super::super::value::Value;
 use super::contents::{Contents, Held};
-use super::{Access, Anomaly, AnomalyKind, Ordering, Status, Transaction, Workload, contradiction};
+use super::level::{Checked, Finding, unique};
+use super::versions::Found;
+use super::{
+    Access, Anomaly, AnomalyKind, Isolation, Ordering, Status, Transaction, Workload, contradiction,
+};
 
 /// Checks serializability by searching for a serial order that respects `ordering`.
 ///
@@ -16,9 +20,29 @@ use super::{Access, Anomaly, AnomalyKind, Ordering, Status, Transaction, Workloa
 ///
 /// # Errors
 ///
-/// Fails if `budget` runs out. The problem is NP-complete, and a few dozen unknown outcomes can be enough.
+/// Fails if `budget` runs out. The problem is NP-complete. With repeated values or in an invalid history, a few dozen
+/// unknown outcomes can be enough; prefer [`check`](super::check).
 #[doc(alias = "serializability")]
 pub fn serial(
+    transactions: &[Transaction],
+    workload: Workload,
+    ordering: Ordering,
+    budget: &Budget,
+) -> Result<Option<Anomaly>, Exhausted> {
+    let level = match ordering {
+        Ordering::Free => Isolation::Serializable,
+        Ordering::Process => Isolation::SessionSerializable,
+        Ordering::RealTime => Isolation::StrictSerializable,
+    };
+    let is_proved = match Checked::by_graph(transactions, workload, level).finding {
+        Finding::NoAnomalyFound => matches!(unique(transactions, workload, level, budget), Found::Order),
+        finding => finding == Finding::Proved,
+    };
+    if is_proved { Ok(None) } else { exhaustive(transactions, workload, ordering, budget) }
+}
+
+/// Searches through the states of all keys, which needs no unique values.
+pub(super) fn exhaustive(
     transactions: &[Transaction],
     workload: Workload,
     ordering: Ordering,
@@ -53,7 +77,13 @@ pub fn serial(
             let spell = |state: &Contents, ids: &[usize]| {
                 objects.tell(state, ids.iter().flat_map(|id| &transactions[*id].accesses))
             };
-            minimal_spelt(&objects, &history, &violation, EFFORT, spell)
+            minimal_spelt(
+                &objects,
+                &history,
+                &violation,
+                &Budget { configurations: EFFORT, ..*budget },
+                spell,
+            )
         }
     };
     let told = least.lines(|id| format!("T{id}")).join("; ");
@@ -148,7 +178,7 @@ impl Model for Objects<'_> {
                 None => changed.push((number, after)),
             }
         }
-        let mut state = state.clone();
+        let mut state = state.successor(input.len());
         for (number, held) in changed {
             if *state.of(number) != held {
                 state.set(number, held);

@@ -79,8 +79,8 @@ fn what_no_order_explains_is_never_said_to_hold() {
         all.extend(others.iter().map(|other| (other.as_str(), other.as_str())));
         let file = transactions("torn-snapshot.edn", &all);
         let check = |level| code(&[&file, "--model", "rw-register", "--consistency", level]);
-        // No snapshot holds both values, but the order of the writes is not known.
-        assert_eq!(check("snapshot-isolation"), Some(2), "with {} others", others.len());
+        // No snapshot holds both values, in either order of the writes.
+        assert_eq!(check("snapshot-isolation"), Some(1), "with {} others", others.len());
         assert_eq!(check("serializable"), Some(1), "with {} others", others.len());
         assert_ne!(check("session-serializable"), Some(0), "with {} others", others.len());
         assert_eq!(check("read-committed"), Some(0), "with {} others", others.len());

@@ -113,7 +113,7 @@ fn a_bad_pattern_is_said_in_plain_words() {
 #[test]
 fn a_picture_that_can_not_be_written_is_no_success() {
     let file = scratch("undrawn.edn");
-    fs::write(&file, "{:process 0, :type :invoke, :f :read, :value nil}").expect("a scratch file");
+    fs::write(&file, "0 :invoke :read nil\n0 :ok :read nil\n").expect("a scratch file");
     let nowhere = scratch("no-such-folder").join("x.svg");
     let [file, nowhere] = [&file, &nowhere].map(|path| path.to_str().expect("a path in UTF-8"));
     assert_eq!(run(&[file, "--model", "register", "--picture", nowhere]).status.code(), Some(2));
