@@ -2,7 +2,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::check::{self, Budget, Call, History, Model, Operation, Reply, Value, Verdict};
-use crate::trace::Trace;
+use crate::trace::{self, Blame, Trace};
 use crate::violation::Violation;
 
 /// A thread-safe, bounded recorder of client operations for the [checkers](crate::check).
@@ -34,6 +34,8 @@ pub struct Ticket(Option<check::OperationId>);
 #[derive(Debug)]
 struct Inner<I, O> {
     history: History<I, O>,
+    /// The trace's position at each operation's invocation and response.
+    positions: Vec<[u64; 2]>,
     operations_max: usize,
     overflowed: u64,
 }
@@ -47,7 +49,8 @@ impl<I, O> Recorder<I, O> {
     /// Creates a recorder for up to `operations_max` operations. Further operations are dropped, which makes
     /// [`demand_linearizable`](Self::demand_linearizable) inconclusive.
     pub fn with_operations_max(operations_max: usize) -> Self {
-        Self(Arc::new(Mutex::new(Inner { history: History::new(), operations_max, overflowed: 0 })))
+        let inner = Inner { history: History::new(), positions: Vec::new(), operations_max, overflowed: 0 };
+        Self(Arc::new(Mutex::new(inner)))
     }
 
     /// Records an invocation. Call this before sending the request.
@@ -59,13 +62,18 @@ impl<I, O> Recorder<I, O> {
             inner.overflowed += 1;
             return Ticket(None);
         }
+        inner.positions.push([trace::position(); 2]);
         Ticket(Some(inner.history.invoke(process, key, call)))
     }
 
     /// Records a successful response. Call this after receiving it.
     pub fn returned(&self, ticket: Ticket, output: O) {
         if let Some(id) = ticket.0 {
-            self.lock().history.returned(id, output);
+            let mut inner = self.lock();
+            inner.history.returned(id, output);
+            if let Some([_, returned]) = inner.positions.get_mut(id) {
+                *returned = trace::position();
+            }
         }
     }
 
@@ -97,9 +105,9 @@ impl<I: Clone, O: Clone> Recorder<I, O> {
 impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
     /// Checks that the history is linearizable.
     ///
-    /// If the budget runs out or the recorder overflowed, this returns `Ok` and calls [`Trace::note_undecided`].
-    /// [`Seeds::check`](crate::Seeds::check) fails if [too many](crate::Seeds::with_undecided_max) runs are undecided.
-    /// A history with no successful operation passes, so check liveness too.
+    /// If the budget runs out, the recorder overflowed or no operation succeeded, the verdict is unknown. This then
+    /// returns `Ok` and calls [`Trace::note_undecided`]. [`Seeds::check`](crate::Seeds::check) fails if [too
+    /// many](crate::Seeds::with_undecided_max) runs are undecided.
     ///
     /// # Errors
     ///
@@ -115,6 +123,10 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
             return Ok(());
         }
         let history = &inner.history;
+        if history.counts().ok == 0 {
+            trace.note_vacuous();
+            return Ok(());
+        }
         match check::linearizable(model, history, budget) {
             Verdict::Holds(_) => Ok(()),
             Verdict::Unknown(_) => {
@@ -128,9 +140,18 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
             }
             Verdict::Violated(found) => {
                 let minimal = check::minimal(model, history, &found, MINIMAL_EFFORT);
-                let told = minimal.lines(|id| told(&history.operations()[id])).join("; ");
-                let detail = format!("no valid operation order for key {}: {told}", found.key);
-                Err(Violation::new("history is linearizable", detail))
+                let told = |id: usize| told(&history.operations()[id]);
+                let (key, lines) = (&found.key, minimal.lines(told).join("; "));
+                let detail =
+                    format!("no valid operation order for key {key} ({}): {lines}", history.counts());
+                let violation = Violation::new("history is linearizable", detail);
+                let blamed = minimal.operations.last().copied().unwrap_or(found.blocked);
+                let ([invoked, returned], operation) = (inner.positions[blamed], trace::cut(told(blamed)));
+                // An operation that was recorded on another thread has no position.
+                if returned > 0 {
+                    trace.blame(Blame { violation: violation.clone(), operation, invoked, returned });
+                }
+                Err(violation)
             }
         }
     }

@@ -1,6 +1,7 @@
 mod failure;
 mod panics;
 mod shrink;
+mod totals;
 
 use std::any::Any;
 use std::fmt;
@@ -16,10 +17,11 @@ use std::thread;
 pub use self::failure::{Failure, Shrunk};
 
 use self::failure::Records;
+use self::totals::Totals;
 
 use crate::reduction::Reduction;
 use crate::swarm::Swarm;
-use crate::trace::Trace;
+use crate::trace::{self, Trace};
 use crate::violation::Violation;
 
 /// The test runner: runs a scenario for many seeds, then shrinks and reports the lowest failing one.
@@ -184,6 +186,9 @@ impl Seeds {
 
     /// Sets the share of inconclusive runs above which [`check`](Self::check) and [`check_twice`](Self::check_twice)
     /// fail, in parts per million. Default: 100,000 (10%).
+    ///
+    /// Severe faults may rightly stop all operations. So runs that are inconclusive only because no operation succeeded
+    /// have their own limit: this one or 90%, whichever is higher. It does not apply to a single seed.
     #[must_use]
     pub fn with_undecided_max(mut self, millionths: u32) -> Self {
         self.undecided_max = millionths;
@@ -206,7 +211,7 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
-        self.run_all(&scenario, |_, _| Ok(()))
+        self.run_all(&scenario, Repeat::Once).map(|totals| totals.summary)
     }
 
     /// Tests determinism: like [`run`](Seeds::run), but runs each seed twice and compares the trace hashes.
@@ -221,33 +226,35 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
-        self.run_all(&scenario, |seed, first| {
-            let again = self.once(&scenario, seed, 0, &self.reduction);
-            let (hash, events) = (again.run.trace.hash(), again.run.trace.events());
-            if hash == first.hash() {
-                return Ok(());
-            }
-            let detail = format!(
-                "nondeterministic: first run had {} events (hash {:016x}), second had {events} (hash {hash:016x}); \
-                 look for a system clock, threads, hash-order iteration or unseeded randomness",
-                first.events(),
-                first.hash()
-            );
-            Err(Violation::new("a seed replays", detail))
-        })
+        self.run_all(&scenario, Repeat::Twice).map(|totals| totals.summary)
     }
 
-    fn run_all<S>(
-        &self,
-        scenario: &S,
-        then: impl Fn(u64, &Trace) -> Result<(), Violation> + Sync,
-    ) -> Result<Summary, Box<Failure>>
+    /// Runs a seed again and compares the traces.
+    fn replays<S>(&self, scenario: &S, seed: u64, first: &Trace) -> Result<(), Violation>
+    where
+        S: Fn(&mut Run) -> Result<(), Violation>,
+    {
+        let again = self.once(scenario, seed, 0, &self.reduction);
+        let (hash, events) = (again.run.trace.hash(), again.run.trace.events());
+        if hash == first.hash() {
+            return Ok(());
+        }
+        let detail = format!(
+            "nondeterministic: first run had {} events (hash {:016x}), second had {events} (hash {hash:016x}); \
+             look for a system clock, threads, hash-order iteration or unseeded randomness",
+            first.events(),
+            first.hash()
+        );
+        Err(Violation::new("a seed replays", detail))
+    }
+
+    fn run_all<S>(&self, scenario: &S, repeat: Repeat) -> Result<Totals, Box<Failure>>
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
         let next = AtomicU64::new(self.range.start);
         let lowest = AtomicU64::new(u64::MAX);
-        let found: Mutex<(Summary, Option<Found>)> = Mutex::default();
+        let found: Mutex<(Totals, Option<Found>)> = Mutex::default();
         let work = || loop {
             let take = |seed: u64| (seed < self.range.end).then(|| seed + 1);
             let Ok(seed) = next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) else { return };
@@ -255,16 +262,12 @@ impl Seeds {
                 return;
             }
             let Course { run, result, panicked_at } = self.once(scenario, seed, 0, &self.reduction);
-            let result = result.and_then(|()| then(seed, &run.trace));
+            let result = result.and_then(|()| match repeat {
+                Repeat::Once => Ok(()),
+                Repeat::Twice => self.replays(scenario, seed, &run.trace),
+            });
             let mut found = found.lock().unwrap_or_else(PoisonError::into_inner);
-            found.0.seeds += 1;
-            found.0.events += run.trace.events();
-            found.0.hash = found.0.hash.wrapping_add(run.trace.hash());
-            if run.trace.undecided() > 0 {
-                found.0.undecided += 1;
-                found.0.undecided_first = Some(found.0.undecided_first.map_or(seed, |first| first.min(seed)));
-            }
-            found.0.undemanding += u64::from(run.trace.is_undemanding());
+            found.0.add(seed, &run.trace);
             if let Err(violation) = result {
                 lowest.fetch_min(seed, Ordering::Relaxed);
                 if found.1.as_ref().is_none_or(|before| seed < before.seed) {
@@ -273,10 +276,10 @@ impl Seeds {
             }
         };
         thread::scope(|scope| (0..self.threads).for_each(|_| drop(scope.spawn(work))));
-        let (summary, failed) = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (totals, failed) = found.into_inner().unwrap_or_else(PoisonError::into_inner);
         match failed {
             Some(found) => Err(Box::new(self.explain(scenario, found))),
-            None => Ok(summary),
+            None => Ok(totals),
         }
     }
 
@@ -290,7 +293,7 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
-        let result = self.run(&scenario);
+        let result = self.run_all(&scenario, Repeat::Once);
         if self.single && result.is_ok() {
             let run = self.once(&scenario, self.range.start, self.lines, &self.reduction).run;
             println!("options: {}\n{}", run.swarm, run.trace.lines().join("\n"));
@@ -308,31 +311,12 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,
     {
-        self.conclude(self.run_twice(scenario));
+        self.conclude(self.run_all(&scenario, Repeat::Twice));
     }
 
-    fn conclude(&self, result: Result<Summary, Box<Failure>>) {
+    fn conclude(&self, result: Result<Totals, Box<Failure>>) {
         match result {
-            Ok(summary) => {
-                let Range { start, end } = self.range;
-                let Summary { seeds, events, hash, undecided, undecided_first, undemanding } = summary;
-                println!(
-                    "seeds={start}..{end} run={seeds} events={events} hash={hash:016x} undecided={undecided}"
-                );
-                if undemanding > 0 {
-                    println!(
-                        "note: {undemanding} runs injected faults but never checked liveness; call `demand`"
-                    );
-                }
-                let allowed = u128::from(seeds) * u128::from(self.undecided_max);
-                if let Some(first) = undecided_first.filter(|_| u128::from(undecided) * 1_000_000 > allowed) {
-                    panic!(
-                        "{undecided} of {seeds} runs were left undecided: a check exhausted its Budget or a Recorder \
-                         overflowed. Raise those limits or Seeds::with_undecided_max.\n  replay    {}",
-                        self.replay_of(first)
-                    );
-                }
-            }
+            Ok(totals) => totals.conclude(self),
             Err(mut failure) => {
                 let out = self.out.clone().unwrap_or_else(|| std::env::temp_dir().join("quorate-sim"));
                 // A report without pictures is better than none.
@@ -355,21 +339,20 @@ impl Seeds {
         let _quiet = panics::Quiet::new();
         let first = self.once(scenario, found.seed, self.lines, &self.reduction);
         let second = self.once(scenario, found.seed, self.lines, &self.reduction);
-        let records = first.run.trace.records();
         // The run that is read may say more of what was broken.
         let told =
             first.result.as_ref().err().filter(|told| told.invariant == found.violation.invariant).cloned();
         let replayed = told.is_some()
             && first.run.trace.hash() == found.hash
             // The hash has but a part of what messages and tasks say.
-            && records == second.run.trace.records();
+            && first.run.trace.records() == second.run.trace.records();
         // What does not even replay can't be shrunk, and a scenario that was put together wrongly says all at once.
         let is_shrinkable = replayed && found.violation.invariant != CARRIED_OUT;
         let runs = if is_shrinkable { self.shrink_runs } else { 0 };
         let shrunk = shrink::shrink(self, scenario, &found, &first.run, runs);
         let shrunk = shrunk.map(|reduction| {
-            let Course { run, result, .. } =
-                self.once(scenario, found.seed, self.lines, &Arc::new(reduction.clone()));
+            let reduced = Arc::new(reduction.clone());
+            let Course { run, result, .. } = self.once(scenario, found.seed, self.lines, &reduced);
             Shrunk {
                 options: run.swarm.to_string(),
                 events: run.trace.events(),
@@ -379,10 +362,11 @@ impl Seeds {
                 lines: run.trace.lines(),
                 replay: format!("QUORATE_REDUCE='{reduction}' QUORATE_SEED={} {}", found.seed, self.replay),
                 reduction,
-                records: Records(run.trace.records()),
+                records: self.records(scenario, &run, &reduced, &found.violation),
             }
         });
         let run = first.run;
+        let records = self.records(scenario, &run, &self.reduction, &found.violation);
         Failure {
             seed: found.seed,
             replayed,
@@ -393,10 +377,32 @@ impl Seeds {
             tasks: run.trace.tasks(),
             lines: run.trace.lines(),
             replay: self.replay_of(found.seed),
-            records: Records(records),
+            records,
             shrunk,
             saved: Vec::new(),
         }
+    }
+
+    /// The records of a failed run, and those around the operation that is blamed.
+    fn records<S>(
+        &self,
+        scenario: &S,
+        run: &Run,
+        reduction: &Arc<Reduction>,
+        violation: &Violation,
+    ) -> Records
+    where
+        S: Fn(&mut Run) -> Result<(), Violation>,
+    {
+        let blamed = run.trace.blamed(violation).and_then(|blame| {
+            run.trace.around(&blame).or_else(|| {
+                // A long run has dropped them, so it runs again and stops recording in time.
+                let trace = Trace::new(self.lines);
+                trace.set_recorded_max(blame.returned + trace::MARGIN);
+                self.traced(scenario, run.seed, trace, reduction).run.trace.around(&blame)
+            })
+        });
+        Records { last: run.trace.records(), blamed }
     }
 
     /// The command that runs a seed again.
@@ -413,7 +419,13 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation>,
     {
-        let trace = Trace::new(lines);
+        self.traced(scenario, seed, Trace::new(lines), reduction)
+    }
+
+    fn traced<S>(&self, scenario: &S, seed: u64, trace: Trace, reduction: &Arc<Reduction>) -> Course
+    where
+        S: Fn(&mut Run) -> Result<(), Violation>,
+    {
         if let Some(most) = self.events_max {
             trace.set_events_max(most);
         }
@@ -432,6 +444,13 @@ impl Seeds {
         }
         Course { run, result, panicked_at }
     }
+}
+
+/// How often each seed runs.
+#[derive(Clone, Copy)]
+enum Repeat {
+    Once,
+    Twice,
 }
 
 /// The outcome of a run.

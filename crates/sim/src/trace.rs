@@ -1,3 +1,4 @@
+mod blame;
 mod picture;
 mod record;
 mod shiviz;
@@ -10,6 +11,7 @@ use std::rc::Rc;
 
 use quorate_core::{Fingerprint, NodeId, Time};
 
+pub(crate) use self::blame::{Blame, Excerpt, position};
 pub use self::record::{Loss, Record, What};
 
 use crate::reduction::Strike;
@@ -35,11 +37,17 @@ struct Inner {
     events: u64,
     now: Time,
     records: VecDeque<Record>,
+    /// The number of records so far, including dropped ones, and the number after which no more are kept.
+    recorded: u64,
+    recorded_max: u64,
+    blame: Option<Blame>,
     lines_max: usize,
     // What struck, and how many tasks the test gave: what shrinking can leave out.
     strikes: Vec<Strike>,
     tasks: u64,
     undecided: u64,
+    /// The inconclusive checks of histories in which nothing succeeded.
+    vacuous: u64,
     // Whether fault injection started, and whether a liveness check followed.
     unleashed: bool,
     demanded: bool,
@@ -51,15 +59,22 @@ struct Inner {
 impl Trace {
     /// Creates a trace that can print its last `lines_max` events. 0 disables recording.
     pub fn new(lines_max: usize) -> Self {
+        if lines_max > 0 {
+            blame::set_position(0);
+        }
         let inner = Inner {
             hash: Fingerprint::default(),
             events: 0,
             now: Time::ZERO,
             records: VecDeque::new(),
+            recorded: 0,
+            recorded_max: u64::MAX,
+            blame: None,
             lines_max,
             strikes: Vec::new(),
             tasks: 0,
             undecided: 0,
+            vacuous: 0,
             unleashed: false,
             demanded: false,
             ignored: None,
@@ -94,6 +109,18 @@ impl Trace {
     /// many](crate::Seeds::with_undecided_max) runs have one.
     pub fn note_undecided(&self) {
         self.0.borrow_mut().undecided += 1;
+    }
+
+    /// Counts a check that is inconclusive because no operation succeeded.
+    pub(crate) fn note_vacuous(&self) {
+        self.note_undecided();
+        self.0.borrow_mut().vacuous += 1;
+    }
+
+    /// Whether there were inconclusive checks, and only because no operation succeeded.
+    pub(crate) fn is_vacuous(&self) -> bool {
+        let inner = self.0.borrow();
+        inner.vacuous > 0 && inner.vacuous == inner.undecided
     }
 
     /// Returns the number of inconclusive checks.
@@ -204,10 +231,37 @@ impl Trace {
         // Called outside the borrow, because the closure may read the trace.
         let what = what();
         let mut inner = self.0.borrow_mut();
+        if inner.recorded == inner.recorded_max {
+            return;
+        }
+        inner.recorded += 1;
+        blame::set_position(inner.recorded);
         if inner.records.len() == RECORDS_MAX {
             inner.records.pop_front();
         }
         inner.records.push_back(Record { at: now, what });
+    }
+
+    pub(crate) fn blame(&self, blame: Blame) {
+        self.0.borrow_mut().blame = Some(blame);
+    }
+
+    /// Stops recording after so many records.
+    pub(crate) fn set_recorded_max(&self, records: u64) {
+        self.0.borrow_mut().recorded_max = records;
+    }
+
+    /// The operation that is blamed for `violation`, if any.
+    pub(crate) fn blamed(&self, violation: &Violation) -> Option<Blame> {
+        self.0.borrow().blame.clone().filter(|blame| blame.violation.invariant == violation.invariant)
+    }
+
+    /// The events around a blamed operation. `None` if they were dropped to make room for later ones.
+    pub(crate) fn around(&self, blame: &Blame) -> Option<Excerpt> {
+        let inner = self.0.borrow();
+        let dropped = inner.recorded - inner.records.len() as u64;
+        let is_kept = dropped == 0 || dropped + MARGIN <= blame.returned;
+        is_kept.then(|| blame.excerpt(self.records(), dropped, inner.lines_max))
     }
 
     pub(crate) fn advance(&self, now: Time) {
@@ -273,5 +327,7 @@ pub(crate) fn subject(note: &str) -> Option<(NodeId, &str)> {
 
 const LABEL_CHARS_MAX: usize = 140;
 const RECORDS_MAX: usize = 100_000;
+/// The records to keep on each side of a blamed operation's response.
+pub(crate) const MARGIN: u64 = RECORDS_MAX as u64 / 10;
 /// A minute or two of work. Longer runs are assumed not to terminate.
 const EVENTS_MAX: u64 = 100_000_000;

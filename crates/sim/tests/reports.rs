@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_sim::check::{AppendList, Budget, Call, Value};
+use quorate_sim::check::{AppendList, Budget, Call, Register, Value};
 use quorate_sim::{
     Action, ClockPromise, Event, Faults, Node, Partition, PartitionKind, Promise, Recorder, Run, Seeds,
     Swarm, Trace, Violation, WallClock, World,
@@ -234,4 +234,75 @@ fn a_report_names_the_answer_that_was_wrong() {
     let found = recorder.demand_linearizable(&AppendList, &Budget::default(), &Trace::new(60));
     let detail = found.expect_err("an item is missing").detail;
     assert!(detail.contains("p2 read -> [0 1 2"), "{detail}");
+}
+
+/// Task 1007 is a stale read. `tasks` more follow, each a write.
+fn stale_read(run: &mut Run, tasks: u64) -> Result<(), Violation> {
+    let (mut world, recorder) = (adders(&mut run.swarm, &run.trace, 2), Recorder::new());
+    for task in 1_000..1_008 + tasks {
+        let call = if task == 1_007 { Call::Read } else { Call::Write((task as i64).into()) };
+        let ticket = (task < 1_300).then(|| recorder.invoke(1, Value::Nil, call));
+        world.task(NodeId::new(1), Duration::ZERO, task);
+        world.run_until(world.now() + Duration::from_millis(10))?;
+        ticket.into_iter().for_each(|ticket| recorder.returned(ticket, Value::Nil));
+    }
+    recorder.demand_linearizable(&Register::default(), &Budget::default(), &run.trace)
+}
+
+#[test]
+fn a_report_shows_the_events_around_the_blamed_operation() {
+    // The second run has more records than a trace keeps.
+    for tasks in [200, 34_000] {
+        let failure =
+            Seeds::exactly(0..1, "").with_shrink_runs(0).run(|run| stale_read(run, tasks)).unwrap_err();
+        let (report, picture) = (failure.to_string(), failure.picture());
+        let inside =
+            report.split(">>> invoked: p1 read").nth(1).and_then(|rest| rest.split_once(">>> returned"));
+        let (inside, after) = inside.expect(&report);
+        assert!(inside.contains("task      1007") && after.contains("task      1008"), "{report}");
+        assert!(report.starts_with("simulation FAILED\n") && report.lines().count() < 80, "{report}");
+        assert!(picture.contains("seed 0 FAILED; violated: history is linearizable"), "{picture}");
+        assert!(picture.contains("1007") && !picture.contains("1207"), "{picture}");
+    }
+}
+
+#[test]
+fn failures_of_the_same_seed_and_invariant_keep_their_own_files() {
+    let folder =
+        std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("reports-{}", std::process::id()));
+    let saved = ["first", "second", "third"].map(|detail| {
+        let mut failure =
+            Seeds::exactly(0..1, "").run(|_| Err(Violation::new("it works", detail))).unwrap_err();
+        failure.save(&folder).unwrap();
+        (failure.saved[0].clone(), failure.picture())
+    });
+    assert_ne!(saved[1].1, saved[2].1);
+    for (path, picture) in saved {
+        assert_eq!(std::fs::read_to_string(path).unwrap(), picture);
+    }
+}
+
+/// Only the seeds below `answered` get a response.
+fn unanswered(run: &mut Run, answered: u64) -> Result<(), Violation> {
+    let recorder = Recorder::new();
+    let ticket = recorder.invoke(1, Value::Nil, Call::Read);
+    if run.seed < answered {
+        recorder.returned(ticket, Value::Nil);
+    }
+    recorder.demand_linearizable(&Register::default(), &Budget::default(), &run.trace)
+}
+
+#[test]
+fn runs_in_which_nothing_succeeded_are_undecided_but_may_be_common() {
+    let summary = Seeds::exactly(0..8, "").run(|run| unanswered(run, 2)).unwrap();
+    assert_eq!((summary.undecided, summary.undecided_first), (6, Some(2)));
+    Seeds::exactly(0..8, "").check(|run| unanswered(run, 2));
+    Seeds::exactly(5..6, "").check(|run| unanswered(run, 2));
+    Seeds::exactly(0..8, "").with_undecided_max(1_000_000).check(|run| unanswered(run, 0));
+}
+
+#[test]
+#[should_panic(expected = "8 of 8 runs were left undecided: no operation succeeded")]
+fn a_scenario_in_which_nothing_ever_succeeds_has_not_passed() {
+    Seeds::exactly(0..8, "").check(|run| unanswered(run, 0));
 }

@@ -1,9 +1,13 @@
 use std::fmt;
+use std::fs::File;
+use std::hash::Hasher;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_core::Fingerprint;
+
 use crate::reduction::Reduction;
-use crate::trace::{self, Record};
+use crate::trace::{self, Excerpt, Record};
 use crate::violation::Violation;
 
 /// The report for a failing seed. `Display` prints it in full.
@@ -58,57 +62,70 @@ pub struct Shrunk {
 
 /// Trace records, with a `Debug` output that prints only their count.
 #[derive(Clone)]
-pub(super) struct Records(pub(super) Vec<Record>);
+pub(super) struct Records {
+    pub(super) last: Vec<Record>,
+    /// The events around the operation that a history check blamed.
+    pub(super) blamed: Option<Excerpt>,
+}
 
 impl fmt::Debug for Records {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "[{} records]", self.0.len())
+        write!(f, "[{} records]", self.last.len())
     }
 }
 
 impl Failure {
-    /// Renders the last 90 events as an SVG space-time diagram. Uses the shrunk run if there is one.
+    /// Renders 90 events as an SVG space-time diagram: those up to the response that a history check blamed, or else the
+    /// last. Uses the shrunk run if there is one.
     pub fn picture(&self) -> String {
-        let title = format!("seed {}: {}", self.seed, self.violation.invariant);
-        trace::picture(self.smallest(), &title, PICTURE_EVENTS)
+        let title = format!("seed {} FAILED; violated: {}", self.seed, self.violation.invariant);
+        let Records { last, blamed } = self.smallest();
+        trace::picture(blamed.as_ref().map_or(last, |excerpt| &excerpt.records), &title, PICTURE_EVENTS)
     }
 
     /// Returns a ShiViz log. Uses the shrunk run if there is one.
     pub fn shiviz(&self) -> String {
-        trace::shiviz(self.smallest())
+        trace::shiviz(&self.smallest().last)
     }
 
     /// Writes the diagram and the ShiViz log to `folder`, creating it if needed.
     ///
-    /// The files are named after the seed and the invariant, and overwrite files of the same name.
+    /// The files are named after the seed and the invariant. If that name is taken, a hash of the failure is added, so
+    /// that the files of another failure are not overwritten.
     ///
     /// # Errors
     ///
     /// Returns the first I/O error. [`saved`](Self::saved) lists the files written before it.
     pub fn save(&mut self, folder: &Path) -> io::Result<()> {
         std::fs::create_dir_all(folder)?;
-        let name: String = self
-            .violation
-            .invariant
-            .chars()
-            .map(|c| if c.is_ascii_alphanumeric() { c } else { '-' })
-            .collect();
-        for (extension, text) in [("svg", self.picture()), ("shiviz", self.shiviz())] {
-            let path = folder.join(format!("seed-{}-{name}.{extension}", self.seed));
+        let letters = self.violation.invariant.chars().take(NAME_MAX);
+        let name: String = letters.map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+        let mut name = format!("seed-{}-{name}", self.seed);
+        let (picture, log) = (self.picture(), self.shiviz());
+        match File::create_new(folder.join(format!("{name}.svg"))) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                let mut hash = Fingerprint::default();
+                [&self.replay, &picture, &log].iter().for_each(|text| hash.write(text.as_bytes()));
+                name += &format!("-{:016x}", hash.finish());
+            }
+            claimed => drop(claimed?),
+        }
+        for (extension, text) in [("svg", picture), ("shiviz", log)] {
+            let path = folder.join(format!("{name}.{extension}"));
             std::fs::write(&path, text)?;
             self.saved.push(path);
         }
         Ok(())
     }
 
-    fn smallest(&self) -> &[Record] {
-        &self.shrunk.as_ref().map_or(&self.records, |shrunk| &shrunk.records).0
+    fn smallest(&self) -> &Records {
+        self.shrunk.as_ref().map_or(&self.records, |shrunk| &shrunk.records)
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {} broke a promise\n", self.seed)?;
+        writeln!(f, "simulation FAILED\nseed {} broke a promise\n", self.seed)?;
         writeln!(f, "  violated  {}", self.violation.invariant)?;
         writeln!(f, "  detail    {}", self.violation.detail)?;
         writeln!(f, "  options   {}", self.options)?;
@@ -130,6 +147,10 @@ impl fmt::Display for Failure {
         for path in &self.saved {
             writeln!(f, "  saved     {}", path.display())?;
         }
+        if let Some(Excerpt { lines, .. }) = &self.smallest().blamed {
+            writeln!(f, "\nthe events around the blamed operation (>>>):")?;
+            return lines.iter().try_for_each(|line| writeln!(f, "{line}"));
+        }
         let lines = self.shrunk.as_ref().map_or(&self.lines, |shrunk| &shrunk.lines);
         writeln!(f, "\nthe last {} events:", lines.len())?;
         lines.iter().try_for_each(|line| writeln!(f, "{line}"))
@@ -140,3 +161,5 @@ impl std::error::Error for Failure {}
 
 /// Keeps the diagram readable.
 const PICTURE_EVENTS: usize = 90;
+/// Keeps a file name within the limits of file systems.
+const NAME_MAX: usize = 120;
