@@ -2,8 +2,10 @@
 
 use core::fmt;
 
+use crate::text::{self, pad};
+
 macro_rules! identity {
-    ($(#[$doc:meta])* $name:ident($int:ty), $format:literal) => {
+    ($(#[$doc:meta])* $name:ident($int:ty), radix $radix:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name($int);
@@ -26,17 +28,20 @@ macro_rules! identity {
             }
         }
 
+        #[doc = concat!("Formats in base ", $radix, ". Width, fill and flags work as for integers.")]
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, $format, self.0)
+                if $radix == 16 { text::hex(f, &self.0.to_be_bytes()) } else { fmt::Display::fmt(&self.0, f) }
             }
         }
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "(", $format, ")"), self.0)
+                pad(f, format_args!("{}({self})", stringify!($name)))
             }
         }
+
+        crate::numeric_id!($name($int), radix $radix, label "");
     };
 }
 
@@ -50,7 +55,7 @@ identity! {
     /// assert_eq!(node.get(), 3);
     /// assert_eq!(node.to_string(), "3");
     /// ```
-    NodeId(u64), "{}"
+    NodeId(u64), radix 10
 }
 identity! {
     /// The operator-assigned ID of a cluster. The network handshake rejects peers with a different ID.
@@ -64,7 +69,7 @@ identity! {
     /// assert_ne!(staging, production);
     /// assert_eq!(production.to_string(), "00000000000000c1");
     /// ```
-    ClusterId(u64), "{:016x}"
+    ClusterId(u64), radix 16
 }
 identity! {
     /// A process incarnation ID, new at each start. It fences stale connections, calls and completions.
@@ -81,7 +86,7 @@ identity! {
     /// assert_eq!(completions, [(current, "write 1")]);
     /// ```
     #[doc(alias("incarnation"))]
-    BootId(u64), "{:016x}"
+    BootId(u64), radix 16
 }
 identity! {
     /// The ID of a node's durable state. It is generated at random with that state and lasts until it is wiped.
@@ -99,5 +104,5 @@ identity! {
     /// assert_eq!(StoreId::new(u128::from_le_bytes(on_disk)), created);
     /// ```
     #[doc(alias("disk id", "storage id"))]
-    StoreId(u128), "{:032x}"
+    StoreId(u128), radix 16
 }

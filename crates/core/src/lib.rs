@@ -20,6 +20,8 @@
 //! | Decode untrusted bytes with bounds checks | [`wire::Reader`] |
 //! | Accept any failure detector | [`Liveness`] |
 //! | Accept any mapping from keys to nodes | `Placement` (feature `alloc`) |
+//!
+//! IDs implement `FromStr`, std's integer formatting traits and, with the `serde` feature, the serde traits.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -31,12 +33,16 @@ extern crate alloc;
 mod backoff;
 mod fingerprint;
 mod identity;
+#[cfg(feature = "serde")]
+mod identity_serde;
 mod liveness;
 mod outcome;
 #[cfg(feature = "alloc")]
 mod placement;
 mod protocol;
 mod rng;
+#[doc(hidden)]
+pub mod text;
 mod time;
 pub mod wire;
 
@@ -54,6 +60,7 @@ pub use placement::Placement;
 #[doc(alias("sans-IO"))]
 pub use protocol::Core;
 pub use rng::Rng;
+pub use text::ParseIdError;
 pub use time::Time;
 
 #[cfg(doctest)]

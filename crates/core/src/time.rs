@@ -2,6 +2,8 @@ use core::fmt;
 use core::ops::{Add, AddAssign, Sub};
 use core::time::Duration;
 
+use crate::text::pad;
+
 /// A monotonic instant, in nanoseconds since an arbitrary per-process origin.
 ///
 /// Unlike `std::time::Instant`, it can be built from a number, so a simulated clock can supply it. It spans 584 years.
@@ -88,6 +90,6 @@ impl fmt::Debug for Time {
 /// Seconds with six decimals: `1.250000s`.
 impl fmt::Display for Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}s", self.0 / 1_000_000_000, self.0 / 1_000 % 1_000_000)
+        pad(f, format_args!("{}.{:06}s", self.0 / 1_000_000_000, self.0 / 1_000 % 1_000_000))
     }
 }

@@ -2,5 +2,6 @@
 
 mod backoff;
 mod frozen;
+mod identity;
 mod laws;
 mod wire;
