@@ -1,10 +1,12 @@
 use core::fmt;
+use core::str::FromStr;
 
 use quorate_core::StoreId;
+use quorate_core::text::pad;
 
 use crate::Error;
 use crate::vector::COUNT_MAX;
-use crate::wire::Reader;
+use crate::wire::{Reader, parse_pair};
 
 /// An event ID (dot): an actor and its event counter, starting at 1.
 ///
@@ -64,12 +66,23 @@ impl Dot {
 /// Formats as `actor:counter`.
 impl fmt::Display for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.actor, self.counter)
+        pad(f, format_args!("{}:{}", self.actor, self.counter))
     }
 }
 
 impl fmt::Debug for Dot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Dot({self})")
+        pad(f, format_args!("Dot({self})"))
+    }
+}
+
+/// Parses the `Display` format.
+impl FromStr for Dot {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let (actor, counter) = parse_pair(text, ':', "a dot", "expected `actor:counter`")?;
+        let error = Error::Malformed { what: "a dot", offset: text.len(), reason: "counter out of range" };
+        Self::new(actor, counter).ok_or(error)
     }
 }

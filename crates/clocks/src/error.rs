@@ -31,11 +31,13 @@ pub enum Error {
 
     /// A received hybrid timestamp is further ahead of the local wall clock than
     /// [`HybridConfig::drift_max`](crate::HybridConfig::drift_max) allows. Drop the message and check time
-    /// synchronisation on both machines.
+    /// synchronisation on both machines. `received - limit` is the excess, and
+    /// [`HybridClock::lead_of`](crate::HybridClock::lead_of) gives the whole lead.
     #[doc(alias("clock skew"))]
     #[error(
-        "timestamp {received} rejected: it must be below {limit} (local wall clock plus `drift_max`); \
-         check time synchronisation on both nodes"
+        "timestamp {received:#} rejected: the peer is ahead of the local wall clock by `drift_max` plus {:?} \
+         (the limit is {limit:#}); check time synchronisation on both nodes",
+        .received.since(*.limit)
     )]
     Drift {
         /// The rejected timestamp.

@@ -1,7 +1,10 @@
 //! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva and Leone 2014, "Logical Physical Clocks").
 
 mod clock;
+mod rfc3339;
 mod stamp;
+mod unique;
 
 pub use clock::{BoundProposal, HybridClock, HybridConfig};
 pub use stamp::HybridStamp;
+pub use unique::UniqueStamp;

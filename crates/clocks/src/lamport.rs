@@ -1,12 +1,14 @@
 //! Logical time (Lamport 1978, "Time, Clocks, and the Ordering of Events in a Distributed System").
 
 use core::fmt;
+use core::str::FromStr;
 
 use quorate_core::NodeId;
+use quorate_core::text::pad;
 
 use crate::Error;
 use crate::sync::{Alone, Ordering};
-use crate::wire::Reader;
+use crate::wire::{Reader, parse_pair};
 
 /// A Lamport timestamp: a logical time and a node ID, in 16 bytes.
 ///
@@ -42,13 +44,23 @@ impl LamportStamp {
 /// Formats as `time@node`, such as `17@3`.
 impl fmt::Display for LamportStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.time, self.node)
+        pad(f, format_args!("{}@{}", self.time, self.node))
     }
 }
 
 impl fmt::Debug for LamportStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "LamportStamp({self})")
+        pad(f, format_args!("LamportStamp({self})"))
+    }
+}
+
+/// Parses the `Display` format.
+impl FromStr for LamportStamp {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let (time, node) = parse_pair(text, '@', "a Lamport stamp", "expected `time@node`")?;
+        Ok(Self { time, node })
     }
 }
 

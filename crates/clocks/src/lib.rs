@@ -31,6 +31,7 @@
 //! |---|---|
 //! | Totally order events | [`LamportClock`], [`SharedLamportClock`] |
 //! | Order events close to wall-clock time | [`HybridClock`] |
+//! | Make hybrid timestamps unique across nodes | [`UniqueStamp`] |
 //! | Detect concurrent events or versions | [`VectorClock`], [`VersionVector`], [`IntervalTreeClock`] |
 //! | Keep a key's concurrent values (siblings) | [`DottedSet`] |
 //! | Deliver broadcasts in causal order | [`CausalBuffer`] |
@@ -42,7 +43,7 @@
 //! # Features
 //!
 //! - `std` (default): system time sources and `SystemTime` conversions. Without it the crate is `no_std` with `alloc`.
-//! - `serde`: serialization of timestamps, vectors, sets, messages and configs.
+//! - `serde`: serialization of IDs, timestamps, vectors, sets, messages and configs.
 //!
 //! The crate's `README.md` lists limits and guarantees, and `docs/design.md` explains the design.
 
@@ -83,7 +84,7 @@ pub use dotted::DottedSet;
 pub use error::Error;
 #[doc(alias("HLC", "hybrid logical clock"))]
 pub use hybrid::HybridClock;
-pub use hybrid::{BoundProposal, HybridConfig, HybridStamp};
+pub use hybrid::{BoundProposal, HybridConfig, HybridStamp, UniqueStamp};
 pub use lamport::{LamportClock, LamportStamp, SharedLamportClock};
 pub use quorate_core::{NodeId, Outcome, StoreId, Time};
 pub use source::{CachedSource, ManualSource, TimeSource};

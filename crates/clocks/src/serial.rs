@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     CausalMessage, Dot, DottedSet, Error, HybridStamp, Interval, IntervalTreeClock, LamportClock,
-    LamportStamp, Missing, Retired, VectorClock, VersionVector,
+    LamportStamp, Missing, Retired, UniqueStamp, VectorClock, VersionVector,
 };
 
 macro_rules! by_bytes {
@@ -49,29 +49,35 @@ by_bytes!(deserialize_bytes: LamportStamp, LamportClock, Dot, Interval, Missing)
 // ciborium).
 by_bytes!(deserialize_byte_buf: VersionVector, VectorClock, Retired, IntervalTreeClock);
 
-/// Uses the `Display` text in human-readable formats, and bytes otherwise.
-#[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
-impl Serialize for HybridStamp {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if serializer.is_human_readable() {
-            serializer.collect_str(self)
-        } else {
-            serializer.serialize_bytes(&self.to_bytes())
+macro_rules! by_text {
+    ($($type:ty),*) => {$(
+        /// Uses the `Display` text in human-readable formats, and bytes otherwise.
+        #[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
+        impl Serialize for $type {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                if serializer.is_human_readable() {
+                    serializer.collect_str(self)
+                } else {
+                    serializer.serialize_bytes(&self.to_bytes())
+                }
+            }
         }
-    }
+
+        #[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let form = Form { bytes: Self::from_bytes, text: str::parse };
+                if deserializer.is_human_readable() {
+                    deserializer.deserialize_str(form)
+                } else {
+                    deserializer.deserialize_bytes(form)
+                }
+            }
+        }
+    )*};
 }
 
-#[cfg_attr(docsrs, doc(cfg(feature = "serde")))]
-impl<'de> Deserialize<'de> for HybridStamp {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let form = Form { bytes: Self::from_bytes, text: str::parse };
-        if deserializer.is_human_readable() {
-            deserializer.deserialize_str(form)
-        } else {
-            deserializer.deserialize_bytes(form)
-        }
-    }
-}
+by_text!(HybridStamp, UniqueStamp);
 
 struct Hex<'a>(&'a [u8]);
 

@@ -1,6 +1,7 @@
 //! The binary forms: big-endian fixed fields, and canonical variable-length integers of at most ten bytes.
 
 use alloc::vec::Vec;
+use core::str::FromStr;
 
 use quorate_core::{StoreId, wire};
 
@@ -63,6 +64,18 @@ impl<'a> Reader<'a> {
             _ => "ends too early",
         })
     }
+}
+
+/// Parses the text form of two values around a separator.
+pub(crate) fn parse_pair<A: FromStr, B: FromStr>(
+    text: &str,
+    separator: char,
+    what: &'static str,
+    reason: &'static str,
+) -> Result<(A, B), Error> {
+    let malformed = |offset| Error::Malformed { what, offset, reason };
+    let (first, second) = text.split_once(separator).ok_or(malformed(text.len()))?;
+    Ok((first.parse().map_err(|_| malformed(0))?, second.parse().map_err(|_| malformed(first.len() + 1))?))
 }
 
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {

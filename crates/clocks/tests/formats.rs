@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use quorate_clocks::{
     CausalMessage, Dot, DottedSet, HybridStamp, Interval, IntervalTreeClock, LamportClock, LamportStamp,
-    Missing, Retired, VectorClock, VersionVector,
+    Missing, Retired, UniqueStamp, VectorClock, VersionVector,
 };
 use quorate_core::{NodeId, StoreId, Time};
 use serde::de::DeserializeOwned;
@@ -64,6 +64,7 @@ fn tagged_untagged_and_flattened_types_hold_every_form() {
     let mut set = DottedSet::new();
     set.put(&VersionVector::new(), ACTOR, 7u8).expect("room");
     read_back_in_each(&HybridStamp::new(1_700_000_000_000, 7).expect("in range"));
+    read_back_in_each(&UniqueStamp::new(HybridStamp::MAX, NodeId::new(1)));
     read_back_in_each(&LamportStamp { time: 3, node: NodeId::new(1) });
     read_back_in_each(&LamportClock::new(NodeId::new(1)));
     read_back_in_each(&Interval::new(Time::from_nanos(1), Time::from_nanos(2)).expect("in order"));

@@ -16,3 +16,4 @@ mod laws;
 mod regressions;
 #[cfg(feature = "std")]
 mod sources;
+mod stamps;

@@ -1,5 +1,7 @@
 use core::time::Duration;
 
+use quorate_core::Time;
+
 use super::stamp::{HybridStamp, NANOS_A_MILLI};
 use crate::sync::{Alone, AtomicU64, Ordering};
 use crate::{Error, TimeSource};
@@ -168,7 +170,12 @@ impl<S: TimeSource> HybridClock<S> {
     /// How far [`last`](Self::last) is ahead of the wall clock, or zero. It can exceed `drift_max` after a restart or a
     /// backward clock step.
     pub fn lead(&self) -> Duration {
-        self.last().time().since(self.source.reading())
+        self.lead_of(self.last())
+    }
+
+    /// How far `stamp` is ahead of the wall clock, or zero. Use it to measure a peer's clock skew.
+    pub fn lead_of(&self, stamp: HybridStamp) -> Duration {
+        Duration::from_millis(stamp.millis()).saturating_sub(self.source.reading().since(Time::ZERO))
     }
 
     /// Proposes a new upper bound: the wall clock plus `drift_max` plus `ahead`. Persist it, then

@@ -1,7 +1,10 @@
 use core::fmt;
+use core::ops::{Add, AddAssign, Sub, SubAssign};
 use core::str::FromStr;
+use core::time::Duration;
 
 use quorate_core::Time;
+use quorate_core::text::pad;
 
 use crate::Error;
 use crate::wire::Reader;
@@ -9,7 +12,11 @@ use crate::wire::Reader;
 /// A hybrid logical timestamp: 48 bits of Unix milliseconds and a 16-bit counter in one `u64`.
 ///
 /// The range ends in the year 10889. The integer, byte and text forms all sort like the timestamp, so each works as a
-/// database key. Two nodes can issue the same timestamp: append the node ID for cluster-wide uniqueness.
+/// database key. Two nodes can issue the same timestamp: use a [`UniqueStamp`](crate::UniqueStamp) for cluster-wide
+/// uniqueness.
+///
+/// Adding or subtracting a `Duration` moves the timestamp by its whole milliseconds, keeps the counter and saturates.
+/// Subtracting two timestamps gives the `Duration` between their milliseconds.
 ///
 /// ```
 /// use quorate_clocks::HybridStamp;
@@ -74,6 +81,22 @@ impl HybridStamp {
         Time::from_millis(self.millis())
     }
 
+    /// Adds the whole milliseconds of `duration`, or returns `None` above [`MAX`](Self::MAX).
+    pub fn checked_add(self, duration: Duration) -> Option<Self> {
+        Self::new(self.millis().checked_add(duration.as_millis().try_into().ok()?)?, self.counter())
+    }
+
+    /// Subtracts the whole milliseconds of `duration`, or returns `None` before the Unix epoch.
+    pub fn checked_sub(self, duration: Duration) -> Option<Self> {
+        Self::new(self.millis().checked_sub(duration.as_millis().try_into().ok()?)?, self.counter())
+    }
+
+    /// The physical time since `earlier`, or zero if `earlier` is later. Counters are ignored.
+    #[doc(alias("duration_since", "get_diff_duration"))]
+    pub const fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.millis().saturating_sub(earlier.millis()))
+    }
+
     /// Encodes eight big-endian bytes that sort like the timestamps.
     pub const fn to_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
@@ -92,12 +115,45 @@ impl HybridStamp {
     }
 }
 
+impl Add<Duration> for HybridStamp {
+    type Output = Self;
+    fn add(self, duration: Duration) -> Self {
+        self.checked_add(duration).unwrap_or(Self::MAX)
+    }
+}
+
+impl AddAssign<Duration> for HybridStamp {
+    fn add_assign(&mut self, duration: Duration) {
+        *self = *self + duration;
+    }
+}
+
+impl Sub<Duration> for HybridStamp {
+    type Output = Self;
+    fn sub(self, duration: Duration) -> Self {
+        self.checked_sub(duration).unwrap_or(Self::ZERO)
+    }
+}
+
+impl SubAssign<Duration> for HybridStamp {
+    fn sub_assign(&mut self, duration: Duration) {
+        *self = *self - duration;
+    }
+}
+
+impl Sub for HybridStamp {
+    type Output = Duration;
+    fn sub(self, earlier: Self) -> Duration {
+        self.since(earlier)
+    }
+}
+
 /// Converts the physical part and discards the counter.
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 impl From<HybridStamp> for std::time::SystemTime {
     fn from(stamp: HybridStamp) -> Self {
-        Self::UNIX_EPOCH + core::time::Duration::from_millis(stamp.millis())
+        Self::UNIX_EPOCH + Duration::from_millis(stamp.millis())
     }
 }
 
@@ -112,23 +168,30 @@ impl From<std::time::SystemTime> for HybridStamp {
 }
 
 /// Formats as 15 digits of milliseconds, a dot and 5 digits of counter. The text sorts like the timestamps.
+/// `{:#}` formats as [RFC 3339](HybridStamp::to_rfc3339).
 impl fmt::Display for HybridStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:015}.{:05}", self.millis(), self.counter())
+        if f.alternate() {
+            return self.fmt_rfc3339(f);
+        }
+        pad(f, format_args!("{:015}.{:05}", self.millis(), self.counter()))
     }
 }
 
 impl fmt::Debug for HybridStamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HybridStamp({self})")
+        pad(f, format_args!("HybridStamp({self})"))
     }
 }
 
-/// Parses exactly the `Display` format.
+/// Parses the `Display` format or [RFC 3339](HybridStamp::parse_rfc3339).
 impl FromStr for HybridStamp {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
+        if text.contains(':') {
+            return Self::parse_rfc3339(text);
+        }
         let malformed = |offset, reason| Error::Malformed { what: "a hybrid stamp", offset, reason };
         let bytes = text.as_bytes();
         if bytes.len() != TEXT_LENGTH {
