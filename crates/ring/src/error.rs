@@ -77,6 +77,9 @@ pub enum Error {
     /// The ring has no node with a positive weight.
     #[error("request not placed: the ring has no node with a positive weight; add one")]
     NoNode,
+    /// Two nodes of a [`HashRing`](crate::HashRing) have the same name, or names with the same 64-bit hash.
+    #[error("duplicate node name {0:?}: nothing changed; give each node its own `Display` text")]
+    DuplicateName(String),
 }
 
 impl Error {

@@ -1,7 +1,10 @@
 use core::fmt;
+use core::str::FromStr;
 
 use quorate_core::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::Error;
 
 /// A key's 64-bit hash: xxh3-64 with seed 0, as specified by [`PlacementId`].
 ///
@@ -71,6 +74,7 @@ impl fmt::Debug for KeyHash {
 /// | Part | Rule |
 /// |---|---|
 /// | Key hash | xxh3-64 of the key's bytes, seed 0 |
+/// | ID of a [`HashRing`](crate::HashRing) node | xxh3-64 of its `Display` text in UTF-8, seed 0 |
 /// | Virtual node `j` of node `n` | top 40 bits of the xxh3-64 of `n` then `j`, each a little-endian `u64` |
 /// | Ring owner | first virtual node at or after the key hash's top 40 bits, wrapping; the lowest ID wins ties |
 /// | Seed of node `n` in other placements | xxh3-64 of `n` as a little-endian `u64` |
@@ -114,7 +118,17 @@ impl PlacementId {
 
 impl fmt::Display for PlacementId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        f.pad(self.name())
+    }
+}
+
+/// Parses the [name](PlacementId::name).
+impl FromStr for PlacementId {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self, Error> {
+        let unknown = Error::Config { field: "placement", reason: "must be `quorate-ring/xxh3-64/1`" };
+        (name == Self::V1.name()).then_some(Self::V1).ok_or(unknown)
     }
 }
 

@@ -7,23 +7,21 @@
 //! ```
 //!
 //! ```
-//! use quorate_ring::{NodeId, Ring, diff};
+//! use quorate_ring::HashRing;
 //!
 //! fn main() -> Result<(), quorate_ring::Error> {
-//!     let ring = Ring::new([1, 2, 3])?; // node IDs, each with weight 1
-//!     let replicas = ring.owners(b"user:42", 2); // primary first
-//!     assert_eq!(ring.owner(b"user:42"), Some(replicas[0]));
-//!
-//!     // Adding a node returns a new ring. Keys move only to that node.
-//!     let grown = ring.with(4)?;
-//!     assert!(diff(&ring, &grown).moves.iter().all(|range| range.to == Some(NodeId::new(4))));
+//!     let mut ring = HashRing::new(["cache-a", "cache-b"])?; // or String, SocketAddr, any Display type
+//!     ring.add("cache-c")?; // keys move only to the new node
+//!     let replicas: Vec<_> = ring.replicas("user:42").take(2).collect(); // primary first
+//!     assert_eq!(ring.get("user:42"), Some(replicas[0]));
 //!     Ok(())
 //! }
 //! ```
 //!
 //! | Task | Type |
 //! |---|---|
-//! | Hash ring with weighted virtual nodes | [`Ring`] |
+//! | Hash ring over names, addresses or your own node type | [`HashRing`] |
+//! | Hash ring over node IDs, with range handoff | [`Ring`] |
 //! | Zone- and rack-aware replicas | [`Replicas`] |
 //! | Limit the load from hot keys | [`Bounded`] |
 //! | Stateful data with tracked migration | [`Slots`] |
@@ -32,11 +30,13 @@
 //! | Numbered shards | [`Jump`] |
 //! | Load balancing that tolerates remapping | [`Maglev`] |
 //!
-//! Nodes are 64-bit IDs and keys are bytes. Placement is stable across releases and platforms; see [`PlacementId`].
+//! Except in `HashRing`, nodes are 64-bit IDs and keys are bytes. Placement is stable across releases and platforms; see
+//! [`PlacementId`].
 //!
 //! # Features
 //!
 //! - `compat`: placements that match ketama, nginx, pingora, Envoy, Redis Cluster, Cassandra and Guava.
+//! - `serde`: serialization of [`HashRing`], [`RingConfig`], [`Node`], [`Location`] and the IDs.
 //!
 //! The crate's `README.md` lists limits and guarantees, and `docs/design.md` explains the design.
 
@@ -53,12 +53,15 @@ mod encoding;
 mod error;
 mod fixed;
 mod hash;
+mod hash_ring;
 mod jump;
 mod maglev;
 mod node;
 mod rendezvous;
 mod replicas;
 mod ring;
+#[cfg(feature = "serde")]
+mod serial;
 mod slots;
 mod sync;
 mod topology;
@@ -67,6 +70,7 @@ pub use anchor::Anchor;
 pub use bounded::{Bounded, Held, HeldOwned};
 pub use error::Error;
 pub use hash::{KeyHash, PlacementId};
+pub use hash_ring::HashRing;
 pub use jump::{Jump, jump};
 pub use maglev::Maglev;
 pub use node::{Change, Node};
@@ -77,7 +81,7 @@ pub use quorate_core::{NodeId, Outcome};
 pub use rendezvous::Rendezvous;
 pub use replicas::Replicas;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
-#[doc(alias("consistent hashing", "hash ring", "HashRing"))]
+#[doc(alias("consistent hashing", "hash ring"))]
 pub use ring::Ring;
 pub use ring::{Diff, Moved, ReplicaMove, RingConfig, Walk, diff, diff_owners};
 pub use slots::{SlotMove, SlotPlan, Slots};

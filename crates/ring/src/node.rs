@@ -6,6 +6,7 @@ use crate::{Error, NODES_MAX};
 ///
 /// Converts from a [`NodeId`] or `u64` with weight 1, and from an `(id, weight)` pair.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 pub struct Node {
     /// The node's ID.
     pub id: NodeId,

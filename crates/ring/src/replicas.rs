@@ -61,14 +61,21 @@ impl Replicas {
     }
 
     /// Returns the replicas for `(zone, replication factor)` pairs, grouped in that order. A zone with too few nodes
-    /// contributes all of them.
+    /// contributes all of them, and an empty, drained or unknown zone contributes none.
+    ///
+    /// The result can therefore be shorter than requested. Compute quorums from the replication factors, not from its
+    /// length. To catch a misspelt zone at start-up, check [`nodes_in`](Self::nodes_in).
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if a zone is listed twice or has no node with a positive weight. Remove a zone from `counts`
-    /// before draining its last node.
+    /// [`Error::Config`] if a zone is listed twice.
     pub fn owners_in(&self, key: &[u8], counts: &[(&str, usize)]) -> Result<Vec<NodeId>, Error> {
         self.topology.within(self.ring.walk(KeyHash::of(key)).slots(), counts)
+    }
+
+    /// The number of nodes with a positive weight in `zone`.
+    pub fn nodes_in(&self, zone: &str) -> usize {
+        self.topology.nodes_in(zone)
     }
 
     /// Returns the hash ranges whose set of `count` replicas differs in `after`, like

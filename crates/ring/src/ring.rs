@@ -47,7 +47,7 @@ use lines::Lines;
 /// A lookup hashes the key and searches one cache line with SIMD, or two above 65,536 nodes. A virtual node uses 15 to
 /// 16 bytes. An update copies the table and hashes only the changed virtual nodes. It rebuilds the ring if more than
 /// half of them change, or to reclaim the entries of many removed nodes.
-#[doc(alias("consistent hashing", "hash ring", "HashRing"))]
+#[doc(alias("consistent hashing", "hash ring"))]
 #[derive(Clone)]
 pub struct Ring {
     snapshot: Arc<Snapshot>,
@@ -56,6 +56,11 @@ pub struct Ring {
 
 /// The virtual node count and hash version of a [`Ring`]. All processes must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct RingConfig {
     /// Virtual nodes per unit of weight, from 1 to 65,536. Default: 160.
     ///

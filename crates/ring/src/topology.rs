@@ -8,6 +8,7 @@ use crate::Error;
 /// A node's failure domains: a zone and a rack within it.
 #[doc(alias("failure domain"))]
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 pub struct Location {
     /// The datacenter, region or availability zone.
     pub zone: String,
@@ -117,6 +118,11 @@ impl Topology {
         self.nodes
     }
 
+    /// How many nodes of the zone can own something.
+    pub(crate) fn nodes_in(&self, name: &str) -> usize {
+        self.zones.iter().find(|zone| zone.name == name).map_or(0, |zone| zone.nodes)
+    }
+
     /// So many nodes in all, dealt over the zones in the order in which the walk meets them, in rounds, while they have nodes.
     pub(crate) fn spread(&self, walk: impl Iterator<Item = usize>, count: usize) -> Vec<NodeId> {
         let count = count.min(self.nodes);
@@ -141,12 +147,10 @@ impl Topology {
     ) -> Result<Vec<NodeId>, Error> {
         let mut total = 0;
         for (at, (name, count)) in counts.iter().enumerate() {
-            let zone = self.zones.iter().find(|zone| zone.name == *name);
-            let zone = zone.ok_or(Error::Config { field: "counts", reason: "names a zone without nodes" })?;
             if counts[..at].iter().any(|(other, _)| other == name) {
                 return Err(Error::Config { field: "counts", reason: "names a zone twice" });
             }
-            total += zone.nodes.min(*count);
+            total += self.nodes_in(name).min(*count);
         }
         let mut picked = self.pick(walk, total, |zone| {
             let at = counts.iter().position(|(name, _)| zone.name == *name);

@@ -458,5 +458,7 @@ fn cassandra_replicas_are_those_of_its_driver() {
             assert_eq!(owners, expected.map(NodeId::new), "token {token}");
         }
     }
-    assert!(replicas.owners(b"key", &[("south", 1)]).is_err());
+    assert_eq!(replicas.owners(b"key", &[("south", 1)]), Ok(Vec::new()));
+    let odd = replicas.owners(b"key", &[("odd", 2)]).unwrap();
+    assert_eq!((odd.len(), replicas.owners(b"key", &[("south", 1), ("odd", 2)])), (2, Ok(odd)));
 }

@@ -6,6 +6,7 @@ mod bounded;
 mod compat;
 mod examples;
 mod golden;
+mod hash_ring;
 mod laws;
 #[cfg(feature = "compat")]
 mod originals;

@@ -77,20 +77,20 @@ fn nginx_agrees() {
 #[test]
 fn redis_agrees() {
     for words in lines(include_str!("vectors/redis.txt")) {
-        assert_eq!(redis_slot(&bytes(words[0])), number(words[1]), "{words:?}");
+        assert_eq!(redis_slot(&bytes(words[0])), number::<u16>(words[1]), "{words:?}");
     }
 }
 
 #[test]
 fn cassandra_agrees() {
     for words in lines(include_str!("vectors/cassandra.txt")) {
-        assert_eq!(cassandra_token(&bytes(words[0])), number(words[1]), "{words:?}");
+        assert_eq!(cassandra_token(&bytes(words[0])), number::<i64>(words[1]), "{words:?}");
     }
 }
 
 #[test]
 fn guava_agrees() {
     for words in lines(include_str!("vectors/guava.txt")) {
-        assert_eq!(guava_jump(number(words[0]), number(words[1])), number(words[2]), "{words:?}");
+        assert_eq!(guava_jump(number(words[0]), number(words[1])), number::<u32>(words[2]), "{words:?}");
     }
 }

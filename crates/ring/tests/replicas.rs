@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_ring::{Error, KeyHash, Location, NodeId, ReplicaMove, Replicas, Ring, RingConfig};
+use quorate_ring::{
+    Change, Error, KeyHash, Location, Node, NodeId, Placement, ReplicaMove, Replicas, Ring, RingConfig, Slots,
+};
 
 /// Nodes with a zone and a rack each.
 fn places() -> impl Strategy<Value = BTreeMap<u64, (u8, u8)>> {
@@ -147,7 +149,7 @@ fn replica_diffs_tell_what_lookups_tell() {
 }
 
 #[test]
-fn unplaced_nodes_and_unknown_zones_are_errors() {
+fn unplaced_nodes_and_repeated_zones_are_errors() {
     let ring = || Ring::new([1, 2]).unwrap();
     let place = |node| (NodeId::new(node), Location::new("east", "a"));
     assert_eq!(Replicas::new(ring(), [place(1)]).unwrap_err(), Error::NoZone(NodeId::new(2)));
@@ -156,7 +158,55 @@ fn unplaced_nodes_and_unknown_zones_are_errors() {
         Error::DuplicateNode(NodeId::new(1))
     );
     let replicas = Replicas::new(ring(), [place(1), place(2), place(3)]).unwrap();
-    assert!(replicas.owners_in(b"key", &[("west", 1)]).is_err());
+    assert!(replicas.owners_in(b"key", &[("west", 1), ("west", 1)]).is_err());
     assert!(replicas.owners_in(b"key", &[("east", 1), ("east", 1)]).is_err());
     assert_eq!(replicas.owners_in(b"key", &[("east", 9)]).unwrap().len(), 2);
+}
+
+/// Nodes 0 to 3 are in the east, and 4 to 7 in the west.
+fn zone(node: NodeId) -> &'static str {
+    if node.get() < 4 { "east" } else { "west" }
+}
+
+/// The two ways to empty the west.
+fn west_drained_or_removed() -> [Vec<Change>; 2] {
+    let west = || (4..8).map(NodeId::new);
+    [west().map(|node| Change::Set(Node::new(node, 0))).collect(), west().map(Change::Remove).collect()]
+}
+
+#[test]
+fn an_empty_or_drained_zone_leaves_the_replicas_of_the_others() {
+    let located = |ring| {
+        let places = (0..8).map(NodeId::new).map(|node| (node, Location::new(zone(node), node.to_string())));
+        Replicas::new(ring, places).unwrap()
+    };
+    let before = located(Ring::new(0..8).unwrap());
+    let counts = [("west", 2), ("east", 2)];
+    for changes in west_drained_or_removed() {
+        let after = located(before.ring().update(&changes).unwrap());
+        assert_eq!((after.nodes_in("east"), after.nodes_in("west")), (4, 0));
+        for key in (0..100u8).map(|key| [key]) {
+            assert_eq!(
+                after.owners_in(&key, &counts).unwrap(),
+                before.owners_in(&key, &counts).unwrap()[2..]
+            );
+            // Replication sizes its quorums by this list, so the other zones must make up the count.
+            assert_eq!(Placement::owners(&after, &key, 3).len(), 3);
+        }
+    }
+    let drained = located(Ring::new((0..8).map(|node| (node, 0))).unwrap());
+    assert_eq!(drained.owners_in(b"key", &counts), Ok(Vec::new()));
+    assert!(drained.owners(b"key", 3).is_empty());
+}
+
+#[test]
+fn slots_move_their_copies_out_of_an_empty_or_drained_zone() {
+    for changes in west_drained_or_removed() {
+        let slots = Slots::with_copies(64, 3, 0..8).unwrap();
+        let slots = slots.in_zones((0..8).map(NodeId::new).map(|node| (node, zone(node)))).unwrap();
+        let slots = slots.apply(&slots.plan(&changes).unwrap()).unwrap();
+        for slot in 0..64 {
+            assert_eq!(slots.holders(slot).map(zone).collect::<Vec<_>>(), ["east"; 3]);
+        }
+    }
 }

@@ -138,11 +138,12 @@ impl CassandraReplicas {
     /// Returns a partition key's replicas for `(datacenter, replication factor)` pairs, grouped in that order.
     ///
     /// Each group is the set that Cassandra picks, limited by the datacenter's size. Cassandra's snitch may order it
-    /// differently.
+    /// differently. A datacenter without nodes contributes none, so compute quorums from the replication factors, not
+    /// from the result's length.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if a datacenter is listed twice or has no nodes. Cassandra itself tolerates an empty one.
+    /// [`Error::Config`] if a datacenter is listed twice.
     pub fn owners(&self, key: &[u8], counts: &[(&str, usize)]) -> Result<Vec<NodeId>, Error> {
         self.owners_of(cassandra_token(key), counts)
     }
