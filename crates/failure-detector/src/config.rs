@@ -1,8 +1,10 @@
 use std::time::Duration;
 
+use quorate_core::Time;
+
 use crate::detector::SECOND;
 use crate::monitor::EARLY_PARTS;
-use crate::{Adaptive, AnyDetector, Custom, Error, Method, Phi, PhiConfig};
+use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, PhiConfig};
 
 /// Failure detector settings: a target false positive rate or a maximum detection time.
 ///
@@ -34,7 +36,7 @@ pub struct Config {
     pub detection_max: Duration,
     /// The peer pause (garbage collection, VM migration) that [`Adaptive`] tolerates during warm-up. Default: 3 s.
     /// After 300 heartbeats it shrinks in inverse proportion to their count. It ends when the history is long enough to
-    /// expect one false positive.
+    /// expect one false positive. It is also the acceptable pause of the [Akka preset](Aim::Phi).
     pub pause: Duration,
     /// The minimum safety margin added to the interval, capped by `detection_max`. Default: 5 ms, which covers normal
     /// timer and scheduler delay. Without it, a very regular network would spend the false positive budget to save a
@@ -77,7 +79,15 @@ pub enum Aim {
     Level(Method, f64),
     /// Phi accrual with explicit settings and a φ threshold, such as `Aim::Phi(PhiConfig::akka(), 8.0)`.
     ///
-    /// The [`PhiConfig`] does not follow [`Config::interval`]. Set its `first_interval` and `interval_max` to match.
+    /// Fields that have a preset's value follow the rest of the configuration. Other values are used as given.
+    ///
+    /// | Field | Preset value | Becomes |
+    /// |---|---|---|
+    /// | `first_interval` | 1 s (default, Akka) | [`Config::interval`] |
+    /// | `first_interval` | 2 s, exponential model (Cassandra) | two intervals |
+    /// | `interval_max` | 2 s, exponential model (Cassandra) | at least two intervals |
+    /// | `pause` | 3 s, logistic model (Akka) | [`Config::pause`] |
+    /// | `phi_max` | 8, logistic model (Akka) | the threshold |
     Phi(PhiConfig, f64),
     /// A factory for a [`Custom`] detector, and a suspicion threshold in its unit. The factory receives the heartbeat
     /// interval. It is called for each new peer and after each peer restart.
@@ -125,8 +135,8 @@ impl Config {
     /// Sets the heartbeat interval and adjusts the fields that depend on it.
     ///
     /// `first_wait` becomes at least three intervals and `local_pause` at most half an interval (or 5 ms).
-    /// `detection_max` becomes at least five intervals, except with [`Aim::DetectWithin`]. A [`PhiConfig`] in the aim
-    /// is not adjusted.
+    /// `detection_max` becomes at least five intervals, except with [`Aim::DetectWithin`]. The presets in an [`Aim::Phi`]
+    /// follow the interval.
     #[doc(alias("heartbeat interval"))]
     #[must_use]
     pub fn every(mut self, interval: Duration) -> Self {
@@ -139,11 +149,12 @@ impl Config {
         self
     }
 
-    /// Checks the fields' ranges. The fields of a [`PhiConfig`] are not checked; [`Phi::new`] clamps them.
+    /// Checks the fields, including those of a [`PhiConfig`], and that a built-in algorithm would not keep suspecting a
+    /// punctual peer.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for the first field that is out of range.
+    /// [`Error::Config`] for the first field that cannot work.
     pub fn validate(&self) -> Result<(), Error> {
         let check =
             |held: bool, field, reason| if held { Ok(()) } else { Err(Error::Config { field, reason }) };
@@ -168,6 +179,22 @@ impl Config {
                 )?;
             }
         }
+        if let Aim::Phi(phi, _) = self.aim {
+            let phi = phi.following(interval, self.pause);
+            check(phi.window > 0, "window", "must be above zero")?;
+            check(!phi.first_interval.is_zero(), "first_interval", "must be above zero")?;
+            check(
+                phi.interval_max.is_none_or(|max| max >= interval),
+                "interval_max",
+                "must be at least the interval",
+            )?;
+            check(phi.phi_max.is_none_or(|max| max > 0.0), "phi_max", "must be above zero")?;
+        }
+        check(
+            self.trusts_punctual_peer(),
+            "aim",
+            "suspects a punctual peer before each heartbeat; raise the threshold, or `first_interval` if it is set",
+        )?;
         check(self.first_wait >= interval, "first_wait", "must be at least the interval")?;
         check(self.detection_max > interval, "detection_max", "must be above the interval")?;
         check(!self.local_pause.is_zero(), "local_pause", "must be above zero")?;
@@ -184,9 +211,25 @@ impl Config {
             Aim::DetectWithin(time) => (Method::Fixed.build(self.interval, 0.0), time.as_secs_f64()),
             Aim::Level(Method::Adaptive, level) => (self.adaptive(level), level),
             Aim::Level(method, level) => (method.build(self.interval, level), level),
-            Aim::Phi(config, level) => (AnyDetector::Phi(Phi::new(config).prepared_for(level)), level),
+            Aim::Phi(config, level) => {
+                let config = config.following(self.interval, self.pause).with_threshold(level);
+                (AnyDetector::Phi(Phi::new(config).prepared_for(level)), level)
+            }
             Aim::Custom(build, level) => (AnyDetector::Custom(build(self.interval)), level),
         }
+    }
+
+    /// Whether the detector, once warmed up, waits for longer than an interval. The algorithms that are not tried add a
+    /// margin to the interval at any threshold.
+    fn trusts_punctual_peer(&self) -> bool {
+        use Method::{Exponential, Fixed, Longest, Phi};
+        if !matches!(self.aim, Aim::Phi(..) | Aim::Level(Fixed | Phi | Exponential | Longest, _)) {
+            return true;
+        }
+        let (mut detector, level) = self.detector();
+        let arrival = |seq: u32| Time::ZERO + self.interval * seq;
+        (0..TRIAL_BEATS).for_each(|seq| detector.heartbeat(Beat::new(arrival(seq), seq.into())));
+        detector.deadline(level) > Some(arrival(TRIAL_BEATS))
     }
 
     fn adaptive(&self, level: f64) -> AnyDetector {
@@ -256,6 +299,7 @@ fn half(interval: Duration) -> Duration {
     (interval / 2).max(LATENESS_MIN)
 }
 
+const TRIAL_BEATS: u32 = 100;
 const LATENESS_MIN: Duration = Duration::from_millis(5);
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);

@@ -28,6 +28,7 @@
 //!
 //! | Task | Type |
 //! |---|---|
+//! | Plain phi accrual for one peer, on `Instant` | [`PhiAccrual`] |
 //! | Watch peers over a transport on Tokio | `FailureDetector` |
 //! | Watch many peers from your own event loop (sans-IO) | [`Watcher`] |
 //! | Watch one peer with your own heartbeats | [`Monitor`] |
@@ -46,6 +47,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod accrual;
 mod adaptive;
 mod classical;
 mod config;
@@ -64,6 +66,7 @@ mod traffic;
 mod watcher;
 mod wheel;
 
+pub use accrual::PhiAccrual;
 pub use adaptive::Adaptive;
 pub use classical::{Bertier, Chen, Fixed, Longest};
 pub use config::{Aim, Config};
@@ -74,7 +77,7 @@ pub use heartbeat::{Heartbeat, Place};
 pub use method::{AnyDetector, Method};
 pub use monitor::{Heard, Monitor};
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
-#[doc(alias("phi accrual", "PhiAccrualFailureDetector"))]
+#[doc(alias("phi accrual"))]
 pub use phi::Phi;
 pub use phi::{Model, PhiConfig};
 pub use quality::{Estimate, Quality};

@@ -13,7 +13,8 @@ use crate::tail;
 /// the model holds, a threshold of 1 gives one false positive per 10 heartbeats, and 8 gives one per 10⁸. Real tails
 /// are usually heavier, so prefer [`Adaptive`](crate::Adaptive) where long pauses occur.
 ///
-/// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB.
+/// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB. [`PhiAccrual`](crate::PhiAccrual) adds a
+/// clock and a threshold.
 ///
 /// ```
 /// use quorate_failure_detector::{Beat, Detector, Phi, PhiConfig, Time};
@@ -25,7 +26,7 @@ use crate::tail;
 /// assert!(detector.suspicion(Time::from_millis(11_000)) < 8.0);
 /// assert!(detector.suspicion(Time::from_millis(20_000)) > 8.0);
 /// ```
-#[doc(alias("phi accrual", "PhiAccrualFailureDetector"))]
+#[doc(alias("phi accrual"))]
 #[derive(Clone, Debug)]
 pub struct Phi {
     config: PhiConfig,
@@ -229,20 +230,20 @@ impl Detector for Phi {
 }
 
 impl PhiConfig {
-    /// Akka Cluster's defaults, for a threshold of 8 and **one heartbeat per second**.
+    /// Akka Cluster's defaults, for a threshold of 8 and one heartbeat per second.
     ///
     /// Uses the logistic model, a 100 ms minimum deviation, a 3 s acceptable pause and a 1 s initial estimate that
     /// stays in the window. Intervals that reach φ = 8 are excluded. Unlike in Akka, catch-up bursts are also excluded.
     ///
-    /// For another interval, set `first_interval`. Otherwise intervals above about 5 s are all excluded, and a punctual
-    /// peer is suspected before each heartbeat.
+    /// In an [`Aim::Phi`](crate::Aim::Phi), the preset follows the interval, threshold and pause of its `Config`. A bare
+    /// [`Phi`] needs `first_interval` set for other intervals: otherwise it excludes all those above about 5 s.
     ///
     /// ```
     /// use std::time::Duration;
     /// use quorate_failure_detector::{Aim, BootId, Config, Monitor, PhiConfig, Time};
     ///
     /// let interval = Duration::from_secs(10);
-    /// let aim = Aim::Phi(PhiConfig { first_interval: interval, ..PhiConfig::akka() }, 8.0);
+    /// let aim = Aim::Phi(PhiConfig::akka(), 8.0);
     /// let mut peer = Monitor::new(&Config { aim, ..Config::default() }.every(interval), Time::ZERO)?;
     /// for seq in 1..=100 {
     ///     peer.heartbeat(Time::from_millis(seq * 10_000), BootId::new(1), seq);
@@ -264,7 +265,7 @@ impl PhiConfig {
     /// Cassandra's defaults, for a threshold of 8.
     ///
     /// Uses the exponential model and a 2 s initial estimate that stays in the window. Intervals above 2 s and catch-up
-    /// bursts are excluded. For slower heartbeats, raise `first_interval` and `interval_max`.
+    /// bursts are excluded. In an [`Aim::Phi`](crate::Aim::Phi), both values follow the heartbeat interval.
     pub fn cassandra() -> Self {
         Self {
             model: Model::Exponential,
@@ -273,6 +274,33 @@ impl PhiConfig {
             interval_max: Some(Duration::from_secs(2)),
             ..Self::default()
         }
+    }
+
+    /// Adapts the fields that still have a preset's value, which assumes one heartbeat per second and a 3 s pause.
+    pub(crate) fn following(mut self, interval: Duration, pause: Duration) -> Self {
+        let (akka, cassandra) = (Self::akka(), Self::cassandra());
+        let twice = interval.saturating_mul(2);
+        if self.first_interval == akka.first_interval {
+            self.first_interval = interval;
+        } else if (self.model, self.first_interval) == (cassandra.model, cassandra.first_interval) {
+            self.first_interval = twice;
+        }
+        if (self.model, self.interval_max) == (cassandra.model, cassandra.interval_max) {
+            self.interval_max = self.interval_max.max(Some(twice));
+        }
+        if (self.model, self.pause) == (akka.model, akka.pause) {
+            self.pause = pause;
+        }
+        self
+    }
+
+    /// Akka excludes the intervals that reach its threshold, whatever that is.
+    pub(crate) fn with_threshold(mut self, threshold: f64) -> Self {
+        let akka = Self::akka();
+        if (self.model, self.phi_max) == (akka.model, akka.phi_max) {
+            self.phi_max = Some(threshold);
+        }
+        self
     }
 }
 

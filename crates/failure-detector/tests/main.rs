@@ -1,5 +1,6 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+mod accrual;
 mod detectors;
 #[cfg(feature = "tokio")]
 mod driver;

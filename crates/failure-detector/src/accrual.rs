@@ -1,0 +1,141 @@
+use std::time::{Duration, Instant};
+
+use quorate_core::Time;
+
+use crate::{Aim, Beat, Config, Detector, Error, Phi, PhiConfig};
+
+/// A phi accrual failure detector for one peer, on [`Instant`], like Akka's `PhiAccrualFailureDetector`.
+///
+/// Call [`heartbeat`](Self::heartbeat) when the peer is heard from, and ask [`is_available`](Self::is_available) or
+/// [`phi`](Self::phi) at any time. The `_at` methods take the time, for tests and other clocks.
+///
+/// The defaults are [Akka's](PhiConfig::akka): a threshold of 8, a 3 s acceptable pause and a 100 ms minimum deviation.
+/// A peer that beats once a second is unavailable after about 4.5 s of silence. An outage is not sampled, so it does
+/// not slow later detections. Unlike in Akka, three late heartbeats in a row restart the history at their pace, so a
+/// slower peer is not suspected forever.
+///
+/// A pause of the local process counts as silence of the peer. Use a [`Monitor`](crate::Monitor) to discount pauses and
+/// to handle duplicates and restarts.
+///
+/// ```
+/// use std::time::{Duration, Instant};
+/// use quorate_failure_detector::PhiAccrual;
+///
+/// let mut peer = PhiAccrual::new();
+/// peer.heartbeat();
+/// assert!(!peer.is_available_at(Instant::now() + Duration::from_secs(10)));
+/// ```
+#[doc(alias("PhiAccrualFailureDetector"))]
+#[derive(Clone, Debug)]
+pub struct PhiAccrual {
+    config: PhiConfig,
+    threshold: f64,
+    detector: Phi,
+    /// The first heartbeat, which is the origin of the detector's time, and the latest.
+    heard: Option<(Instant, Instant)>,
+    /// The intervals of the current run of late heartbeats.
+    late: Vec<Duration>,
+}
+
+impl PhiAccrual {
+    /// Creates a detector that initially expects one heartbeat per second.
+    pub fn new() -> Self {
+        Self::validated(PhiConfig::akka(), THRESHOLD)
+    }
+
+    /// Creates a detector that initially expects one heartbeat per `interval`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] unless `interval` is from 1 ms to 1 hour.
+    pub fn every(interval: Duration) -> Result<Self, Error> {
+        Self::with_config(PhiConfig { first_interval: interval, ..PhiConfig::akka() }, THRESHOLD)
+    }
+
+    /// Creates a detector that reports the peer as unavailable from φ = `threshold`. Set
+    /// [`first_interval`](PhiConfig::first_interval) to the heartbeat interval.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Config::validate`], which calls the threshold `aim` and the first interval `interval`.
+    pub fn with_config(config: PhiConfig, threshold: f64) -> Result<Self, Error> {
+        Config { aim: Aim::Phi(config, threshold), ..Config::default() }
+            .every(config.first_interval)
+            .validate()?;
+        Ok(Self::validated(config.with_threshold(threshold), threshold))
+    }
+
+    /// Records a heartbeat that arrived now.
+    pub fn heartbeat(&mut self) {
+        self.heartbeat_at(now());
+    }
+
+    /// Records a heartbeat that arrived `at`. It is ignored unless it is later than the previous one.
+    pub fn heartbeat_at(&mut self, at: Instant) {
+        let (first, last) = self.heard.unwrap_or((at, at));
+        if self.is_monitoring() && at <= last {
+            return;
+        }
+        if self.is_available_at(at) {
+            self.late.clear();
+        } else {
+            self.late.push(at - last);
+        }
+        if self.late.len() == LATE_MAX {
+            let first_interval = self.late.drain(..).fold(Duration::MAX, Duration::min);
+            self.detector = Phi::new(PhiConfig { first_interval, ..self.config });
+        }
+        // `Phi` does not use sequence numbers.
+        self.detector.heartbeat(Beat::new(Time::ZERO + (at - first), 0));
+        self.heard = Some((first, at));
+    }
+
+    /// The current suspicion level φ: finite, non-negative, and zero before the first heartbeat.
+    pub fn phi(&self) -> f64 {
+        self.phi_at(now())
+    }
+
+    /// Like [`phi`](Self::phi), at the given time.
+    pub fn phi_at(&self, at: Instant) -> f64 {
+        self.heard.map_or(0.0, |(first, _)| {
+            self.detector.suspicion(Time::ZERO + at.saturating_duration_since(first))
+        })
+    }
+
+    /// Whether φ is below the threshold.
+    ///
+    /// As in Akka, this is true before the first heartbeat. To also detect a peer that never sends one, call
+    /// [`heartbeat`](Self::heartbeat) once when you start watching it.
+    pub fn is_available(&self) -> bool {
+        self.is_available_at(now())
+    }
+
+    /// Like [`is_available`](Self::is_available), at the given time.
+    pub fn is_available_at(&self, at: Instant) -> bool {
+        self.phi_at(at) < self.threshold
+    }
+
+    /// Whether a heartbeat has been recorded.
+    pub fn is_monitoring(&self) -> bool {
+        self.heard.is_some()
+    }
+
+    fn validated(config: PhiConfig, threshold: f64) -> Self {
+        Self { config, threshold, detector: Phi::new(config), heard: None, late: Vec::new() }
+    }
+}
+
+impl Default for PhiAccrual {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the `_at` methods take the time instead")]
+fn now() -> Instant {
+    Instant::now()
+}
+
+const THRESHOLD: f64 = 8.0;
+/// This many late heartbeats in a row are a slower pace, not an outage.
+const LATE_MAX: usize = 3;
