@@ -219,6 +219,10 @@ fn convert(error: etcd_client::Error) -> Error {
         etcd_client::Error::GRpcStatus(status) if DENIED.contains(&(status.code() as i32)) => {
             Error::Refused(status.message().to_owned())
         }
+        // A status would print its causes as nested debug text.
+        etcd_client::Error::GRpcStatus(status) => {
+            Error::unavailable(format!("etcd: {}: {}", status.code(), status.message()))
+        }
         error => Error::unavailable(error),
     }
 }

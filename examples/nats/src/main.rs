@@ -3,9 +3,11 @@
 //! `cargo run -p quorate-example-nats -- 127.0.0.1:4222`
 
 use std::error::Error;
+use std::time::Duration;
 
 use quorate_transport::channel::Config;
 use quorate_transport::{ClusterId, NodeId, ProtocolId, Rpc, Transport};
+use tokio::time::timeout;
 
 const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
 
@@ -13,8 +15,9 @@ const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let address = std::env::args().nth(1).ok_or("usage: quorate-example-nats NATS_SERVER_ADDRESS")?;
     let start = async |node| {
-        let client = async_nats::connect(&address)
+        let client = timeout(Duration::from_secs(5), async_nats::connect(&address))
             .await
+            .map_err(|_| format!("no answer from {address} within 5 s"))?
             .map_err(|error| format!("cannot reach {address}: {error}"))?;
         quorate_example_nats::start(client, Config::new(ClusterId::new(1), NodeId::new(node))).await
     };

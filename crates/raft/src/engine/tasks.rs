@@ -60,13 +60,17 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// [`Misconfiguration::ForeignStateMachine`] if the checkpoint is ahead of the log or from another cluster.
+    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster.
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &Applier<S>,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
         let (applied, files) = (applier.applied(), storage.snapshot_files());
+        let is_from_backup = self.is_newly_recovered() && self.applying.snapshot.index == self.log.last();
+        if is_from_backup && applied.index > 0 && applier.instance() != self.identity.instance {
+            return Err(Misconfiguration::RestoreOverStateMachine);
+        }
         let is_behind = applied.index < self.applying.snapshot.index;
         let is_related = applier.instance().is_none_or(|instance| self.lineage().contains(&instance));
         if !is_related || !(is_behind || self.log.contains(applied)) {

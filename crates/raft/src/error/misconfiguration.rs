@@ -108,6 +108,11 @@ pub enum Misconfiguration {
         /// The entry that the database must have applied.
         needed: EntryId,
     },
+    /// The log was restored from a backup, which would overwrite the data in an on-disk state machine.
+    #[error(
+        "this log was restored from a backup, but the state machine's database has data; start with a new one"
+    )]
+    RestoreOverStateMachine,
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {

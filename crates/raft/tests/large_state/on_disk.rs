@@ -105,3 +105,23 @@ async fn a_database_that_does_not_fit_the_log_is_refused_and_kept() {
     group.start(2, store(&directory, 2)).await.unwrap();
     assert!(holds(&group, 2, 30).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_restored_only_into_an_empty_database() {
+    let (mut group, directory) = stores(small_parts, 5).await;
+    group.stop(2).await;
+    fill(&group, 5..30).await;
+    let backup = group[1].backup().await.unwrap();
+    for id in [1, 3] {
+        group.stop(id).await;
+    }
+    group.disks.insert(2, quorate_wal::SimulatedDisk::new(1));
+    backup.restore(crate::group::open(&group.disks[&2]), 2).unwrap();
+
+    let started = group.start(2, store(&directory, 2)).await;
+    assert!(matches!(started, Err(StartError::Misconfigured(Misconfiguration::RestoreOverStateMachine))));
+    group.start(2, store(&directory, "new")).await.unwrap();
+    group.stop(2).await;
+    group.start(2, store(&directory, "new")).await.unwrap();
+    assert!(holds(&group, 2, 30).await);
+}
