@@ -67,12 +67,14 @@ pub struct Lease {
     pub timeout: Duration,
     /// The broker's token for this delivery.
     pub receipt: Bytes,
+    /// When the broker answered the fetch, if that can be long before the fetch is polled.
+    pub(crate) sent: Option<tokio::time::Instant>,
 }
 
 impl Lease {
     /// Assembles a lease.
     pub fn new(message: Message, timeout: Duration, receipt: Bytes) -> Self {
-        Self { message, timeout, receipt }
+        Self { message, timeout, receipt, sent: None }
     }
 }
 

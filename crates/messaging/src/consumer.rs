@@ -171,8 +171,10 @@ pub(crate) struct Held {
 impl Held {
     pub(crate) async fn fetch(session: Arc<dyn Session>, max: usize) -> Result<Vec<Self>> {
         let leases = session.fetch(max).await?;
-        let renewed = Instant::now();
-        Ok(leases.into_iter().map(|lease| Self { session: Arc::clone(&session), lease, renewed }).collect())
+        let now = Instant::now();
+        let hold =
+            |lease: Lease| Self { session: Arc::clone(&session), renewed: lease.sent.unwrap_or(now), lease };
+        Ok(leases.into_iter().map(hold).collect())
     }
 
     /// The typed message, or the settlement for one that does not decode.

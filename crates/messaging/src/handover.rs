@@ -5,6 +5,16 @@ use tokio::sync::oneshot;
 use crate::broker::Lease;
 use crate::error::{Error, Result};
 
+/// Answers a fetch. Returns the leases if it was cancelled.
+pub(crate) fn send(
+    responder: oneshot::Sender<Result<Vec<Lease>>>,
+    mut answer: Result<Vec<Lease>>,
+) -> Vec<Lease> {
+    let now = tokio::time::Instant::now();
+    answer.iter_mut().flatten().for_each(|lease| lease.sent = Some(now));
+    responder.send(answer).err().and_then(Result::ok).unwrap_or_default()
+}
+
 /// Waits for the answer to a fetch. If it is cancelled after the answer was sent, the leases go to `give_back`.
 pub(crate) async fn receive(
     response: oneshot::Receiver<Result<Vec<Lease>>>,

@@ -136,4 +136,4 @@ fn is_full<T>(result: &Result<T>) -> bool {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(90);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(180);

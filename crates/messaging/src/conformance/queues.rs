@@ -29,6 +29,7 @@ pub(super) fn checks() -> Vec<Check> {
         check!(bad_messages_are_typed_errors, UntilAcked, message_bytes_max: 100),
         check!(user_text_stays_data, UntilAcked),
         check!(cancelled_receive_loses_nothing, UntilAcked),
+        check!(resumed_receive_skips_an_expired_lease, UntilAcked),
     ]
 }
 
@@ -290,5 +291,19 @@ async fn cancelled_receive_loses_nothing(fixture: Fixture) -> Result<()> {
     let mut bodies = take(&mut queue.consumer(), 3).await?;
     bodies.sort_unstable();
     assert_eq!(bodies, [0, 1, 2]);
+    Ok(())
+}
+
+async fn resumed_receive_skips_an_expired_lease(fixture: Fixture) -> Result<()> {
+    let queue =
+        fixture.queue(GroupConfig { visibility_timeout: 2 * SECOND, ..GroupConfig::default() }).await?;
+    let mut paused = queue.consumer();
+    queue.send(1).await?;
+    assert_eq!(take(&mut paused, 1).await?, [1]);
+    assert_idle(&mut paused).await;
+    queue.send(2).await?;
+    sleep(2 * SECOND).await;
+    assert_eq!(take(&mut queue.consumer(), 1).await?, [2]);
+    assert_idle(&mut paused).await;
     Ok(())
 }

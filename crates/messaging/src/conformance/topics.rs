@@ -1,5 +1,6 @@
 //! Checks of publish/subscribe.
 
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::{Check, Fixture, SECOND, assert_idle, await_stats, check, is_full, take};
@@ -29,15 +30,19 @@ async fn wildcards_select_subjects(fixture: Fixture) -> Result<()> {
     }
     let cases: [(_, &[u32]); 5] =
         [("a", &[0]), ("a.*", &[1, 2]), ("a.>", &[1, 2, 3]), ("*.b", &[1, 4]), (">", &[0, 1, 2, 3, 4, 5])];
+    let (topic, mut checks) = (&topic, Vec::new());
     for (index, (filter, expected)) in cases.into_iter().enumerate() {
-        let config = GroupConfig { filter: filter.to_owned(), ..GroupConfig::default() };
-        let group = topic.group_with(&format!("group-{index}"), config).await?;
-        await_stats(&group, |stats| stats.lag == expected.len() as u64).await?;
-        let mut consumer = group.consumer();
-        assert_eq!(take(&mut consumer, expected.len()).await?, expected, "{filter}");
-        assert_idle(&mut consumer).await;
+        checks.push(async move {
+            let config = GroupConfig { filter: filter.to_owned(), ..GroupConfig::default() };
+            let group = topic.group_with(&format!("group-{index}"), config).await?;
+            await_stats(&group, |stats| stats.lag == expected.len() as u64).await?;
+            let mut consumer = group.consumer();
+            assert_eq!(take(&mut consumer, expected.len()).await?, expected, "{filter}");
+            assert_idle(&mut consumer).await;
+            Ok(())
+        });
     }
-    Ok(())
+    try_join_all(checks).await.map(drop)
 }
 
 async fn groups_keep_their_position(fixture: Fixture) -> Result<()> {
@@ -52,15 +57,17 @@ async fn groups_keep_their_position(fixture: Fixture) -> Result<()> {
 
 async fn groups_start_at_a_position(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 4).await?;
-    let mut cases = Vec::new();
-    for (start, first) in
-        [(Start::Sequence(0), 1), (Start::Sequence(3), 3), (Start::Sequence(99), 5), (Start::Next, 5)]
-    {
-        let config = GroupConfig { start, ..GroupConfig::default() };
-        cases.push((topic.group_with(&format!("group-{}", cases.len()), config).await?, first));
-    }
+    let cases = [
+        ("zero", Start::Sequence(0)),
+        ("three", Start::Sequence(3)),
+        ("far", Start::Sequence(99)),
+        ("next", Start::Next),
+    ];
+    let groups =
+        cases.map(|(name, start)| topic.group_with(name, GroupConfig { start, ..GroupConfig::default() }));
+    let groups = try_join_all(groups).await?;
     assert_eq!(topic.publish(Message::new(5)).await?.sequence, 5);
-    for (group, first) in cases {
+    for (group, first) in groups.iter().zip([1, 3, 5, 5]) {
         let delivery = group.consumer().receive().await?;
         assert_eq!((delivery.body, delivery.sequence), (first, first.into()));
     }

@@ -11,6 +11,7 @@ use super::state::State;
 use super::store::Store;
 use crate::broker::{Lease, Settlement};
 use crate::error::{Error, Result};
+use crate::handover;
 
 pub(super) type Request = Box<dyn FnOnce(&mut Engine) + Send>;
 pub(super) type Responder<T> = oneshot::Sender<Result<T>>;
@@ -109,9 +110,8 @@ impl Engine {
                 }
                 let names = Arc::clone(names);
                 self.replies.push(Box::new(move |engine, _| {
-                    if let Err(Ok(unseen)) = responder.send(engine.failure.clone().map_or(leases, Err)) {
-                        engine.release(&names, &unseen);
-                    }
+                    let unseen = handover::send(responder, engine.failure.clone().map_or(leases, Err));
+                    engine.release(&names, &unseen);
                 }));
             }
             !queue.is_empty()

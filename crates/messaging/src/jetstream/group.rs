@@ -15,7 +15,7 @@ use super::topic::{LANES, RemoteTopic};
 use crate::broker::{Lease, Resolution, Settlement};
 use crate::error::{Error, Result, group_label};
 use crate::subject::check_name;
-use crate::{DeadLetter, GroupConfig, Order, Retention, Start, Stats};
+use crate::{DeadLetter, GroupConfig, Order, Overflow, Retention, Start, Stats, TopicConfig};
 
 /// A consumer group: one pull consumer, or one for each lane if it is ordered.
 pub(super) struct RemoteGroup {
@@ -145,14 +145,15 @@ impl RemoteGroup {
     }
 
     pub(super) async fn stats(&self) -> Result<Stats> {
-        let (_, state) = self.topic.load().await?;
+        let (config, state) = self.topic.load().await?;
+        let first = if can_drop(&config) { state.first_seq } else { 0 };
         let consumers = self.consumers().await?;
         let in_flight = consumers.iter().map(|info| info.num_ack_pending).sum();
         Ok(Stats {
             lag: consumers.iter().map(|info| info.num_pending).sum::<u64>() + in_flight,
             in_flight,
             dead_letters: self.count_dead_letters().await?,
-            dropped: self.count_dropped(state.first_seq, &consumers).await?,
+            dropped: self.count_dropped(first, &consumers).await?,
             rejected: self.topic.rejected.load(Ordering::Relaxed),
         })
     }
@@ -247,6 +248,11 @@ impl RemoteGroup {
     fn side_subject(&self, kind: &str) -> String {
         format!("{}.{kind}.{}", self.topic.root, self.name)
     }
+}
+
+/// Whether the topic can remove messages that a group still needs.
+pub(super) fn can_drop(config: &TopicConfig) -> bool {
+    config.overflow == Overflow::DropOldest || config.age_max.is_some()
 }
 
 fn decode_letter(stored: StreamMessage) -> DeadLetter {

@@ -16,10 +16,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::api::unavailable;
 use super::format;
-use super::group::RemoteGroup;
+use super::group::{RemoteGroup, can_drop};
 use crate::broker::{Lease, Session, Settlement};
 use crate::error::{BoxError, Error, Result};
-use crate::{DeadLetter, Outcome, Overflow, handover};
+use crate::{DeadLetter, Outcome, handover};
 
 pub(super) struct RemoteSession {
     group: Arc<RemoteGroup>,
@@ -48,8 +48,7 @@ impl RemoteSession {
             buffer: VecDeque::new(),
             fetches: VecDeque::new(),
             checks: JoinSet::new(),
-            counted_before: (config.overflow == Overflow::DropOldest || config.age_max.is_some())
-                .then_some(1),
+            counted_before: can_drop(&config).then_some(1),
         };
         tokio::spawn(puller.run(inbox));
         Ok(Self { group, commands })
@@ -193,9 +192,7 @@ impl Puller {
         while !self.buffer.is_empty() {
             let Some((max, responder)) = self.fetches.pop_front() else { break };
             let leases = self.buffer.drain(..max.min(self.buffer.len())).map(|(_, lease)| lease).collect();
-            if let Err(Ok(leases)) = responder.send(Ok(leases)) {
-                self.keep(leases);
-            }
+            self.keep(handover::send(responder, Ok(leases)));
         }
         let now = Instant::now();
         let Some(&(max, _)) =

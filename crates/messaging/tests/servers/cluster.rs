@@ -1,0 +1,113 @@
+//! NATS servers on loopback.
+
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_messaging::{JetStream, JetStreamConfig};
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::{Instant, sleep};
+
+pub(crate) struct Cluster {
+    servers: Vec<Child>,
+    ports: Vec<u16>,
+    _directory: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Starts the servers and waits until JetStream can place a replica on each. `limits` goes into their
+    /// `jetstream` block.
+    pub(crate) async fn start(size: usize, limits: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let listeners: Vec<_> = (0..2 * size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let mut ports: Vec<_> =
+            listeners.into_iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+        let route_ports = ports.split_off(size);
+        let routes: Vec<_> = route_ports.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
+        let servers = (0..size).map(|index| {
+            let (store, file) = (directory.path().join(index.to_string()), directory.path().join(format!("{index}.conf")));
+            let mut config = format!(
+                "server_name: s{index}\nlisten: 127.0.0.1:{}\njetstream {{ store_dir: {store:?}\n{limits} }}\n",
+                ports[index]
+            );
+            if size > 1 {
+                config += &format!("cluster {{ name: test, listen: 127.0.0.1:{}, routes: {routes:?} }}", route_ports[index]);
+            }
+            std::fs::write(&file, config).unwrap();
+            let spawn = |program| Command::new(program).arg("-c").arg(&file).stderr(Stdio::null()).spawn();
+            spawn("nats-server").or_else(|_| spawn("/usr/sbin/nats-server")).expect("nats-server is installed")
+        });
+        let cluster = Self { servers: servers.collect(), ports, _directory: directory };
+        let started = Instant::now();
+        let probe = format!(r#"{{"name":"probe","num_replicas":{size}}}"#);
+        while !cluster.ports.iter().all(|port| TcpStream::connect(("127.0.0.1", *port)).is_ok())
+            || cluster.api("STREAM.CREATE.probe", &probe).await["config"].is_null()
+        {
+            assert!(started.elapsed() < Duration::from_secs(60), "JetStream did not start");
+            sleep(Duration::from_millis(100)).await;
+        }
+        cluster
+    }
+
+    pub(crate) fn urls(&self) -> String {
+        self.ports.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
+    }
+
+    pub(crate) async fn broker(&self) -> Arc<JetStream> {
+        Arc::new(JetStream::connect(&self.urls()).await.unwrap())
+    }
+
+    pub(crate) async fn client(&self, server: usize) -> async_nats::Client {
+        async_nats::connect(format!("127.0.0.1:{}", self.ports[server])).await.unwrap()
+    }
+
+    pub(crate) async fn broker_at(&self, server: usize, config: JetStreamConfig) -> Arc<JetStream> {
+        Arc::new(JetStream::with_client(self.client(server).await, config).unwrap())
+    }
+
+    /// A broker whose traffic with the first server is held back for `delay` in each direction.
+    pub(crate) async fn slow_broker(&self, delay: Duration) -> Arc<JetStream> {
+        let (listener, port) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), self.ports[0]);
+        let address = listener.local_addr().unwrap().to_string();
+        let forward = async move |mut from: OwnedReadHalf, mut to: OwnedWriteHalf| {
+            let mut buffer = vec![0; 1 << 16];
+            while let Ok(count @ 1..) = from.read(&mut buffer).await {
+                sleep(delay).await;
+                let _ = to.write_all(&buffer[..count]).await;
+            }
+        };
+        tokio::spawn(async move {
+            let client = listener.accept().await.unwrap().0.into_split();
+            let server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap().into_split();
+            tokio::join!(forward(client.0, server.1), forward(server.0, client.1));
+        });
+        Arc::new(JetStream::connect(&address).await.unwrap())
+    }
+
+    /// Calls the JetStream API through the first server. Null if there is no answer.
+    pub(crate) async fn api(&self, subject: &str, body: &str) -> Value {
+        let request =
+            async_nats::Request::new().payload(body.to_owned().into()).timeout(Some(Duration::from_secs(1)));
+        let response = self.client(0).await.send_request(format!("$JS.API.{subject}"), request).await;
+        response.map_or(Value::Null, |response| serde_json::from_slice(&response.payload).unwrap())
+    }
+
+    pub(crate) async fn leader_of(&self, stream: &str) -> usize {
+        let info = self.api(&format!("STREAM.INFO.{stream}"), "").await;
+        info["cluster"]["leader"].as_str().unwrap()[1..].parse().unwrap()
+    }
+
+    pub(crate) fn kill(&mut self, server: usize) {
+        let _ = self.servers[server].kill();
+        let _ = self.servers[server].wait();
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        (0..self.servers.len()).for_each(|server| self.kill(server));
+    }
+}

@@ -1,0 +1,152 @@
+//! Tests on real NATS servers.
+
+mod cluster;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use quorate_messaging::conformance::Suite;
+use quorate_messaging::{
+    Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Outcome, Queue, Raw, Topic, TopicConfig,
+};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use self::cluster::Cluster;
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn single_server_conforms() {
+    let cluster = Cluster::start(1, "").await;
+    let failures = Suite::prepare(cluster.broker().await).await.unwrap().run().await;
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn cluster_conforms_with_a_server_killed() {
+    let mut cluster = Cluster::start(3, "").await;
+    let suite = Suite::prepare(cluster.broker_at(1, JetStreamConfig::default()).await).await.unwrap();
+    cluster.kill(1);
+    let failures = suite.run().await;
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn killing_the_leader_under_load_loses_nothing_and_keeps_key_order() {
+    const KEYS: u32 = 8;
+    const PER_KEY: u32 = 100;
+    let mut cluster = Cluster::start(3, "").await;
+    let mut config = GroupConfig::default();
+    (config.order, config.visibility_timeout) = (Order::PerKey, Duration::from_secs(3));
+    let queue =
+        Queue::open_with(cluster.broker().await, "jobs", TopicConfig::default(), config).await.unwrap();
+    let leader = cluster.leader_of("quorate~jobs").await;
+
+    let first_seen = Arc::new(Mutex::new(BTreeMap::<u32, Vec<u32>>::new()));
+    let (sequences, mut progress) = watch::channel(BTreeSet::new());
+    let (mut finished, seen) = (progress.clone(), Arc::clone(&first_seen));
+    let done = async { finished.wait_for(|all| all.len() == (KEYS * PER_KEY) as usize).await.is_ok() };
+    let worker = queue.worker().concurrency(8).run(done, move |message: Message<(u32, u32)>| {
+        if sequences.send_if_modified(|all| all.insert(message.sequence)) {
+            seen.lock().unwrap().entry(message.body.0).or_default().push(message.body.1);
+        }
+        async { Ok(()) }
+    });
+    let queue = &queue;
+    let producers = join_all((0..KEYS).map(|key| async move {
+        for index in 0..PER_KEY {
+            let message =
+                Message::new((key, index)).with_key(key.to_string()).with_id(format!("{key}/{index}"));
+            queue.publish(message).await.unwrap();
+        }
+    }));
+    let killer = async {
+        progress.wait_for(|all| all.len() >= 100).await.unwrap();
+        cluster.kill(leader);
+    };
+    let finished =
+        timeout(Duration::from_secs(90), async { tokio::join!(worker, producers, killer).0 }).await;
+    let expected: BTreeMap<_, _> = (0..KEYS).map(|key| (key, Vec::from_iter(0..PER_KEY))).collect();
+    assert_eq!(*first_seen.lock().unwrap(), expected);
+    finished.unwrap().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn server_limits_are_typed_errors() {
+    let cluster = Cluster::start(1, "max_file_store: 1MB").await;
+    let mut config = TopicConfig::default();
+    config.message_bytes_max = 4 << 20;
+    let queue =
+        Queue::open_with(cluster.broker().await, "jobs", config, GroupConfig::default()).await.unwrap();
+    let send = |bytes| queue.send(Raw(vec![7; bytes].into()));
+    assert!(matches!(send(1 << 20).await, Err(Error::TooLarge { .. })));
+    let mut accepted = 0;
+    let error = loop {
+        match send(100_000).await {
+            Ok(_) => accepted += 1,
+            Err(error) => break error,
+        }
+    };
+    assert!(matches!(error, Error::DiskFull { .. }), "{error}");
+    let mut consumer = queue.consumer();
+    for sequence in 1..=accepted {
+        let delivery = consumer.receive().await.unwrap();
+        assert_eq!(delivery.sequence, sequence);
+        delivery.ack().await.unwrap();
+    }
+    send(100_000).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn dead_server_is_unavailable() {
+    let mut cluster = Cluster::start(1, "").await;
+    let mut config = JetStreamConfig::default();
+    (config.request_timeout, config.retry_timeout) = (Duration::from_millis(500), Duration::from_secs(1));
+    let queue = Queue::open(cluster.broker_at(0, config).await, "jobs").await.unwrap();
+    let mut consumer = queue.consumer();
+    queue.send(1).await.unwrap();
+    let delivery = consumer.receive().await.unwrap();
+    cluster.kill(0);
+    assert!(matches!(queue.send(2).await, Err(Error::Unavailable { .. })));
+    assert_eq!(delivery.ack().await.unwrap_err().outcome(), Outcome::Unknown);
+    assert!(matches!(consumer.receive().await, Err(Error::Unavailable { .. })));
+    assert!(matches!(JetStream::connect(&cluster.urls()).await, Err(Error::Unavailable { .. })));
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
+    let cluster = Cluster::start(1, "").await;
+    let broker = cluster.broker().await;
+    cluster.api("STREAM.CREATE.quorate~theirs", r#"{"name":"quorate~theirs"}"#).await;
+    assert!(matches!(Topic::<u32>::open(broker.clone(), "theirs").await, Err(Error::Refused(_))));
+
+    let queue = Queue::<u32>::open(broker, "jobs").await.unwrap();
+    let mut headers = async_nats::HeaderMap::new();
+    headers.insert("Quorate-Key", "%ff%");
+    headers.insert("Quorate-Headers", "&=&a");
+    cluster.client(0).await.request_with_headers("quorate.jobs.log.x", headers, "7".into()).await.unwrap();
+    assert_eq!(queue.consumer().receive().await.unwrap().body, 7);
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn slow_link_repeats_nothing() {
+    let cluster = Cluster::start(1, "").await;
+    let queue = Queue::open(cluster.slow_broker(Duration::from_millis(250)).await, "jobs").await.unwrap();
+    join_all((0..20).map(|body| queue.send(body))).await;
+    let deliveries = queue.consumer().prefetch(20).take(20).map(|delivery| async {
+        let delivery = delivery.unwrap();
+        let seen = (delivery.sequence, delivery.attempt);
+        delivery.ack().await.map(|()| seen).unwrap()
+    });
+    assert_eq!(deliveries.buffered(20).collect::<Vec<_>>().await, Vec::from_iter((1..=20).map(|at| (at, 1))));
+    assert_eq!(queue.group().stats().await.unwrap().lag, 0);
+}
