@@ -210,6 +210,11 @@ async fn held_key_does_not_block_others(fixture: Fixture) -> Result<()> {
     queue.publish(Message::new(2).with_key("a")).await?;
     queue.publish(Message::new(3).with_key("b")).await?;
     assert_eq!(take(&mut consumer, 1).await?, [3]);
+    try_join_all([queue.send(4), queue.send(4)]).await?;
+    for keyless in [consumer.receive().await?, consumer.receive().await?] {
+        assert_eq!(keyless.body, 4);
+        keyless.ack().await?;
+    }
     assert_idle(&mut consumer).await;
     held.dead_letter("unblocks the key").await?;
     assert_eq!(take(&mut consumer, 1).await?, [2]);

@@ -22,7 +22,10 @@ type Reply = Box<dyn FnOnce(&mut Engine, &Result<()>) + Send>;
 
 pub(super) struct Engine {
     state: State,
+    /// Replies that wait for a commit.
     replies: Vec<Reply>,
+    /// Replies with the results of their commits.
+    committed: Vec<(Vec<Reply>, Result<()>)>,
     /// Fetches that wait for messages, with their batch sizes.
     waiters: BTreeMap<Names, VecDeque<(usize, Responder<Vec<Lease>>)>>,
     /// When to try a full disk again.
@@ -34,7 +37,14 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) fn recover(store: Box<dyn Store>, now: u64) -> Result<Self> {
         let state = State::recover(store, now)?;
-        Ok(Self { state, replies: Vec::new(), waiters: BTreeMap::new(), retry_at: 0, failure: None })
+        Ok(Self {
+            state,
+            replies: Vec::new(),
+            committed: Vec::new(),
+            waiters: BTreeMap::new(),
+            retry_at: 0,
+            failure: None,
+        })
     }
 
     pub(super) fn now(&self) -> u64 {
@@ -56,6 +66,13 @@ impl Engine {
         let _ = self.attempt(State::tick);
         self.serve_waiters();
         self.commit();
+    }
+
+    /// Sends the replies of the last step. It does no I/O, and waking the callers costs less on the runtime's threads.
+    pub(super) fn answer(&mut self) {
+        for (replies, committed) in std::mem::take(&mut self.committed) {
+            replies.into_iter().for_each(|reply| reply(self, &committed));
+        }
     }
 
     /// When the next step is due if no request arrives.
@@ -136,9 +153,7 @@ impl Engine {
             self.retry_at = self.state.now + RETRY_MILLIS;
         }
         self.state.disk_full = disk_full;
-        for reply in std::mem::take(&mut self.replies) {
-            reply(self, &committed);
-        }
+        self.committed.push((std::mem::take(&mut self.replies), committed));
         if let Some(failure) = &self.failure {
             for (_, responder) in std::mem::take(&mut self.waiters).into_values().flatten() {
                 let _ = responder.send(Err(failure.clone()));

@@ -218,6 +218,9 @@ async fn run(
             engine
         };
         engine = steps.run(step).await?;
+        engine.answer();
+        // Many of the callers are about to call again. Letting them run first puts them in one commit.
+        tokio::task::yield_now().await;
     }
     steps.run(move || engine.close()).await?
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::api::{ConsumerInfo, StreamInfo, refusal, refused};
 use super::format::{self, ATTEMPT, REASON, SEQUENCE, SUBJECT, escape};
-use super::topic::{LANES, RemoteTopic};
+use super::topic::{KEY_LANES, RemoteTopic};
 use crate::broker::{Lease, Resolution, Settlement};
 use crate::error::{Error, Result, group_label};
 use crate::subject::check_name;
@@ -83,7 +83,7 @@ impl RemoteGroup {
     }
 
     pub(super) fn lanes(&self) -> usize {
-        if self.config.order == Order::PerKey { LANES } else { 1 }
+        if self.config.order == Order::PerKey { KEY_LANES + 1 } else { 1 }
     }
 
     /// A lane's stream and consumer, as they appear in API subjects.
@@ -197,6 +197,9 @@ impl RemoteGroup {
         let (filter, pending_max) = match (config.order, config.filter.as_str()) {
             (Order::Unordered, ">") => (String::new(), config.pending_max),
             (Order::Unordered, filter) => (format!("{root}.log.*.{filter}"), config.pending_max),
+            (Order::PerKey, filter) if lane == KEY_LANES => {
+                (format!("{root}.log.{lane}.{filter}"), config.pending_max)
+            }
             (Order::PerKey, filter) => (format!("{root}.log.{lane}.{filter}"), 1),
         };
         let (policy, start) = match config.start {

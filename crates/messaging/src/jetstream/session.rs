@@ -201,10 +201,11 @@ impl Puller {
             return Ok(());
         };
         Box::pin(self.count_dropped()).await?;
-        let batch = if self.group.lanes() == 1 { max } else { 1 };
+
         for lane in 0..self.pulls.len() {
             if self.pulls[lane].until <= now {
-                self.pull(lane, batch).await?;
+                // The last lane is unordered.
+                Box::pin(self.pull(lane, if lane + 1 == self.pulls.len() { max } else { 1 })).await?;
             }
         }
         Ok(())

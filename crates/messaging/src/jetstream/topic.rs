@@ -1,12 +1,12 @@
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_nats::HeaderMap;
 use async_nats::jetstream::ErrorCode;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+
 use tokio::time::{Instant, timeout};
 
 use super::api::{Api, StreamState, refusal, unavailable};
@@ -25,8 +25,9 @@ pub(super) struct RemoteTopic {
     pub(super) root: String,
     pub(super) rejected: AtomicU64,
     payload_max: u64,
-    next_lane: AtomicU64,
     allowance: Mutex<Option<Allowance>>,
+    /// Held by the one publisher that asks for a new allowance.
+    renewal: tokio::sync::Mutex<()>,
 }
 
 /// What this process may publish before it asks the server again.
@@ -50,7 +51,7 @@ impl RemoteTopic {
             root: format!("{namespace}.{name}"),
             rejected: AtomicU64::new(0),
             payload_max: api.client.server_info().max_payload as u64,
-            next_lane: AtomicU64::new(0),
+            renewal: tokio::sync::Mutex::new(()),
             allowance: Mutex::new(None),
             api,
         }
@@ -95,7 +96,7 @@ impl RemoteTopic {
         let verb = if old.is_some() { "STREAM.UPDATE" } else { "STREAM.CREATE" };
         self.api.command(verb, &self.side_stream, side).await?;
         self.api.command(verb, &self.stream, main).await?;
-        *self.allowance.lock().await = None;
+        *self.allowance() = None;
         Ok(())
     }
 
@@ -104,7 +105,7 @@ impl RemoteTopic {
         if matches!(found, Ok(_) | Err(Error::NotFound { .. })) {
             self.api.command("STREAM.DELETE", &self.stream, Value::Null).await?;
             self.api.command("STREAM.DELETE", &self.side_stream, Value::Null).await?;
-            *self.allowance.lock().await = None;
+            *self.allowance() = None;
         }
         found.map(drop)
     }
@@ -123,11 +124,11 @@ impl RemoteTopic {
         if bytes > max {
             return Err(Error::TooLarge { bytes, max });
         }
-        let lane = match &message.key {
-            Some(key) => crc32fast::hash(key.as_bytes()).into(),
-            None => self.next_lane.fetch_add(1, Ordering::Relaxed),
-        };
-        let subject = format!("{}.log.{}.{}", self.root, lane % LANES as u64, message.subject);
+        let lane = message
+            .key
+            .as_ref()
+            .map_or(KEY_LANES, |key| crc32fast::hash(key.as_bytes()) as usize % KEY_LANES);
+        let subject = format!("{}.log.{lane}.{}", self.root, message.subject);
         let mut purged = true;
         for _ in 0..PURGES_MAX {
             if self.admit(message).await? {
@@ -155,27 +156,42 @@ impl RemoteTopic {
 
     /// Validates a message, and returns whether `bytes_max` leaves room for it.
     async fn admit(&self, message: &Message) -> Result<bool> {
-        let lock = timeout(self.api.config.retry_timeout, self.allowance.lock()).await;
-        let mut slot = lock.map_err(|elapsed| unavailable(Outcome::NotDone, elapsed))?;
-        let size = message.size();
-        let allowance = match &mut *slot {
-            Some(allowance) if allowance.bytes >= size && allowance.granted.elapsed() < ALLOWANCE_LIFE => {
-                allowance
-            }
-            slot => {
-                let (config, state) = Box::pin(self.load()).await.map_err(not_done)?;
-                let free = config.bytes_max.saturating_sub(state.bytes);
-                // The server's overhead and other publishers use up the rest.
-                let bytes = if config.overflow == Overflow::Reject {
-                    (free / 8).max(size).min(free)
-                } else {
-                    u64::MAX
-                };
-                slot.insert(Allowance { config, bytes, granted: Instant::now() })
-            }
+        if self.spend(message)? { Ok(true) } else { Box::pin(self.renew_and_spend(message)).await }
+    }
+
+    async fn renew_and_spend(&self, message: &Message) -> Result<bool> {
+        let renewal = timeout(self.api.config.retry_timeout, self.renewal.lock()).await;
+        let _renewal = renewal.map_err(|elapsed| unavailable(Outcome::NotDone, elapsed))?;
+        if self.spend(message)? {
+            return Ok(true);
+        }
+        let (config, state) = self.load().await.map_err(not_done)?;
+        message.validate(&config)?;
+        let free = if config.overflow == Overflow::Reject {
+            config.bytes_max.saturating_sub(state.bytes)
+        } else {
+            u64::MAX
+        };
+        // The server's overhead and other publishers use up the rest.
+        let bytes = (free / 8).saturating_sub(message.size());
+        *self.allowance() = Some(Allowance { config, bytes, granted: Instant::now() });
+        Ok(message.size() <= free)
+    }
+
+    /// Takes the message's size from the allowance, if that is fresh and large enough.
+    fn spend(&self, message: &Message) -> Result<bool> {
+        let mut allowance = self.allowance();
+        let Some(allowance) =
+            allowance.as_mut().filter(|allowance| allowance.granted.elapsed() < ALLOWANCE_LIFE)
+        else {
+            return Ok(false);
         };
         message.validate(&allowance.config)?;
-        Ok(allowance.bytes.checked_sub(size).map(|rest| allowance.bytes = rest).is_some())
+        Ok(allowance.bytes.checked_sub(message.size()).map(|rest| allowance.bytes = rest).is_some())
+    }
+
+    fn allowance(&self) -> MutexGuard<'_, Option<Allowance>> {
+        self.allowance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
@@ -206,8 +222,9 @@ fn not_done(error: Error) -> Error {
     }
 }
 
-/// Keys are hashed to this many subjects. An ordered group has one message in flight on each.
-pub(super) const LANES: usize = 16;
+/// Keys are hashed to this many subjects. An ordered group has one message in flight on each. Messages without a key
+/// take one more lane, which has no such limit.
+pub(super) const KEY_LANES: usize = 16;
 /// Room for header names and for what a dead letter adds.
 const HEADROOM: u64 = 4096;
 const PURGES_MAX: usize = 256;
