@@ -21,7 +21,7 @@ pub(super) fn checks() -> Vec<Check> {
         check!(delivery_limit_dead_letters, UntilAcked),
         check!(full_dead_letter_queue_loses_nothing, UntilAcked),
         check!(undecodable_message_is_dead_lettered, UntilAcked),
-        check!(ids_deduplicate_within_the_window, UntilAcked, dedup_window: 4 * SECOND),
+        check!(ids_deduplicate_within_the_window, UntilAcked, dedup_window: 6 * SECOND),
         check!(keys_keep_their_order_through_failures, UntilAcked),
         check!(held_key_does_not_block_others, UntilAcked),
         check!(message_limit_rejects_and_loses_nothing, UntilAcked, messages_max: 3),
@@ -157,7 +157,11 @@ async fn undecodable_message_is_dead_lettered(fixture: Fixture) -> Result<()> {
 async fn ids_deduplicate_within_the_window(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig::default()).await?;
     let publish = |body| queue.publish(Message::new(body).with_id("same"));
-    let (first, mut consumer) = (publish(1).await?, queue.consumer());
+    // A new group may take longer than the window to elect its leader, so that happens first.
+    let mut consumer = queue.consumer();
+    queue.send(0).await?;
+    take(&mut consumer, 1).await?;
+    let first = publish(1).await?;
     assert_eq!(take(&mut consumer, 1).await?, [1]);
     let repeat = publish(2).await?;
     assert_eq!((first.duplicate, repeat.duplicate, repeat.sequence), (false, true, first.sequence));

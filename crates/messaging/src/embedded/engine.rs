@@ -17,6 +17,8 @@ pub(super) type Request = Box<dyn FnOnce(&mut Engine) + Send>;
 pub(super) type Responder<T> = oneshot::Sender<Result<T>>;
 /// A topic and one of its groups.
 pub(super) type Names = Arc<(String, String)>;
+/// A fetch that waits for messages, with its batch size.
+type Waiter = (usize, Responder<Vec<Lease>>);
 /// Answers a request, given the result of the commit.
 type Reply = Box<dyn FnOnce(&mut Engine, &Result<()>) + Send>;
 
@@ -26,8 +28,7 @@ pub(super) struct Engine {
     replies: Vec<Reply>,
     /// Replies with the results of their commits.
     committed: Vec<(Vec<Reply>, Result<()>)>,
-    /// Fetches that wait for messages, with their batch sizes.
-    waiters: BTreeMap<Names, VecDeque<(usize, Responder<Vec<Lease>>)>>,
+    waiters: BTreeMap<Names, VecDeque<Waiter>>,
     /// When to try a full disk again.
     retry_at: u64,
     /// The storage error that stopped the broker.
