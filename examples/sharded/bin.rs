@@ -1,3 +1,5 @@
-//! The sharded example.
+//! The example as a binary, for the tests to start.
 
-fn main() {}
+fn main() -> std::process::ExitCode {
+    quorate_example_sharded::main()
+}
