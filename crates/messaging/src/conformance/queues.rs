@@ -25,6 +25,7 @@ pub(super) fn checks() -> Vec<Check> {
         check!(keys_keep_their_order_through_failures, UntilAcked),
         check!(held_key_does_not_block_others, UntilAcked),
         check!(message_limit_rejects_and_loses_nothing, UntilAcked, messages_max: 3),
+        check!(lowered_limits_lose_nothing, UntilAcked),
         check!(byte_limit_rejects_and_loses_nothing, UntilAcked, bytes_max: 2000),
         check!(bad_messages_are_typed_errors, UntilAcked, message_bytes_max: 100),
         check!(user_text_stays_data, UntilAcked),
@@ -241,6 +242,19 @@ async fn message_limit_rejects_and_loses_nothing(fixture: Fixture) -> Result<()>
     }
     assert_eq!((oldest.body, take(&mut consumer, 2).await?), (1, vec![3, 4]));
     oldest.ack().await
+}
+
+async fn lowered_limits_lose_nothing(mut fixture: Fixture) -> Result<()> {
+    let queue = fixture.queue(GroupConfig::default()).await?;
+    for body in 0..10 {
+        queue.send(body).await?;
+    }
+    for (messages_max, bytes_max) in [(100, 100), (3, 1 << 20)] {
+        (fixture.config.messages_max, fixture.config.bytes_max) = (messages_max, bytes_max);
+        assert!(is_full(&fixture.queue(GroupConfig::default()).await?.send(10).await));
+    }
+    assert_eq!(take(&mut queue.consumer(), 10).await?, Vec::from_iter(0..10));
+    Ok(())
 }
 
 async fn byte_limit_rejects_and_loses_nothing(fixture: Fixture) -> Result<()> {

@@ -39,6 +39,9 @@ pub(super) struct StoredConfig {
     pub(super) description: String,
     #[serde(default)]
     pub(super) num_replicas: usize,
+    /// Negative for no limit.
+    #[serde(default)]
+    pub(super) max_msgs: i64,
 }
 
 #[derive(Deserialize)]

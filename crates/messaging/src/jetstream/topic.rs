@@ -38,6 +38,7 @@ pub(super) struct RemoteTopic {
 struct Allowance {
     config: TopicConfig,
     bytes: u64,
+    messages: u64,
     granted: Instant,
 }
 
@@ -72,6 +73,9 @@ impl RemoteTopic {
         }
         let drops = config.overflow == Overflow::DropOldest;
         let limit = |value: u64| i64::try_from(value).unwrap_or(-1);
+        // A lower limit would make the server delete the oldest messages, so clients enforce that instead.
+        let held =
+            old.as_ref().filter(|_| !drops).map_or(0, |old| u64::try_from(old.max_msgs).unwrap_or(u64::MAX));
         let side = json!({
             "name": self.side_stream,
             "subjects": [format!("{root}.dead.*"), format!("{root}.dropped.*")],
@@ -87,7 +91,7 @@ impl RemoteTopic {
             "storage": "file",
             "retention": if config.retention == Retention::UntilAcked { "workqueue" } else { "limits" },
             "discard": if drops { "old" } else { "new" },
-            "max_msgs": limit(config.messages_max),
+            "max_msgs": limit(config.messages_max.max(held)),
             "max_bytes": if drops { limit(config.bytes_max) } else { -1 },
             "max_age": config.age_max.unwrap_or_default().as_nanos() as u64,
             "duplicate_window": config.effective_dedup_window().as_nanos() as u64,
@@ -154,7 +158,7 @@ impl RemoteTopic {
         rest.split_once('.').map_or((0, rest), |(lane, subject)| (lane.parse().unwrap_or(0), subject))
     }
 
-    /// Validates a message, and returns whether `bytes_max` leaves room for it.
+    /// Validates a message, and returns whether the limits leave room for it.
     async fn admit(&self, message: &Message) -> Result<bool> {
         if self.spend(message)? { Ok(true) } else { Box::pin(self.renew_and_spend(message)).await }
     }
@@ -167,15 +171,15 @@ impl RemoteTopic {
         }
         let (config, state) = self.load().await.map_err(not_done)?;
         message.validate(&config)?;
-        let free = if config.overflow == Overflow::Reject {
-            config.bytes_max.saturating_sub(state.bytes)
+        let (free, places) = if config.overflow == Overflow::Reject {
+            (config.bytes_max.saturating_sub(state.bytes), config.messages_max.saturating_sub(state.messages))
         } else {
-            u64::MAX
+            (u64::MAX, u64::MAX)
         };
         // The server's overhead and other publishers use up the rest.
-        let bytes = (free / 8).saturating_sub(message.size());
-        *self.allowance() = Some(Allowance { config, bytes, granted: Instant::now() });
-        Ok(message.size() <= free)
+        let (bytes, messages) = ((free / 8).saturating_sub(message.size()), places / 8);
+        *self.allowance() = Some(Allowance { config, bytes, messages, granted: Instant::now() });
+        Ok(message.size() <= free && places > 0)
     }
 
     /// Takes the message's size from the allowance, if that is fresh and large enough.
@@ -187,7 +191,8 @@ impl RemoteTopic {
             return Ok(false);
         };
         message.validate(&allowance.config)?;
-        Ok(allowance.bytes.checked_sub(message.size()).map(|rest| allowance.bytes = rest).is_some())
+        let rest = allowance.bytes.checked_sub(message.size()).zip(allowance.messages.checked_sub(1));
+        Ok(rest.map(|rest| (allowance.bytes, allowance.messages) = rest).is_some())
     }
 
     fn allowance(&self) -> MutexGuard<'_, Option<Allowance>> {
