@@ -291,3 +291,35 @@ fn a_failure_that_only_mentions_a_timeout_had_no_effect() {
     let text = "0 :invoke :write 2\n0 :fail :write 2 [:rejected :timeout]\n";
     assert_eq!(history(text).unwrap().operations()[0].reply, Reply::Failed);
 }
+
+#[test]
+fn a_null_value_beside_a_result_is_an_error() {
+    let read = |result: &str| {
+        let event = |kind| format!(r#"{{"process":0,"type":"{kind}","f":"read","value":null"#);
+        format!("{}}}\n{},\"result\":{result}}}\n", event("invoke"), event("ok"))
+    };
+    assert_eq!(refusal(&read("7")), (2, ReadErrorKind::Missing("value")));
+    assert!(holds(&read("null")));
+}
+
+#[test]
+fn the_name_of_the_time_field_may_have_a_unit() {
+    let stale = |name: &str| {
+        let events = [
+            (0, "invoke", "read", "null", 30),
+            (0, "ok", "read", "null", 40),
+            (1, "invoke", "write", "1", 10),
+            (1, "ok", "write", "1", 20),
+        ];
+        let line = |(process, kind, f, value, time)| {
+            format!(
+                "{{\"process\":{process},\"type\":\"{kind}\",\"f\":\"{f}\",\"value\":{value},\"{name}\":{time}}}\n"
+            )
+        };
+        events.map(line).concat()
+    };
+    for name in ["time_ms", "timestampNanos", "ts-us"] {
+        assert!(!holds(&stale(name)), "{name}");
+    }
+    assert!(holds(&stale("timeout_ms")));
+}

@@ -18,6 +18,8 @@ pub(super) enum Field {
     Value,
     Error,
     Time,
+    /// A name that recorders use for a response's value.
+    Result,
     /// Known to hold no value of the operation.
     Ignored,
     Unknown,
@@ -28,6 +30,7 @@ pub(super) enum Field {
 #[derive(Default)]
 pub(super) struct Met {
     pub(super) kind: bool,
+    has_result: bool,
     /// The first field that could not be read. It is an error only in a client's event.
     flaw: Option<Flaw>,
 }
@@ -38,7 +41,19 @@ impl Field {
         NAMES
             .iter()
             .find(|(known, _)| known.eq_ignore_ascii_case(name))
-            .map_or(Self::Unknown, |found| found.1)
+            .map_or_else(|| Self::with_unit(name), |found| found.1)
+    }
+
+    /// Recognizes names such as `time_ms` and `timestampNanos`.
+    fn with_unit(name: &str) -> Self {
+        let name = name.to_ascii_lowercase().replace(['_', '-'], "");
+        let units = ["s", "ms", "us", "ns", "secs", "seconds", "millis", "micros", "nanos"];
+        let has_unit = |stem: &&str| name.strip_prefix(stem).is_some_and(|unit| units.contains(&unit));
+        if name != "times" && ["time", "timestamp", "ts"].iter().any(has_unit) {
+            Self::Time
+        } else {
+            Self::Unknown
+        }
     }
 
     /// Whether the field's content matters.
@@ -64,6 +79,7 @@ impl Met {
             Field::Value => (event.value, event.has_value) = (value, true),
             Field::Error => event.error = value,
             Field::Time => event.time = value,
+            Field::Result => (event.has_unknown_field, self.has_result) = (true, value != Value::Nil),
             Field::Ignored => {}
             Field::Unknown => event.has_unknown_field = true,
         }
@@ -83,6 +99,7 @@ impl Met {
     pub(super) fn unreadable(&mut self, event: &mut Event<'_>, field: Field, text: &str, flaw: Flaw) {
         match field {
             Field::Error => event.error = text.into(),
+            Field::Result => (event.has_unknown_field, self.has_result) = (true, true),
             _ => _ = self.flaw.get_or_insert(flaw),
         }
     }
@@ -90,7 +107,9 @@ impl Met {
     /// Checks the last of `events`, which ends at `cursor`, and drops it unless it is a client's event.
     #[inline]
     pub(super) fn finish(self, events: &mut Events<'_>, cursor: &Cursor<'_>) -> Result<(), Flaw> {
-        let Some(event) = events.list.last() else { return Ok(()) };
+        let Some(event) = events.list.last_mut() else { return Ok(()) };
+        // A null value beside a result was only copied from the invocation.
+        event.has_value &= !(self.has_result && event.kind == EventKind::Ok && event.value == Value::Nil);
         let at = event.offset as usize;
         let is_anonymous = event.process == Value::Nil;
         let is_other_record = || {
@@ -151,7 +170,7 @@ pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) 
     Ok(())
 }
 
-const NAMES: [(&str, Field); 12] = [
+const NAMES: [(&str, Field); 16] = [
     ("process", Field::Process),
     ("type", Field::Type),
     ("f", Field::Function),
@@ -162,6 +181,10 @@ const NAMES: [(&str, Field); 12] = [
     ("error", Field::Error),
     ("timestamp", Field::Time),
     ("ts", Field::Time),
+    ("result", Field::Result),
+    ("output", Field::Result),
+    ("return", Field::Result),
+    ("response", Field::Result),
     ("node", Field::Ignored),
     ("exception", Field::Ignored),
 ];
