@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, LATEST, bytes, key, plain};
 use quorate_core::NodeId;
-use quorate_replication::{Action, Config, Context, Input, Key, Level, Member, Placed, Start};
+use quorate_replication::{Action, Config, Context, Error, Input, Key, Level, Member, Placed, Start};
 use quorate_ring::Ring;
 
 fn on_ring(config: &mut Config) {
@@ -37,4 +37,23 @@ fn a_ring_says_who_owns_a_key_through_a_change_of_the_members() {
             assert_eq!(has_it, owners.contains(&NodeId::new(node)), "{key:?} at node {node}");
         }
     }
+}
+
+#[test]
+fn drained_nodes_do_not_shrink_a_quorum() {
+    fn drained<const LIVE: u64>(config: &mut Config) {
+        plain(config);
+        config.strategy = Box::new(Placed::by(|members: &[Member]| {
+            let nodes = members.iter().map(|member| member.node.get());
+            Ring::new(nodes.map(|node| (node, u32::from(node <= LIVE)))).expect("each is named once")
+        }));
+    }
+    let put = |configure: fn(&mut Config), level| {
+        let put = Action::Put { level, value: Some(bytes("v")), context: Context::default() };
+        Cluster::new(4, 1, configure).call(1, &key(LATEST, "k"), put).err()
+    };
+    assert_eq!(put(drained::<1>, Level::QUORUM), Some(Error::Unavailable { alive: 1, needed: 2 }));
+    assert_eq!(put(drained::<2>, Level::ALL), Some(Error::Unavailable { alive: 2, needed: 3 }));
+    assert_eq!(put(drained::<2>, Level::QUORUM), None);
+    assert_eq!(put(drained::<1>, Level::ONE), None);
 }

@@ -126,9 +126,9 @@ impl Coordinator {
         pending.attempt += 1;
         pending.epoch = cx.epoch;
         let earlier = std::mem::take(&mut pending.round.tally);
-        let tally = earlier
-            .again(level, cx.epoch, pending.attempt)
-            .unwrap_or_else(|| Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt));
+        let tally = earlier.again(level, cx.epoch, pending.attempt).unwrap_or_else(|| {
+            Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt).sized_for(&cx.view)
+        });
         let mut round = round::Round::new(tally, asks);
         round.resend_at = cx.now + round.resend_delay(cx.config.resend_after);
         let count = match first {

@@ -4,7 +4,7 @@ use quorate_core::{NodeId, StoreId};
 
 use crate::leaderless::level::Level;
 use crate::leaderless::message::Epoch;
-use crate::leaderless::view::{Member, Owners, Zone, shape_of};
+use crate::leaderless::view::{Member, Owners, View, Zone, shape_of};
 
 /// Counts the acknowledgements of one round of one operation.
 ///
@@ -61,6 +61,21 @@ impl Tally {
             }));
         }
         Self { epoch, attempt, level: Some(level), parts, acknowledged: Vec::new() }
+    }
+
+    /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a drained ring
+    /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
+    pub(crate) fn sized_for(mut self, view: &View) -> Self {
+        for part in &mut self.parts {
+            let members = view.next.as_ref().filter(|_| part.is_next).unwrap_or(&view.members);
+            let replicas = members.len().min(view.replicas.into());
+            if let Some(needed) =
+                self.level.and_then(|level| level.needed_of(replicas)).filter(|needed| *needed > part.needed)
+            {
+                *part = Part::new(needed, std::mem::take(&mut part.owners), part.is_next);
+            }
+        }
+        self
     }
 
     /// For a new round of the same owners, if it is for this level.

@@ -11,7 +11,7 @@ use crate::key::Key;
 #[doc(alias("replica placement", "partitioner"))]
 pub trait Strategy: Send + Sync + 'static {
     /// Appends `count` distinct members to `owners` in preference order, or all members if there are fewer. The caller
-    /// ignores non-members and duplicates.
+    /// ignores non-members and duplicates. Missing replicas count as unavailable for `Quorum` and `All`.
     fn place(&self, key: &Key, members: &[Member], count: usize, owners: &mut Vec<NodeId>);
 
     /// Announces the member lists that later calls will use: the current one and, during a change, the new one.
