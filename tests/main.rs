@@ -3,3 +3,5 @@
 mod pictures;
 #[path = "sim/raft.rs"]
 mod raft_simulation;
+
+mod ids;

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
+use quorate_core::text::pad;
 use quorate_ring::{KeyHash, Slots};
 
 use crate::codec::{self, Reader, Writer};
@@ -13,6 +14,7 @@ use crate::{Error, Redirect};
 ///
 /// The left half of a split and the result of a merge keep the ID of the left partition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct PartitionId(u64);
 
 impl PartitionId {
@@ -31,9 +33,11 @@ impl PartitionId {
     }
 }
 
+quorate_core::numeric_id!(PartitionId(u64), radix 10, label "p");
+
 impl fmt::Display for PartitionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "p{}", self.0)
+        pad(f, format_args!("p{}", self.0))
     }
 }
 

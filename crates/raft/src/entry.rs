@@ -3,6 +3,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_core::text::pad;
 
 /// An election term, which has at most one leader (Raft, section 5.1). Zero precedes the first election.
 pub type Term = u64;
@@ -15,6 +16,7 @@ pub type Index = u64;
 /// Ordered by term, then index, as elections compare logs (Raft, section 5.4.1).
 #[doc(alias = "LogId")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 pub struct EntryId {
     /// The term whose leader appended it.
     pub term: Term,
@@ -35,7 +37,18 @@ impl EntryId {
 /// Formats as `term/index`.
 impl fmt::Display for EntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.term, self.index)
+        pad(f, format_args!("{}/{}", self.term, self.index))
+    }
+}
+
+/// Parses `term/index`.
+impl std::str::FromStr for EntryId {
+    type Err = quorate_core::ParseIdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = |text| quorate_core::text::parse(text, 10, u64::from_str_radix, "`term/index`");
+        let (term, index) = text.split_once('/').unwrap_or((text, ""));
+        Ok(Self::new(number(term)?, number(index)?))
     }
 }
 

@@ -4,6 +4,8 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
+use quorate_core::text::pad;
+
 /// Identifies a replicated client session. It is valid on any node of the cluster.
 ///
 /// It converts to and from `u128` and text, so that a remote client can keep it.
@@ -25,14 +27,31 @@ impl From<SessionId> for u128 {
 /// Formats as 32 hexadecimal digits.
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
+        pad(f, format_args!("{:032x}", self.0))
     }
 }
+
+quorate_core::numeric_id!(SessionId: LowerHex, UpperHex, Octal, Binary);
 
 impl FromStr for SessionId {
     type Err = ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, ParseIntError> {
         u128::from_str_radix(text, 16).map(Self)
+    }
+}
+
+/// Serializes as the `Display` text, because many formats have no 128-bit integers.
+#[cfg(feature = "serde")]
+impl serde::Serialize for SessionId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for SessionId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
     }
 }

@@ -4,12 +4,14 @@ use std::hash::BuildHasher;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::StoreId;
+use quorate_core::text::pad;
 use siphasher::sip::SipHasher13;
 
 /// Identifies a keyspace: a namespace of keys that share one consistency mode.
 ///
 /// The mode cannot change after first use. Records carry it, and replicas reject requests that use another mode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct KeyspaceId(u32);
 
 impl KeyspaceId {
@@ -24,9 +26,11 @@ impl KeyspaceId {
     }
 }
 
+quorate_core::numeric_id!(KeyspaceId(u32), radix 10, label "keyspace ");
+
 impl fmt::Display for KeyspaceId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "keyspace {}", self.0)
+        pad(f, format_args!("keyspace {}", self.0))
     }
 }
 

@@ -1,6 +1,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_core::text::pad;
 use quorate_core::{BootId, ClusterId, NodeId};
 
 use crate::Body;
@@ -8,6 +9,7 @@ use crate::Body;
 /// Identifies one process incarnation of a node in a cluster.
 #[doc(alias = "incarnation")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 pub struct NodeIdentity {
     /// The cluster ID. Nodes of different clusters do not connect.
     pub cluster: ClusterId,
@@ -27,7 +29,7 @@ impl NodeIdentity {
 /// `3@00000000000000c1#00000000000000b0`: node, cluster, boot.
 impl fmt::Display for NodeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}#{}", self.node, self.cluster, self.boot)
+        pad(f, format_args!("{}@{}#{}", self.node, self.cluster, self.boot))
     }
 }
 
@@ -46,6 +48,7 @@ impl fmt::Display for NodeIdentity {
 /// | `0x0030` to `0x003f` | `quorate-membership` |
 /// | `0x0040` to `0x004f` | `quorate-discovery` |
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct ProtocolId(u16);
 
 impl ProtocolId {
@@ -63,9 +66,11 @@ impl ProtocolId {
     }
 }
 
+quorate_core::numeric_id!(ProtocolId(u16), radix 10, label "");
+
 impl fmt::Display for ProtocolId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:#06x}", self.0)
+        pad(f, format_args!("{:#06x}", self.0))
     }
 }
 

@@ -3,6 +3,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_core::text::pad;
 
 use crate::format::{Kind, RECORD_HEADER, Record, u64_at};
 
@@ -21,6 +22,7 @@ use crate::format::{Kind, RECORD_HEADER, Record, u64_at};
 /// # Ok::<(), quorate_wal::Error>(())
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct StreamId(u64);
 
 impl StreamId {
@@ -41,9 +43,11 @@ impl From<u64> for StreamId {
     }
 }
 
+quorate_core::numeric_id!(StreamId(u64), radix 10, label "stream ");
+
 impl fmt::Display for StreamId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "stream {}", self.0)
+        pad(f, format_args!("stream {}", self.0))
     }
 }
 
