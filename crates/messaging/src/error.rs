@@ -60,7 +60,9 @@ pub enum Error {
     },
 
     /// A topic or group exists with another value for a setting that cannot change.
-    #[error("{what} exists with a different `{field}`, which cannot change; delete it or use another name")]
+    #[error(
+        "{what} exists with a different `{field}`, which cannot change; pass the stored value or use another name"
+    )]
     Conflict {
         /// The topic or group.
         what: String,

@@ -18,7 +18,8 @@ use crate::{Group, Message, Payload, telemetry};
 /// Runs a handler for each of a group's messages, each in its own task.
 ///
 /// A message is acknowledged when its handler returns `Ok`, and retried with backoff if the handler fails, panics or
-/// times out. The worker extends the lease while the handler runs.
+/// times out. The worker extends the lease while the handler runs, unless that blocks its thread: use `spawn_blocking`
+/// for blocking work.
 ///
 /// ```
 /// use std::sync::Arc;

@@ -179,7 +179,9 @@ impl Api {
                     }
                     answer => return Ok(answer),
                 },
-                Ok(Err(error)) if error.kind() == RequestErrorKind::NoResponders => error.into(),
+                Ok(Err(error)) if error.kind() == RequestErrorKind::NoResponders => {
+                    "no JetStream server answered; check that it runs with `-js` and has a leader".into()
+                }
                 unanswered => {
                     outcome = Outcome::Unknown;
                     let error = unanswered.ok().and_then(Result::err);
