@@ -230,6 +230,9 @@ impl Host {
                 let chances = self.tempt_disk();
                 match self.disk.sync() {
                     Ok(Some(newest)) => {
+                        if self.durable().last() > 0 {
+                            self.options.deployment.borrow_mut().with_log.insert(self.id);
+                        }
                         let late = self.options.faults.disks.completion_delay_max;
                         if late.is_zero() {
                             self.input(now, Input::Persisted(newest));

@@ -24,6 +24,8 @@ pub struct Deployment {
     /// The highest index at which any host has written a configuration.
     pub(super) newest_configuration: Index,
     pub(super) restored: Option<NodeId>,
+    /// The nodes that have stored an entry.
+    pub(super) with_log: BTreeSet<NodeId>,
 }
 
 /// A node's log and its state machine's database, which are moved together.

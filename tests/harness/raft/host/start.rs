@@ -21,8 +21,10 @@ impl Host {
         let damaged = |error| Violation::new("storage recovers", format!("n{id}: {error}"));
         let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
         let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
-        let mut wiped = was_wiped || (wipe && previous.is_some());
         let mut deployment = options.deployment.borrow_mut();
+        // In format 2, nodes that have heard of a cluster never form another, even if its only log is lost.
+        let may_lose_disk = !deployment.upgraded.contains(&id) || deployment.with_log.len() > 1;
+        let mut wiped = was_wiped || (wipe && may_lose_disk && previous.is_some());
         let mut lost = previous.as_ref().map(|previous| previous.lost.clone()).unwrap_or_default();
         let held = previous.as_ref().map(|previous| previous.durable().clone());
         let mut database = None;
@@ -35,7 +37,7 @@ impl Host {
                 if was_wiped || !wiped =>
             {
                 database = application.registers().shared.crash(&mut rng);
-                let rots = options.may_rot(id) && rng.chance(options.faults.disks.rot);
+                let rots = may_lose_disk && options.may_rot(id) && rng.chance(options.faults.disks.rot);
                 (medium.crash(options, rots, &mut rng), Some(ledger))
             }
             _ => (Medium::create(options, &mut rng), None),
