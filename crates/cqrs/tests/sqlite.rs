@@ -115,7 +115,7 @@ async fn connections_can_create_one_file_at_the_same_time() {
 
 #[tokio::test]
 async fn a_bad_schema_or_file_is_a_clear_error() {
-    let error = View::new(&in_memory(), "v", "CREATE TABEL t (a)").checkpoint().await.unwrap_err();
+    let error = View::new(&in_memory(), "v", "CREATE NOTHING t (a)").checkpoint().await.unwrap_err();
     assert!(matches!(error, Error::Invalid { field: "schema", .. }), "{error}");
 
     let file = tempfile::NamedTempFile::new().unwrap();

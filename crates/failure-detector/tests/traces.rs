@@ -33,7 +33,7 @@ fn a_trace_is_read_in_any_encoding_and_among_other_text() {
             text.replacen('\n', "\narrival seq\n", 1).replace(' ', ",")
         )
         .into_bytes(),
-        [b"# caf\xe9\n", text.as_bytes()].concat(),
+        [b"# 5 \xb5s\n", text.as_bytes()].concat(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         marked.into_bytes(),

@@ -59,7 +59,7 @@ fn serde_rejects_invalid_rings() {
     for (json, cause) in [
         (r#"{"nodes":[{"node":"a"},{"node":"a"}]}"#, r#"duplicate node name "a""#),
         (r#"{"nodes":[{"node":"a","weight":100000}]}"#, "16000000 virtual nodes"),
-        (r#"{"nodes":[{"node":"a","wieght":2}]}"#, "wieght"),
+        (r#"{"nodes":[{"node":"a","mass":2}]}"#, "mass"),
         (r#"{"config":{"points_per_weight":0},"nodes":[]}"#, "points_per_weight"),
         (r#"{"config":{"placement":"v9"},"nodes":[]}"#, "v9"),
     ] {
