@@ -108,6 +108,31 @@ fn other_lines_and_records_are_skipped_and_counted() {
 }
 
 #[test]
+fn a_last_line_of_other_text_needs_no_newline() {
+    for text in [edn(), json()] {
+        for line in
+            ["Done", "Run of 3 May", "[main] WARN 1 ok, 2 retried", "(see above)", "took {3 s}", "café"]
+        {
+            let text = format!("{text}{line}");
+            assert_eq!(history(&text), history(log()), "{text}");
+            assert_eq!(parse(text.as_bytes(), None).unwrap().counts().skipped, 1, "{text}");
+        }
+    }
+}
+
+#[test]
+fn an_event_that_is_cut_off_anywhere_is_an_error() {
+    let tagged = |tag: &str| edn().replace('{', &format!("{tag}{{"));
+    for text in [edn(), json(), tagged("#jepsen.history.Op"), tagged("#op "), tagged("^:late ")] {
+        let last = text.trim_end().rfind('\n').unwrap() + 1;
+        for end in last + 1..text.trim_end().len() {
+            assert_eq!(refusal(&text[..end]).0, 6, "{}", &text[..end]);
+        }
+        assert_eq!(refusal(&format!("{text}INFO {{:proc")).0, 7);
+    }
+}
+
+#[test]
 fn other_fields_may_hold_anything() {
     let deep = "[".repeat(100) + &"]".repeat(100);
     for value in [

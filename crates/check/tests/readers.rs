@@ -213,7 +213,7 @@ fn a_compare_and_set_may_name_its_parts() {
 fn errors_name_the_line_and_the_column() {
     let good = "{:process 0 :type :invoke :f :read}\n";
     let with = |bad: &str| error(&format!("{good}{bad}"), ModelName::Register);
-    assert_eq!(with("  nonsense"), (2, 3, ReadErrorKind::Expected("an event in braces")));
+    assert_eq!(with("  nonsense {"), (2, 3, ReadErrorKind::Expected("an event in braces")));
     assert_eq!(with("{:process 0"), (2, 1, ReadErrorKind::Unfinished("event")));
     assert_eq!(with("{:type :ok :f :read}"), (2, 1, ReadErrorKind::Missing("process")));
     assert_eq!(with("{:process 7 :type :ok :f :read}"), (2, 1, ReadErrorKind::Orphan));

@@ -5,7 +5,7 @@ use super::cursor::{Cursor, DEPTH_MAX, Flaw, unfinished};
 use super::error::ReadErrorKind;
 use super::event::{Event, Events};
 use super::fields::{Field, Met, skip_other_line};
-use super::name::starts_events;
+use super::name::{is_cut_tag, starts_events};
 use super::number;
 use super::texts::Texts;
 
@@ -20,6 +20,9 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
         cursor.pass(b'\n');
         if cursor.peek() != Some(b'{') {
             skip_blank(cursor)?;
+            if is_cut_tag(cursor.rest()) {
+                return Err(unfinished(cursor.at, "event"));
+            }
             if cursor.skip_remark() {
                 continue;
             }
@@ -27,7 +30,11 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
                 skip_other_line(cursor, &mut events)?;
                 continue;
             }
+            let at = cursor.at;
             skip_tags(cursor)?;
+            if cursor.at > at && cursor.peek().is_none() {
+                return Err(unfinished(at, "event"));
+            }
         }
         let Some(next) = cursor.peek() else { break };
         let offset = cursor.at;

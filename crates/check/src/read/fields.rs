@@ -156,14 +156,15 @@ pub(super) fn name_functions(events: &mut [Event<'_>]) -> Result<(), Flaw> {
 }
 
 /// Skips a line of other text between events. It fails if the line may be part of an event: if it names an event's
-/// field or type, or if the file ends in the middle of it.
+/// field or type, or if the file ends in it with a brace unmatched.
 pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) -> Result<(), Flaw> {
     let at = cursor.at;
     let line = cursor.take_while(|byte| byte != b'\n').to_ascii_lowercase();
     let is_suspect = ["process", "type", "value", "invoke", "ok", "fail"]
         .iter()
         .any(|name| line.contains(&format!(":{name}")) || line.contains(&format!("\"{name}\"")));
-    if is_suspect || cursor.peek().is_none() {
+    let is_cut = cursor.peek().is_none() && line.matches('{').count() != line.matches('}').count();
+    if is_suspect || is_cut {
         return Err(Flaw { at, kind: ReadErrorKind::Expected("an event in braces") });
     }
     events.skipped += 1;

@@ -78,7 +78,6 @@ impl Format {
 /// Whether `text` starts with an EDN or JSON event, or a list of them, unlike a line such as `[main] started`.
 pub(super) fn starts_events(text: &str) -> bool {
     let inner = text.strip_prefix(['[', '(']).map_or(text, skip_remarks);
-    let is_tag = |c: char| c.is_ascii_alphanumeric() || "./-:_".contains(c);
     match inner.as_bytes() {
         [b'{' | b'^', ..] | [b'#', b'_', ..] => true,
         [b'#', ..] => {
@@ -87,6 +86,17 @@ pub(super) fn starts_events(text: &str) -> bool {
         [] | [b']' | b')', ..] => inner.len() < text.len(),
         _ => false,
     }
+}
+
+/// Whether `text` is only an EDN tag or the start of one, as in a file that was cut off before a tagged event's map.
+pub(super) fn is_cut_tag(text: &str) -> bool {
+    text.strip_prefix('#').is_some_and(|tag| {
+        !tag.starts_with(' ') && tag.trim_start_matches(is_tag).trim_start_matches(' ').is_empty()
+    })
+}
+
+fn is_tag(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "./-:_".contains(c)
 }
 
 /// The text from its first character that is neither blank nor in a comment line.
