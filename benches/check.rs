@@ -16,7 +16,8 @@ use quorate_check::txn::{
     Access, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
 };
 use quorate_check::{
-    Budget, Call, CasRegister, History, Kv, Operation, Register, Reply, Value, Verdict, linearizable, minimal,
+    AppendList, Budget, Call, CasRegister, History, Kv, Model, Operation, Queue, Register, Reply, Set, Value,
+    Verdict, linearizable, minimal,
 };
 use quorate_core::Rng;
 use stores::Store;
@@ -101,7 +102,19 @@ fn scaling() {
                 assert!(minimal(&model, &history, &violation, u64::MAX).operations.len() < 5);
             });
         }
+        explain("queue", &Queue, &stores::lossy(count as usize, Call::Enqueue));
+        explain("set", &Set, &stores::lossy(count as usize, Call::Add));
+        explain("list", &AppendList, &stores::lossy(count as usize, Call::Append));
     }
+}
+
+fn explain<M: Model<Input = Call, Output = Value>>(name: &str, model: &M, history: &History) {
+    measured(&format!("counterexample/{name}/operations={}", history.operations().len()), 3, || {
+        let Verdict::Violated(violation) = linearizable(model, history, &Budget::default()) else {
+            panic!("the last response lacks an item");
+        };
+        black_box(minimal(model, history, &violation, u64::MAX));
+    });
 }
 
 fn recorded(folder: &Path) {

@@ -110,7 +110,7 @@ fn decide<M: Model>(
                 }
                 Progress::Paused if before == 0 && allowed == first_turn => {
                     let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
-                    match blocks::decide(model, operations, &items) {
+                    match blocks::decide(model, operations, &items, blocks::GUESSES_MAX) {
                         Some(Ok(order)) => {
                             orders.push((key, order));
                             continue;

@@ -101,6 +101,12 @@ pub trait Model {
         Decision::Unclear
     }
 
+    /// [`decide`](Self::decide) in near-linear time, for minimization. It may miss an order that `decide` finds.
+    #[doc(hidden)]
+    fn decide_quickly(&self, operations: &[Span<'_, Self::Input, Self::Output>]) -> Decision {
+        self.decide(operations)
+    }
+
     /// Formats a state for reports. The default uses `Debug`.
     fn spell(&self, state: &Self::State) -> String {
         format!("{state:?}")

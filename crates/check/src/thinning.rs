@@ -1,10 +1,13 @@
 //! Counterexample minimization, shared by the linearizability and sequential consistency checkers.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::history::{Operation, OperationId};
 use super::linear::Item;
-use super::model::{Effect, Model};
+use super::linear::intern::QuickMap;
+use super::model::{Access, Effect, Model};
+use super::value::Value;
 
 /// Minimization for any checker that can test a subset of a history.
 pub(super) trait Thinning<M: Model> {
@@ -18,8 +21,28 @@ pub(super) trait Thinning<M: Model> {
     /// Whether no effort is left.
     fn is_spent(&self) -> bool;
 
-    /// Without what can be seen at a glance to make no order possible.
-    fn without_unread(&self, items: Vec<Item>) -> Vec<Item> {
+    /// Without what may never have happened and sets a state that no other operation needs: no order becomes possible by it.
+    fn without_unread(&self, mut items: Vec<Item>) -> Vec<Item> {
+        let access = |item: Item| {
+            let operation = self.operation(item.id);
+            self.model().access(&operation.call, operation.output().filter(|_| !item.relaxed))
+        };
+        let mut needed: BTreeMap<&Value, Option<QuickMap<M::State, ()>>> = BTreeMap::new();
+        for item in &items {
+            let states =
+                needed.entry(&self.operation(item.id).key).or_insert_with(|| Some(QuickMap::default()));
+            match access(*item) {
+                Access::Read(state) | Access::Update { from: state, .. } => {
+                    states.as_mut().map(|states| states.insert(state, ()));
+                }
+                Access::Write(_) => {}
+                Access::Avoid(_) | Access::Other => *states = None,
+            }
+        }
+        items.retain(|item| match (access(*item), &needed[&self.operation(item.id).key]) {
+            (Access::Write(state), Some(states)) => self.is_needed(*item) || states.contains_key(&state),
+            _ => true,
+        });
         items
     }
 
@@ -111,6 +134,14 @@ pub(super) trait Thinning<M: Model> {
     }
 }
 
+/// The most effort to spend on so many operations: enough for a few binary searches with a linear test.
+pub(super) fn effort_max(operations: usize) -> u64 {
+    let count = operations.max(1) as u64;
+    EFFORT_BASE + 32 * count * u64::from(count.ilog2())
+}
+
+/// The effort that even a short history may take.
+const EFFORT_BASE: u64 = 2_000_000;
 /// So many answers are more than a person reads; what they need is then kept whole.
 const NEEDED_MAX: usize = 64;
 /// Up to this many items are minimized exactly. Of more, at most so many pieces of one size may be needed.

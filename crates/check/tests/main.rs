@@ -17,6 +17,7 @@ mod odd_transactions;
 mod oracle;
 mod random;
 mod readers;
+mod scaling;
 mod specs;
 mod stores;
 mod transactions;

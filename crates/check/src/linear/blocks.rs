@@ -24,11 +24,12 @@ struct Blocks {
 }
 
 /// Decides a history from its reads-from relation: returns an order or a few conflicting operations. Returns `None` if
-/// the relation is ambiguous.
+/// the relation is ambiguous, and guessing it fails within `effort_max`.
 pub(super) fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
     items: &[Item],
+    effort_max: usize,
 ) -> Option<Result<Vec<usize>, Vec<usize>>> {
     let mut items: Vec<Item> =
         items.iter().copied().filter(|item| history[item.id].reply != Reply::Failed).collect();
@@ -55,14 +56,14 @@ pub(super) fn decide<M: Model>(
         if !sources.guess(&times) {
             return None;
         }
-        let mut tries = (GUESSES_MAX / times.len()).min(1_000);
+        let mut tries = (effort_max / times.len()).min(1_000);
         let mut rng = Rng::from_seed(1);
         blocks = loop {
             match Blocks::new(&times, &sources) {
                 Ok(blocks) => break blocks,
                 Err(clash) => {
                     tries = tries.checked_sub(1)?;
-                    if sources.effort > GUESSES_MAX {
+                    if sources.effort > effort_max {
                         return None;
                     }
                     if !sources.guess_again(&times, clash, &mut rng) {
@@ -291,4 +292,4 @@ fn with_avoiders(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<
 }
 
 /// Operations that are looked at, over all guesses.
-const GUESSES_MAX: usize = 2_000_000;
+pub(super) const GUESSES_MAX: usize = 2_000_000;

@@ -9,6 +9,24 @@ pub(super) fn decide<M: Model>(
     history: &[Operation<M::Input, M::Output>],
     prepared: &Prepared,
 ) -> Decision {
+    verified(model, history, prepared, |spans| model.decide(spans))
+}
+
+/// The same for callers that ask many times.
+pub(super) fn decide_quickly<M: Model>(
+    model: &M,
+    history: &[Operation<M::Input, M::Output>],
+    prepared: &Prepared,
+) -> Decision {
+    verified(model, history, prepared, |spans| model.decide_quickly(spans))
+}
+
+fn verified<M: Model>(
+    model: &M,
+    history: &[Operation<M::Input, M::Output>],
+    prepared: &Prepared,
+    decide: impl FnOnce(&[Span<'_, M::Input, M::Output>]) -> Decision,
+) -> Decision {
     let spans: Vec<Span<'_, M::Input, M::Output>> = prepared
         .operations
         .iter()
@@ -23,7 +41,7 @@ pub(super) fn decide<M: Model>(
             }
         })
         .collect();
-    match model.decide(&spans) {
+    match decide(&spans) {
         Decision::Order(order) if is_order(model, &spans, &order) => {
             Decision::Order(order.into_iter().map(|place| prepared.operations[place].id).collect())
         }
@@ -63,7 +81,8 @@ pub(super) fn locate<M: Model>(
     while low < high {
         let middle = usize::midpoint(low, high);
         let (end, blocked) = returns[middle];
-        match decide(model, history, &Prepared::new(model, history, &Item::until(history, ids, end))) {
+        let prepared = Prepared::new(model, history, &Item::until(history, ids, end));
+        match decide_quickly(model, history, &prepared) {
             Decision::Impossible => {
                 violation.blocked = blocked;
                 high = middle;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use super::super::history::{History, Operation, OperationId};
 use super::super::model::{Decision, Effect, Model};
 use super::super::picture::{cut, cut_middle};
-use super::super::thinning::Thinning;
+use super::super::thinning::{Thinning, effort_max};
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::{Budget, FIRST_TURN, Violation, blocks, decided, objects};
@@ -101,8 +101,8 @@ impl Start {
 /// result proves that the whole history is invalid. It then drops operations that no other depends on. If that is
 /// shorter, the result starts at a quiescent point ([`Start`]).
 ///
-/// `effort` limits the events visited; 10 million take about a second. If it runs out, the result is correct but may
-/// not be minimal.
+/// `effort` limits the events visited; 10 million take about a second. The effort is also limited to O(n log n) for n
+/// operations. If it runs out, the result is correct but may not be minimal.
 ///
 /// ```
 /// use quorate_check::{Budget, Call, History, Register, Value, Verdict, linearizable, minimal};
@@ -142,7 +142,7 @@ pub(crate) fn minimal_spelt<M: Model>(
     let items = prefix(operations, &whole, violation.blocked);
     let places = places(model, operations, &items);
     let mut least: Option<Minimal> = None;
-    let mut left = budget.configurations;
+    let mut left = budget.configurations.min(effort_max(whole.len()));
     for (tried, place) in places.iter().enumerate() {
         let share = left / (places.len() - tried) as u64;
         let mut shrink =
@@ -222,6 +222,9 @@ pub(super) struct Shrink<'a, M: Model> {
     operations: &'a [Operation<M::Input, M::Output>],
     blocked: OperationId,
     effort: u64,
+    /// The configurations that a search may visit beyond a linear number. Each search that gives up lowers it, because
+    /// the next one is about nearly the same items.
+    patience: u64,
     /// The memory limit of each search.
     bytes: usize,
     complete: bool,
@@ -244,6 +247,7 @@ impl<'a, M: Model> Shrink<'a, M> {
             operations,
             blocked,
             effort,
+            patience: SEARCH_MAX,
             bytes: Budget::default().bytes,
             complete: true,
             states,
@@ -353,10 +357,10 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
             let first_turn = if items.len() as u64 > FIRST_TURN { 0 } else { FIRST_TURN };
             let mut progress = search.run(self.effort.min(first_turn), self.bytes);
             if progress == Progress::Paused && self.start.is_none() {
-                progress = match blocks::decide(self.model, self.operations, items) {
+                progress = match blocks::decide(self.model, self.operations, items, GUESSES * items.len()) {
                     Some(Ok(_)) => Progress::Done,
                     Some(Err(_)) => Progress::Stuck,
-                    None => match decided::decide(self.model, self.operations, &search.prepared) {
+                    None => match decided::decide_quickly(self.model, self.operations, &search.prepared) {
                         Decision::Order(_) => Progress::Done,
                         Decision::Impossible => Progress::Stuck,
                         Decision::Unclear => progress,
@@ -364,13 +368,15 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
                 };
             }
             if progress == Progress::Paused {
-                progress = search.run(self.effort.min(SEARCH_MAX), self.bytes);
+                progress = search.run(self.effort.min(FIRST_TURN + cost + self.patience), self.bytes);
             }
             self.effort -= search.configurations().min(self.effort);
             match progress {
                 Progress::Stuck => {}
                 Progress::Done => return Some(true),
-                Progress::Paused => (outcome, self.complete) = (None, false),
+                Progress::Paused => {
+                    (outcome, self.complete, self.patience) = (None, false, self.patience / 4);
+                }
             }
         }
         outcome
@@ -379,6 +385,8 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
 
 /// Configurations that one search of a part may look at.
 const SEARCH_MAX: u64 = 100_000;
+/// How often to guess which write a read saw, for one part.
+const GUESSES: usize = 16;
 /// A counterexample this short needs no later start point.
 const SHORT_MAX: usize = 32;
 /// The maximum number of possible states at a start point.

@@ -67,7 +67,7 @@ where
             Progress::Done => true,
             Progress::Stuck | Progress::Paused => false,
         };
-        match blocks::decide(model, &history, &items) {
+        match blocks::decide(model, &history, &items, blocks::GUESSES_MAX) {
             Some(Ok(order)) => {
                 counts.0 += 1;
                 assert!(holds, "seed {seed}: {order:?} of {}", told(&history));

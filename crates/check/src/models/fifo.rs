@@ -16,19 +16,20 @@ use super::super::value::Value;
 use super::Call;
 use super::schedule::Time;
 
-pub(super) fn decide(operations: &[Span<'_, Call, Value>]) -> Decision {
+/// `steps_max` limits the search for an order where it is unclear who took what.
+pub(super) fn decide(operations: &[Span<'_, Call, Value>], steps_max: usize) -> Decision {
     let Some(queue) = Fifo::new(operations) else { return Decision::Unclear };
     if queue.counts.iter().any(|(puts, takes)| takes > puts) {
         return Decision::Impossible;
     }
     if queue.is_plain() {
-        return queue.arrange(Next::Earliest).map_or(Decision::Impossible, Decision::Order);
+        return queue.arrange(Next::Earliest, usize::MAX).map_or(Decision::Impossible, Decision::Order);
     }
     // Without those items of which it is not clear who took which, the others still leave in the order in which they came.
-    if queue.plain().arrange(Next::Earliest).is_none() || queue.is_displaced() {
+    if queue.plain().arrange(Next::Earliest, usize::MAX).is_none() || queue.is_displaced() {
         return Decision::Impossible;
     }
-    queue.arrange(Next::Middle).map_or(Decision::Unclear, Decision::Order)
+    queue.arrange(Next::Middle, steps_max).map_or(Decision::Unclear, Decision::Order)
 }
 
 /// Which of several items comes next.
@@ -145,15 +146,16 @@ impl Fifo {
     }
 
     /// Lets one item after the other come and go.
-    fn arrange(&self, next: Next) -> Option<Vec<usize>> {
+    fn arrange(&self, next: Next, steps_max: usize) -> Option<Vec<usize>> {
         let mut run = Run::new(self, next);
         let mut retreat = Retreat::new(self.times.len());
         loop {
-            while run.left > 0 && (run.find_empty() || run.pass() || run.lose()) {}
+            while run.left > 0 && run.steps <= steps_max && (run.find_empty() || run.pass() || run.lose()) {}
             if run.left == 0 {
                 return Some(run.order());
             }
-            if next == Next::Earliest || run.effort > EFFORT_MAX.min(50 * self.times.len().pow(2)) {
+            let is_spent = run.steps > steps_max || run.effort > EFFORT_MAX.min(50 * self.times.len().pow(2));
+            if next == Next::Earliest || is_spent {
                 return None;
             }
             let steps = retreat.steps(run.passed.len(), &mut run.rng);
@@ -186,6 +188,8 @@ struct Run<'a> {
     in_flight: usize,
     /// The operations in flight, summed over all steps.
     effort: usize,
+    /// The operations that were looked at.
+    steps: usize,
 }
 
 /// Who put an item and who took it; or who found nothing.
@@ -261,6 +265,7 @@ impl<'a> Run<'a> {
             spare: BinaryHeap::new(),
             in_flight: 0,
             effort: 0,
+            steps: 0,
         }
     }
 
@@ -297,6 +302,7 @@ impl<'a> Run<'a> {
         self.spare.clear();
         self.in_flight = 0;
         self.effort += self.is_done.len() / 8;
+        self.steps += self.is_done.len();
     }
 
     /// By when the next item must have been put, and by when it must have been taken, at the latest.
@@ -339,6 +345,7 @@ impl<'a> Run<'a> {
         let mut best: Option<((u64, u64), usize, usize)> = None;
         for take in &self.takes.begun {
             let offered = &mut self.offered[queue.items[*take] as usize];
+            self.steps += offered.len();
             offered.retain(|op| !self.is_done[*op]);
             let Some(put) = offered.iter().copied().min_by_key(|op| (queue.times[*op].1, *op)) else {
                 continue;

@@ -112,10 +112,17 @@ impl Model for Queue {
     }
 
     fn decide(&self, operations: &[Span<'_, Call, Value>]) -> Decision {
-        fifo::decide(operations)
+        fifo::decide(operations, usize::MAX)
+    }
+
+    fn decide_quickly(&self, operations: &[Span<'_, Call, Value>]) -> Decision {
+        fifo::decide(operations, QUICK_STEPS * operations.len())
     }
 
     fn spell(&self, state: &Waiting) -> String {
         Value::list(state.items.items_from(state.taken).into_iter().cloned()).to_string()
     }
 }
+
+/// The steps for each operation in a quick decision.
+const QUICK_STEPS: usize = 16;

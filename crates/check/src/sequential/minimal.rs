@@ -1,17 +1,13 @@
-use std::collections::BTreeMap;
-
 use super::super::history::{History, Operation, OperationId, Reply};
-use super::super::linear::intern::QuickMap;
 use super::super::linear::{Budget, Item, Minimal, Verdict, Violation};
-use super::super::model::{Access, Effect, Model};
-use super::super::thinning::Thinning;
-use super::super::value::Value;
+use super::super::model::{Effect, Model};
+use super::super::thinning::{Thinning, effort_max};
 use super::{Search, decide};
 
 /// Minimizes a [sequential consistency](super::sequential()) violation, as [`minimal`](super::super::minimal) does for
 /// linearizability.
 ///
-/// `effort` limits the operations and search states visited.
+/// `effort` limits the operations and search states visited. It is also limited to O(n log n) for n operations.
 pub fn minimal_sequential<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,
@@ -19,6 +15,7 @@ pub fn minimal_sequential<M: Model>(
     effort: u64,
 ) -> Minimal {
     let operations = history.operations();
+    let effort = effort.min(effort_max(operations.len()));
     let mut shrink = Shrink { model, operations, effort, complete: true, blocked: violation.blocked };
     let tells = |id: &OperationId| match &operations[*id].reply {
         Reply::Returned { .. } => true,
@@ -46,13 +43,6 @@ struct Shrink<'a, M: Model> {
     complete: bool,
     /// What had no place in the last part that was violated.
     blocked: OperationId,
-}
-
-impl<M: Model> Shrink<'_, M> {
-    fn access(&self, item: Item) -> Access<M::State> {
-        let operation = &self.operations[item.id];
-        self.model.access(&operation.call, operation.output().filter(|_| !item.relaxed))
-    }
 }
 
 impl<M: Model> Thinning<M> for Shrink<'_, M> {
@@ -93,27 +83,6 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
             Verdict::Holds(_) => {}
         }
         (verdict.holds() || verdict.is_violated()).then(|| verdict.holds())
-    }
-
-    /// Without what may never have happened and sets a state that no other operation needs: no order becomes possible by it.
-    fn without_unread(&self, mut items: Vec<Item>) -> Vec<Item> {
-        let mut needed: BTreeMap<&Value, Option<QuickMap<M::State, ()>>> = BTreeMap::new();
-        for item in &items {
-            let states =
-                needed.entry(&self.operations[item.id].key).or_insert_with(|| Some(QuickMap::default()));
-            match self.access(*item) {
-                Access::Read(state) | Access::Update { from: state, .. } => {
-                    states.as_mut().map(|states| states.insert(state, ()));
-                }
-                Access::Write(_) => {}
-                Access::Avoid(_) | Access::Other => *states = None,
-            }
-        }
-        items.retain(|item| match (self.access(*item), &needed[&self.operations[item.id].key]) {
-            (Access::Write(state), Some(states)) => self.is_needed(*item) || states.contains_key(&state),
-            _ => true,
-        });
-        items
     }
 }
 

@@ -1,0 +1,86 @@
+//! The work of minimization, counted in calls to the model, is near linear even if the caller sets no limit.
+
+use std::cell::Cell;
+
+use quorate_check::{
+    Access, Budget, Call, Decision, Effect, History, Minimal, Model, Operation, Queue, Register, Reply, Set,
+    Span, Turn, Value, Verdict, linearizable, minimal,
+};
+
+use crate::stores;
+
+struct Counted<M>(M, Cell<usize>);
+
+impl<M> Counted<M> {
+    fn count(&self) -> &M {
+        self.1.set(self.1.get() + 1);
+        &self.0
+    }
+}
+
+impl<M: Model<Input = Call, Output = Value>> Model for Counted<M> {
+    type State = M::State;
+    type Input = Call;
+    type Output = Value;
+
+    fn initial(&self) -> M::State {
+        self.0.initial()
+    }
+
+    fn step(&self, state: &M::State, call: &Call, output: Option<&Value>) -> Option<M::State> {
+        self.count().step(state, call, output)
+    }
+
+    fn effect(&self, call: &Call, output: Option<&Value>) -> Effect {
+        self.count().effect(call, output)
+    }
+
+    fn access(&self, call: &Call, output: Option<&Value>) -> Access<M::State> {
+        self.0.access(call, output)
+    }
+
+    fn turn(&self, call: &Call, output: Option<&Value>) -> Turn<Value> {
+        self.0.turn(call, output)
+    }
+
+    fn decide(&self, _: &[Span<'_, Call, Value>]) -> Decision {
+        panic!("a full decision can take quadratic time")
+    }
+
+    fn decide_quickly(&self, operations: &[Span<'_, Call, Value>]) -> Decision {
+        self.0.decide_quickly(operations)
+    }
+}
+
+/// The counterexample and the calls that it took.
+fn explain<M: Model<Input = Call, Output = Value>>(model: M, history: &History) -> (Minimal, usize) {
+    let Verdict::Violated(violation) = linearizable(&model, history, &Budget::default()) else {
+        panic!("the last response is wrong")
+    };
+    let counted = Counted(model, Cell::new(0));
+    let least = minimal(&counted, history, &violation, u64::MAX);
+    assert_eq!(least.operations.last(), Some(&(history.operations().len() - 1)));
+    (least, counted.1.get())
+}
+
+#[test]
+fn a_register_takes_a_constant_number_of_calls_for_each_operation() {
+    let count = 4_000;
+    let operation = |number: i64, call, output| {
+        let invoked = number as u64 * 10;
+        let reply = Reply::Returned { at: invoked + 15, output };
+        Operation { process: invoked, key: Value::Nil, call, invoked, reply }
+    };
+    let writes = (0..count).map(|number| operation(number, Call::Write(number.into()), Value::Nil));
+    let history = writes.chain([operation(count, Call::Read, (count / 3).into())]).collect();
+    let (least, calls) = explain(Register::default(), &history);
+    assert!(least.complete && least.operations.len() == 3, "{least:?}");
+    assert!(calls < 12 * count as usize, "{calls}");
+}
+
+#[test]
+fn searches_that_give_up_are_not_repeated_at_full_length() {
+    let (_, set) = explain(Set, &stores::lossy(300, Call::Add));
+    let (_, queue) = explain(Queue, &stores::lossy(2_000, Call::Enqueue));
+    assert!(set < 3_000_000 && queue < 3_000_000, "{set} and {queue} calls");
+}
