@@ -15,7 +15,8 @@ type Scenario = fn(&mut Run, &dyn Fn(&mut World<Host>)) -> Result<(), Violation>
 
 /// Runs the seeds and prints their totals. In 300 seeds or more, everything in `expected` must have happened.
 fn check(replay: &str, scenario: Scenario, expected: &[&str]) {
-    let (seeds, totals) = (Seeds::from_env(0..300, replay).unwrap(), Totals::default());
+    let (seeds, totals) =
+        (Seeds::from_env(0..300, replay).expect("the seed variables are valid"), Totals::default());
     seeds.check(|run| {
         scenario(run, &|world| {
             invariants::register(world);
