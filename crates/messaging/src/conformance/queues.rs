@@ -247,7 +247,7 @@ async fn message_limit_rejects_and_loses_nothing(fixture: Fixture) -> Result<()>
 async fn lowered_limits_lose_nothing(mut fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig::default()).await?;
     for body in 0..10 {
-        queue.send(body).await?;
+        queue.publish(Message::new(body).with_header("padding", "x".repeat(20))).await?;
     }
     for (messages_max, bytes_max) in [(100, 100), (3, 1 << 20)] {
         (fixture.config.messages_max, fixture.config.bytes_max) = (messages_max, bytes_max);
