@@ -169,12 +169,10 @@ impl Replayed {
             };
         };
         let mut expected = first;
-        let mut records = VecDeque::with_capacity(self.moved.len() + self.tail.len());
-        for (index, place) in self.moved {
+        for &index in self.moved.keys() {
             if index != expected {
                 return Err("records of a stream are missing");
             }
-            records.push_back(place);
             expected += 1;
         }
         if !self.tail.is_empty() && self.base != expected {
@@ -184,7 +182,9 @@ impl Replayed {
         if expected != next {
             return Err("records of a stream are missing");
         }
-        records.extend(self.tail);
+        // The tail is reused, because a copy would double the memory of a long stream.
+        let mut records = self.tail;
+        self.moved.into_values().rev().for_each(|place| records.push_front(place));
         let bounds = Some(Bounds { first, segment: self.bounds_segment });
         Ok(Stream { bounds, records, state: self.state })
     }
