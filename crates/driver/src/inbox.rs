@@ -154,16 +154,12 @@ impl<H: Host> Inbox<H> {
         Poll::Pending
     }
 
-    /// If `wanted` accepts the queued input, swaps it with the empty `batch`, reusing its allocations.
-    pub(crate) fn take_if(&self, batch: &mut Batch<H>, wanted: impl FnOnce(&Batch<H>) -> bool) -> bool {
+    /// Swaps the queued input with the empty `batch`, reusing its allocations.
+    pub(crate) fn take(&self, batch: &mut Batch<H>) {
         let mut queues = self.lock();
-        if !wanted(&queues.batch) {
-            return false;
-        }
         queues.waker = None;
         queues.message_bytes = 0;
         std::mem::swap(&mut queues.batch, batch);
-        true
     }
 
     /// Refuses further input, and rejects the queued requests.
