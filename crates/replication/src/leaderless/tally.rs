@@ -63,21 +63,6 @@ impl Tally {
         Self { epoch, attempt, level: Some(level), parts, acknowledged: Vec::new() }
     }
 
-    /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a drained ring
-    /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
-    pub(crate) fn sized_for(mut self, view: &View) -> Self {
-        for part in &mut self.parts {
-            let members = view.next.as_ref().filter(|_| part.is_next).unwrap_or(&view.members);
-            let replicas = members.len().min(view.replicas.into());
-            if let Some(needed) =
-                self.level.and_then(|level| level.needed_of(replicas)).filter(|needed| *needed > part.needed)
-            {
-                *part = Part::new(needed, std::mem::take(&mut part.owners), part.is_next);
-            }
-        }
-        self
-    }
-
     /// For a new round of the same owners, if it is for this level.
     pub(crate) fn again(mut self, level: Level, epoch: Epoch, attempt: u32) -> Option<Self> {
         self.acknowledged.clear();
@@ -138,6 +123,21 @@ impl Tally {
 
     pub(crate) fn acknowledged(&self) -> usize {
         self.acknowledged.len()
+    }
+
+    /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a drained ring
+    /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
+    pub(crate) fn sized_for(mut self, view: &View) -> Self {
+        for part in &mut self.parts {
+            let members = view.next.as_ref().filter(|_| part.is_next).unwrap_or(&view.members);
+            let replicas = members.len().min(view.replicas.into());
+            if let Some(needed) =
+                self.level.and_then(|level| level.needed_of(replicas)).filter(|needed| *needed > part.needed)
+            {
+                *part = Part::new(needed, std::mem::take(&mut part.owners), part.is_next);
+            }
+        }
+        self
     }
 }
 
