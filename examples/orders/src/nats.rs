@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_nats::{Client, jetstream};
-use futures_util::TryStreamExt;
+use futures_util::{TryFutureExt, TryStreamExt};
 use quorate_cqrs::{EventStore, store};
 use quorate_messaging::{Broker, JetStream, JetStreamConfig};
 
@@ -28,7 +28,9 @@ pub(crate) async fn delete_streams(urls: &str, name: &str) -> Result {
     Ok(())
 }
 
+/// Tries three times, because the client gives up if a server dies during the handshake.
 async fn connect(urls: &str) -> Result<Client> {
-    let client = async_nats::connect(Vec::from_iter(urls.split(',').map(str::trim))).await;
+    let attempt = || async_nats::connect(Vec::from_iter(urls.split(',').map(str::trim)));
+    let client = attempt().or_else(|_| attempt()).or_else(|_| attempt()).await;
     Ok(client.map_err(|error| format!("cannot connect to `--nats {urls}`: {error}"))?)
 }

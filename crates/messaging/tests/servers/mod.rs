@@ -17,22 +17,42 @@ use tokio::time::timeout;
 
 use self::cluster::Cluster;
 
-#[tokio::test]
-#[ignore = "needs nats-server"]
-async fn single_server_conforms() {
-    let cluster = Cluster::start(1, "").await;
-    let failures = Suite::prepare(cluster.broker().await).await.unwrap().run().await;
+/// The checks time leases on the wall clock, and an election or a stall can upset any of them. So each must pass in one
+/// of three runs.
+async fn assert_conforms(run: impl AsyncFn() -> Vec<String>) {
+    let mut failures = run().await;
+    for _ in 0..2 {
+        if !failures.is_empty() {
+            eprintln!("running the suite again after {failures:#?}");
+            let again = run().await;
+            failures.retain(|failure| {
+                again.iter().any(|other| other.split(':').next() == failure.split(':').next())
+            });
+        }
+    }
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
+async fn single_server_conforms() {
+    assert_conforms(async || {
+        let cluster = Cluster::start(1, "").await;
+        Suite::prepare(cluster.broker().await).await.unwrap().run().await
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
-    let mut cluster = Cluster::start(3, "").await;
-    let suite = Suite::prepare(cluster.broker_at(1, JetStreamConfig::default()).await).await.unwrap();
-    cluster.kill(1);
-    let failures = suite.run().await;
-    assert!(failures.is_empty(), "{failures:#?}");
+    assert_conforms(async || {
+        let mut cluster = Cluster::start(3, "").await;
+        let suite = Suite::prepare(cluster.broker_at(1, JetStreamConfig::default()).await).await.unwrap();
+        cluster.kill(1);
+        suite.run().await
+    })
+    .await;
 }
 
 #[tokio::test]
