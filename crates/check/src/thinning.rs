@@ -101,7 +101,7 @@ pub(super) trait Thinning<M: Model> {
     /// no single item any more. Pieces without an item that `is_spare` are not offered.
     ///
     /// Each offer takes linear time. So this gives up, and returns false, if many items are left and many of their
-    /// pieces are needed: nobody would read such a counterexample to its end.
+    /// pieces are needed: such a counterexample is too long to read.
     fn by_pieces(
         &mut self,
         items: &mut Vec<Item>,

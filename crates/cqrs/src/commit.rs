@@ -78,7 +78,7 @@ impl Commit {
         if events.is_empty() {
             return Err(Error::Invalid { field: "events", reason: "the list is empty".to_owned() });
         }
-        // An event that cannot be read back would block its aggregate and every projection for good.
+        // An event that cannot be read back would block its aggregate and every projection permanently.
         let encode = |event| {
             let json = serde_json::value::to_raw_value(event)?;
             serde_json::from_str::<E>(json.get()).map(|_| json)

@@ -26,7 +26,7 @@ async fn nothing_is_lost_when_nodes_are_killed_in_the_middle_of_moves() -> Resul
         kill_during_a_move(&mut processes, &client, 4).await?;
         processes.start(4).await?;
         client.wait(PATIENCE, |metadata, _| metadata.replicas_on(4) >= 6).await?;
-        // The source dies for good. It is node 1, which has been the coordinator since it bootstrapped the cluster.
+        // The source is not restarted. It is node 1, which has been the coordinator since it bootstrapped the cluster.
         client.drain(1).await?;
         kill_during_a_move(&mut processes, &client, 1).await?;
         client.wait(PATIENCE, |metadata, _| metadata.nodes[&1].state == State::Removed).await

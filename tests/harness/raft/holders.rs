@@ -75,7 +75,7 @@ impl Holders {
 
     pub(super) fn check(&self, trace: &Trace) -> Result<(), Violation> {
         let operations = self.history.operations();
-        // An unknown write that nobody read may never have happened. Leaving it out shortens the search.
+        // An unknown write that no read saw may never have happened. Leaving it out shortens the search.
         let read: BTreeSet<_> = operations.iter().filter_map(|operation| operation.output()).collect();
         let mut history = check::History::new();
         for operation in operations {

@@ -45,7 +45,7 @@ pub enum Seen {
         history: u64,
         /// The command that the application ran for it, if any.
         execution: Option<Execution>,
-        /// What its proposer is told, if it is a proposal.
+        /// The answer to its proposer, if it is a proposal.
         answer: Option<Answer>,
         /// The proposal that the entry was said to answer.
         proposal: Option<ProposalId>,

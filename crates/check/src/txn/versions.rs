@@ -26,7 +26,7 @@ pub(super) enum Found {
 /// What an order must satisfy.
 #[derive(Clone, Copy)]
 pub(super) struct Rules {
-    /// Whether a transaction reads from a snapshot, after which nobody else may write its keys until it commits.
+    /// Whether a transaction reads from a snapshot, after which no other one may write its keys until it commits.
     /// Otherwise it reads at its commit, as in a serial order.
     pub(super) has_snapshots: bool,
     pub(super) ordering: Ordering,

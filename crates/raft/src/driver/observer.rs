@@ -41,7 +41,7 @@ impl Observer {
     }
 
     pub(super) fn status(&self, status: Status) {
-        // Signalling is slow, and nobody waits on the `Node`'s own receiver.
+        // Signalling is slow, and no task waits on the `Node`'s own receiver.
         self.status.send_if_modified(|published| {
             std::mem::replace(published, status) != status && self.status.receiver_count() > 1
         });
@@ -51,7 +51,7 @@ impl Observer {
 
     pub(super) fn token(&mut self, token: ReadToken) {
         if std::mem::replace(&mut self.published_token, token) != token {
-            // Nobody waits for a change, so none is signalled.
+            // No task waits for a change, so none is signalled.
             self.token.send_if_modified(|published| {
                 *published = token;
                 false

@@ -158,7 +158,7 @@ impl Problem {
                 }
             }
         }
-        // Appends that nobody read come after the others.
+        // Unread appends come after the others.
         for version in self.keys..self.versions.len() {
             let Version { key, writer, updater, .. } = self.versions[version];
             if let (Some(last), Some(writer), None) = (self.versions[latest[key]].writer, writer, updater) {
