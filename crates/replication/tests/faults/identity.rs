@@ -198,3 +198,51 @@ async fn a_forsaken_node_keeps_records_that_are_newer_than_those_of_the_node_tha
     assert_keys(&stores[2]).await;
     assert_eq!(locks(&stores[2]).get("lock").await, Ok(Some("new".into())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_that_waits_for_a_dead_acceptor_delays_no_caller() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    stores[2].shutdown().await;
+    let locks = [0, 1].map(|at| stores[at].consensus(LOCKS).unwrap());
+    for key in 0..KEYS {
+        locks[0].set(key.to_string(), "held").await.unwrap();
+        locks[0].delete(key.to_string()).await.unwrap();
+    }
+    // The purges have just begun.
+    tokio::time::sleep(GRACE + Duration::from_secs(1)).await;
+    let start = tokio::time::Instant::now();
+    for (key, locks) in (0..KEYS).flat_map(|key| locks.iter().map(move |locks| (key, locks))) {
+        locks.set(key.to_string(), "again").await.unwrap();
+    }
+    assert!(start.elapsed() < Duration::from_secs(2), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn anti_entropy_does_not_decide_a_consensus_value_without_the_forsaken_node() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let mut stores = network.bootstrap(&disks, &view(3)).await;
+    let locks = |store: &Store| store.consensus(LOCKS).unwrap();
+    network.links.isolate(NodeId::new(3));
+    locks(&stores[0]).set("lock", "old").await.unwrap();
+    let older = copy(&disks[1]);
+    locks(&stores[0]).set("lock", "new").await.unwrap();
+    // These attempts leave a high promise on node 3, which makes it refuse a repair with the old value.
+    for _ in 0..5 {
+        locks(&stores[2]).set("lock", "refused").await.unwrap_err();
+    }
+    tokio::join!(stores[0].shutdown(), stores[1].shutdown());
+    network.links.mend_all();
+    for volume in [disk(12), older] {
+        stores[1].shutdown().await;
+        stores[1] = network.start(&volume, config(2, &view(3))).await;
+        settle().await;
+    }
+    stores[1].forsake(NodeId::new(1));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(stores[1].status().is_full);
+    stores[0] = network.start(&disks[0], config(1, &view(3))).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    stores[0].shutdown().await;
+    assert_eq!(locks(&stores[2]).get("lock").await, Ok(Some("new".into())));
+}

@@ -46,8 +46,11 @@ impl Coordinator {
         }
         match task {
             Background::Purge | Background::Rebuild => self.start_read(cx, pending),
-            // A read would stop at a quorum.
-            Background::Settle => self.start_change(cx, pending),
+            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
+            Background::Settle => {
+                pending.level = Level::ALL;
+                self.start_change(cx, pending);
+            }
         }
         true
     }

@@ -48,13 +48,23 @@ impl Proposer {
 
 impl Coordinator {
     /// Proposes once the earlier changes to the key have ended. Concurrent ones would only preempt each other.
+    ///
+    /// A background change needs all acceptors, so it gives way instead of delaying a caller while one is down.
     pub(super) fn start_change(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
+        let is_background = |pending: &Pending| matches!(pending.origin, Origin::Background(_));
         let proposer = self.proposers.entry(pending.key.clone()).or_default();
         match proposer.running {
+            Some(running) if running != pending.number && is_background(&pending) => {
+                self.give_up(cx, pending)
+            }
             Some(running) if running != pending.number => {
                 proposer.waiting.push_back(pending.number);
                 pending.phase = Phase::Waiting;
                 self.put(pending);
+                let running = self.operations.get_mut(&running);
+                if let Some(running) = running.and_then(|slot| slot.take_if(|other| is_background(other))) {
+                    self.give_up(cx, running);
+                }
             }
             _ => {
                 proposer.running = Some(pending.number);
