@@ -85,7 +85,7 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
     }
 
     async fn turns(&mut self, mut timer: Pin<&mut Sleep>) -> StopReason<H::Error> {
-        let mut batch = Batch::new();
+        let (mut batch, mut batching) = (Batch::new(), Batching::default());
         loop {
             let deadline = match catch_panic(|| self.turn(&mut batch)) {
                 Ok(Ok(deadline)) => deadline,
@@ -94,10 +94,8 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
             };
             // `Instant` can overflow, so a distant deadline takes several sleeps.
             let deadline = deadline.map(|at| self.start + at.min(self.now + SLEEP_MAX).since(Time::ZERO));
-            wait(&self.exit.inbox, timer.as_mut(), deadline).await;
-            // Let other tasks add to the batch. Batching saves more than the yield costs.
-            tokio::task::yield_now().await;
-            self.exit.inbox.take(&mut batch);
+            let slept = wait(&self.exit.inbox, timer.as_mut(), deadline).await;
+            batching.take(&self.exit.inbox, &mut batch, slept).await;
         }
     }
 
@@ -160,17 +158,49 @@ fn execute_outputs<H: Host>(
     }
 }
 
-/// Waits for input or for the deadline. It may return early.
-async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) {
+/// Waits for input or for the deadline, and returns whether the task slept. It may return early.
+async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) -> bool {
     // An early wake-up is cheaper than resetting the timer at each heartbeat.
     if let Some(deadline) = deadline.filter(|deadline| timer.is_elapsed() || *deadline < timer.deadline()) {
         timer.as_mut().reset(deadline);
     }
-    poll_fn(|cx| match inbox.poll_ready(cx) {
-        Poll::Pending if deadline.is_some() => timer.as_mut().poll(cx),
-        poll => poll,
+    let mut polls = 0u64;
+    poll_fn(|cx| {
+        polls += 1;
+        match inbox.poll_ready(cx) {
+            Poll::Pending if deadline.is_some() => timer.as_mut().poll(cx),
+            poll => poll,
+        }
     })
     .await;
+    polls > 1
 }
 
+/// Decides whether to yield before a turn.
+///
+/// A yield lets other tasks add requests to the batch, but costs a poll of the runtime's I/O driver. That is wasted on
+/// a single caller, so after a yield that found no company the next few are skipped.
+#[derive(Default)]
+struct Batching {
+    skips: u8,
+}
+
+impl Batching {
+    async fn take<H: Host>(&mut self, inbox: &Inbox<H>, batch: &mut Batch<H>, slept: bool) {
+        // A task that has not slept must yield, or it could starve the others.
+        if slept && inbox.take_if(batch, |queued| queued.requests.len() <= usize::from(self.skips > 0)) {
+            self.skips -= u8::from(!batch.requests.is_empty());
+            return;
+        }
+        tokio::task::yield_now().await;
+        inbox.take_if(batch, |_| true);
+        match batch.requests.len() {
+            0 => {}
+            1 => self.skips = YIELDS_SKIPPED,
+            _ => self.skips = 0,
+        }
+    }
+}
+
+const YIELDS_SKIPPED: u8 = 16;
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -154,12 +154,16 @@ impl<H: Host> Inbox<H> {
         Poll::Pending
     }
 
-    /// Swaps the queued input with the empty `batch`, reusing its allocations.
-    pub(crate) fn take(&self, batch: &mut Batch<H>) {
+    /// If `wanted` accepts the queued input, swaps it with the empty `batch`, reusing its allocations.
+    pub(crate) fn take_if(&self, batch: &mut Batch<H>, wanted: impl FnOnce(&Batch<H>) -> bool) -> bool {
         let mut queues = self.lock();
+        if !wanted(&queues.batch) {
+            return false;
+        }
         queues.waker = None;
         queues.message_bytes = 0;
         std::mem::swap(&mut queues.batch, batch);
+        true
     }
 
     /// Refuses further input, and rejects the queued requests.
