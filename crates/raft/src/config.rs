@@ -68,6 +68,12 @@ pub struct Config {
     /// `election_timeout_max`. A node that hears from a leader also ignores vote requests, except in a
     /// leadership transfer. Without it, a partitioned leader keeps its role. On by default.
     pub check_quorum: bool,
+    /// Whether followers learn of a commit from the next append or heartbeat, instead of from a message of
+    /// their own. That saves up to a third of the messages, but a follower may apply an entry up to
+    /// `heartbeat_interval` later, which its local and sequential reads notice. A follower that is forwarding
+    /// proposals or reads still learns at once. Off by default.
+    #[doc(alias = "CommitTimeout")]
+    pub piggyback_commits: bool,
 
     /// Turns on leader leases for `Node::lease_read`, and states the most that this node's monotonic clock runs
     /// fast or slow, in parts per million. At most 250,000. Default `None`: the node neither holds nor grants
@@ -176,6 +182,7 @@ impl Config {
             heartbeat_interval: Duration::from_millis(60),
             pre_vote: true,
             check_quorum: true,
+            piggyback_commits: false,
             lease_drift_ppm: None,
             disk_stall_max: Duration::from_secs(3),
             proposal_timeout: Duration::from_secs(5),

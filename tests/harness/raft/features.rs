@@ -65,6 +65,7 @@ impl Features {
             config.sleep_after = Some(config.heartbeat_interval * swarm.pick("sleep_heartbeats", &[8, 2, 0]));
             features.liveness_reports = swarm.chance("liveness_reports", 600_000);
         }
+        config.piggyback_commits = swarm.chance("piggyback_commits", 300_000);
         if features.attached && swarm.chance("streams", 400_000) {
             features.draw_streams(swarm, options);
         }

@@ -21,6 +21,8 @@ pub(super) struct Progress {
     inflight_bytes: usize,
     /// The commit index that the peer was told.
     pub(super) commit_told: Index,
+    /// Until when the peer may have callers that wait for a commit.
+    pub(super) callers_until: Time,
     /// The last round that the peer confirmed.
     pub(super) round: u64,
     /// When the lease that the peer granted ends, on the leader's clock.
@@ -77,6 +79,7 @@ impl Progress {
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             commit_told: 0,
+            callers_until: Time::ZERO,
             round: 0,
             lease_expiry: Time::ZERO,
             heard: None,

@@ -256,6 +256,7 @@ impl Engine {
         sequence: u64,
         commands: Vec<Bytes>,
     ) {
+        self.call_forwarded(from);
         let max = self.config.command_bytes_max;
         let uncommitted_max = self.config.uncommitted_bytes_max;
         let last_index = self.log.last();

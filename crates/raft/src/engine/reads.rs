@@ -144,6 +144,7 @@ impl Engine {
 
     pub(super) fn lease_read_requested(&mut self, from: NodeId, boot: BootId, sequence: u64) {
         if self.holds_lease() {
+            self.call_forwarded(from);
             self.send(from, Payload::ReadIndexReply { boot, sequence, index: Some(self.commit) });
         } else if let Role::Leader(_) = self.role {
             self.read_index_requested(from, boot, sequence);
@@ -151,6 +152,7 @@ impl Engine {
     }
 
     pub(super) fn read_index_requested(&mut self, from: NodeId, boot: BootId, sequence: u64) {
+        self.call_forwarded(from);
         let Some(leader) = self.leader_state() else {
             return self.send(from, Payload::ReadIndexReply { boot, sequence, index: None });
         };

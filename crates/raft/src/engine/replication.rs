@@ -292,10 +292,18 @@ impl Engine {
         self.send(to, Payload::Append { previous: EntryId::new(term, next - 1), commit, entries });
     }
 
-    /// Tells a peer what is committed, if no append did.
+    /// Notes that a peer has forwarded a call, so that its commits are not held back for a while.
+    pub(super) fn call_forwarded(&mut self, from: NodeId) {
+        let until = self.now + self.config.election_timeout_max;
+        if let Some(peer) = self.peer(from) {
+            peer.callers_until = until;
+        }
+    }
+
+    /// Tells a peer what is committed, if no append did and it cannot wait for the next.
     fn tell_commit(&mut self, to: NodeId) {
-        let commit = self.commit;
-        let Some(peer) = self.peer(to) else { return };
+        let (now, commit, piggyback) = (self.now, self.commit, self.config.piggyback_commits);
+        let Some(peer) = self.peer(to).filter(|peer| !piggyback || now < peer.callers_until) else { return };
         let index = commit.min(peer.matched);
         if index > peer.commit_told && peer.pace == Pace::Replicate {
             peer.commit_told = index;

@@ -40,6 +40,31 @@ async fn a_leader_answers_alone_until_its_lease_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn piggybacked_commits_wait_for_a_heartbeat_unless_a_follower_has_callers() {
+    let piggybacking = |id| {
+        let mut config = leased(id);
+        config.piggyback_commits = true;
+        config
+    };
+    let fleet = Fleet::formed(1, piggybacking).await;
+    let [leader, a, b] = fleet.roles();
+    let length = async |id: u64| fleet[id].local(|journal| journal.0.len()).await.unwrap();
+    pass(1).await;
+    let start = Instant::now();
+    fleet[leader].propose("x").await.unwrap();
+    assert_eq!((length(a).await, lease_read(&fleet[a]).await), (1, Ok(2)));
+    fleet[b].propose("y").await.unwrap();
+    assert_eq!(start.elapsed(), Duration::ZERO);
+
+    pass(1).await;
+    fleet[leader].propose("z").await.unwrap();
+    sleep(Duration::from_millis(1)).await;
+    assert_eq!(length(b).await, 3);
+    sleep(three(1).heartbeat_interval).await;
+    assert_eq!(length(b).await, 4);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_linearizable_read_does_not_use_the_lease() {
     let mut fleet = Fleet::formed(1, leased).await;
     let [leader, ..] = fleet.roles();
