@@ -46,6 +46,8 @@ impl Replicated {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, NodeError> {
         config.command_bytes_max = COMMAND_BYTES_MAX + STAMP_BYTES_MAX;
+        // Clients' reads are linearizable, so none waits for a follower to hear of a commit.
+        config.piggyback_commits = true;
         let log =
             tokio::task::spawn_blocking(move || Log::open(directory)).await.map_err(io::Error::other)??;
         let replica = Self { node: Node::start(config, log, Store::default(), transport).await? };

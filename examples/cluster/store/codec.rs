@@ -46,7 +46,8 @@ impl Command for Batch {
             VERSION => {}
             version => return Err(CommandError(format!("unknown batch version {version}"))),
         }
-        let mut ops = Vec::new();
+        // Most batches hold one operation.
+        let mut ops = Vec::with_capacity(1);
         while !bytes.is_empty() {
             ops.push(Op::decode(&mut bytes)?);
         }
