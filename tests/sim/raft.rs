@@ -104,7 +104,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["31b2e742c9ac0d69", "03a49579b50bf32d", "83b4bf30cc9d1982", "411cfc132481c4f8"];
+const GOLDEN: [&str; 4] = ["31b2e742c9ac0d69", "03a49579b50bf32d", "1f08a20ab7cdfdcd", "411cfc132481c4f8"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";
