@@ -5,7 +5,7 @@ use core::fmt;
 use crate::text::{self, pad};
 
 macro_rules! identity {
-    ($(#[$doc:meta])* $name:ident($int:ty), radix $radix:literal) => {
+    ($(#[$doc:meta])* $name:ident($int:ty), radix $radix:tt) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name($int);

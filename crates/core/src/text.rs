@@ -8,10 +8,10 @@ use core::num::ParseIntError;
 #[doc(hidden)]
 #[macro_export]
 macro_rules! numeric_id {
-    ($name:ident($int:ty), radix $radix:literal, label $label:literal) => {
+    ($name:ident($int:ty), radix $radix:tt, label $label:literal) => {
         impl $name {
             pub(crate) const EXPECTED: &str =
-                concat!("a ", stringify!($name), " (", stringify!($int), ") in base ", $radix);
+                concat!("a ", stringify!($name), " (", stringify!($int), ") in ", $crate::numeric_id!(@bases $radix));
         }
 
         #[doc = concat!("Parses the `Display` text or a number in base ", $radix, ". `0x` always means hexadecimal.")]
@@ -26,6 +26,8 @@ macro_rules! numeric_id {
 
         $crate::numeric_id!($name: LowerHex, UpperHex, Octal, Binary);
     };
+    (@bases 16) => { "base 16" };
+    (@bases $radix:tt) => { concat!("base ", $radix, ", or in base 16 after `0x`") };
     ($name:ident: $($format:ident),*) => {$(
         impl ::core::fmt::$format for $name {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {

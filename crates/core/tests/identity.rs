@@ -34,9 +34,17 @@ fn width_fill_and_radix_work_as_for_integers() {
 fn invalid_text_is_an_error_that_names_the_form() {
     for text in ["", "0x", "-1", " 1", "1a", "é", "18446744073709551616"] {
         let error = text.parse::<NodeId>().unwrap_err();
-        assert_eq!(error.to_string(), "invalid ID: expected a NodeId (u64) in base 10");
+        assert_eq!(
+            error.to_string(),
+            "invalid ID: expected a NodeId (u64) in base 10, or in base 16 after `0x`"
+        );
         assert!(error.source().is_some());
     }
+    assert_eq!("0x10".parse(), Ok(NodeId::new(16)));
+    assert_eq!(
+        "g".parse::<BootId>().unwrap_err().to_string(),
+        "invalid ID: expected a BootId (u64) in base 16"
+    );
     assert!("10000000000000000".parse::<BootId>().is_err());
     assert_eq!("C1".parse(), Ok(ClusterId::new(0xc1)));
     assert_eq!("10".parse(), Ok(ClusterId::new(16)));
