@@ -14,6 +14,7 @@
 //! or `FailureDetector::record`.
 
 mod curve;
+mod fields;
 mod generate;
 mod record;
 mod replay;

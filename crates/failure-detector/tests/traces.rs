@@ -36,12 +36,30 @@ fn a_trace_is_read_in_any_encoding_and_among_other_text() {
         [b"# 5 \xb5s\n", text.as_bytes()].concat(),
         marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        marked.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect(),
+        marked.chars().flat_map(|c| u32::from(c).to_be_bytes()).collect(),
         marked.into_bytes(),
     ] {
         assert_eq!(Trace::from_bytes(&bytes).as_ref(), Ok(&trace), "{}", String::from_utf8_lossy(&bytes));
     }
     let early = Trace::from_text("title\r5 1\rinterval 100000\r").expect_err("a heartbeat would be lost");
     assert_eq!((early.line, early.problem), (2, TraceProblem::Interval));
+}
+
+#[test]
+fn a_trace_is_read_as_spreadsheets_and_scripts_write_it() {
+    let plain = Trace::from_text("interval 100000000\n1700000 1\nskip 800000000\n9007199254740993 20\n");
+    for text in [
+        "\"interval\",\"100000000\"\n\"1700000\",\"1\"\n\"\",\"\"\n\"skip\",\"8e8\"\n\"9007199254740993\",\"20\"",
+        "sep=;\nInterval;1E+08;\n1.7E+06;1.0;\nSKIP;8.00E+08;\n9.007199254740993e15;200e-1;",
+        "\"interval 1e8\"\n\"1700000 1\"\n\"# 5 1\"\n'skip 800000000'\n\"9007199254740993 20\"",
+        "\"Interval test, day 2\"\ninterval|1e8\n\"arrival (ns)\"|seq\n1700000|1|\"late, by 2 ms\"\nskip|8e8\n9007199254740993|20|ok",
+    ] {
+        assert_eq!(Trace::from_text(text), plain, "{text}");
+    }
+    assert_eq!(plain.map(|trace| trace.beats().len()), Ok(2));
+    let early = Trace::from_text("\"1.7e6\",\"1\"\ninterval 100000").expect_err("a heartbeat would be lost");
+    assert_eq!((early.line, early.problem), (1, TraceProblem::Interval));
 }
 
 proptest::proptest! {
@@ -62,6 +80,14 @@ fn a_bad_trace_names_its_line_and_what_it_should_hold() {
     for (line, expected) in [
         ("five 2", TraceProblem::Time),
         ("-5 2", TraceProblem::Time),
+        ("1.5 2", TraceProblem::Time),
+        ("1e20 2", TraceProblem::Time),
+        ("1e-2147483648 2", TraceProblem::Time),
+        ("1.000 2", TraceProblem::Time),
+        ("\"1,700\",2", TraceProblem::Time),
+        ("1,700,000;2", TraceProblem::Number),
+        ("1,7E+06;2", TraceProblem::Number),
+        ("\"1,700\"", TraceProblem::Words),
         ("5", TraceProblem::Words),
         ("5 two", TraceProblem::Number),
         ("5 18446744073709551616", TraceProblem::Number),

@@ -4,6 +4,7 @@ use std::time::Duration;
 use quorate_core::{Outcome, Time};
 
 use super::Trace;
+use super::fields::{decode, fields, is_numeric, whole_number};
 use crate::Beat;
 
 impl Trace {
@@ -32,81 +33,76 @@ impl Trace {
         text
     }
 
-    /// Parses the contents of a file in the format of [`to_text`](Self::to_text), encoded as UTF-8 or UTF-16. Comments
-    /// may hold any bytes.
+    /// Parses the contents of a file in the format of [`to_text`](Self::to_text), encoded as UTF-8, UTF-16 or UTF-32.
+    /// Comments may hold any bytes.
     ///
     /// # Errors
     ///
     /// See [`from_text`](Self::from_text).
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TraceError> {
-        let unit = match bytes {
-            [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => u16::from_le_bytes,
-            [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => u16::from_be_bytes,
-            _ => return Self::from_text(&String::from_utf8_lossy(bytes)),
-        };
-        let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        Self::from_text(&String::from_utf16_lossy(&units))
+        Self::from_text(&decode(bytes))
     }
 
-    /// Parses the format of [`to_text`](Self::to_text).
+    /// Parses the format of [`to_text`](Self::to_text), also as a spreadsheet saves it.
     ///
     /// Lines may end in LF, CRLF or CR. Byte-order marks, blank lines, comments from `#` to the end of the line, and
-    /// out-of-order heartbeats are ignored. So are titles before the header, lines without a number, and sentences with
-    /// only one. Fields are separated by white space, a comma or a semicolon.
+    /// out-of-order heartbeats are ignored. So are titles before the header, lines without a number, sentences with
+    /// only one, and remarks after a line's two fields.
+    ///
+    /// Fields are separated by white space, `,`, `;` or `|`, and may be quoted. A number may have a fraction and an
+    /// exponent, as in `1.7e+06`, if its value is whole. Thousands separators are refused, because they are ambiguous.
     ///
     /// # Errors
     ///
     /// A [`TraceError`] for the first invalid line.
     pub fn from_text(text: &str) -> Result<Self, TraceError> {
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim_matches(is_gap));
-        let mut lines = lines.enumerate().filter(|(_, line)| !line.is_empty());
+        let text = text.replace("\r\n", "\n").replace(['\r', '\u{85}', '\u{2028}', '\u{2029}'], "\n");
+        let mut lines = text.lines().map(fields).enumerate().filter(|(_, line)| !line.is_empty());
         let bad = |at: usize, problem| TraceError { line: at + 1, problem };
         let first = lines.clone().next().map_or(text.lines().count(), |(at, _)| at);
         // A heartbeat before the header must not be dropped as a title.
-        let is_data = |line: &str| line.chars().all(|c| c.is_ascii_digit() || is_gap(c));
-        let header = lines.find(|(_, line)| fields(line).0 == "interval" || is_data(line));
+        let is_data = |line: &[&str]| line.iter().take(2).all(|field| is_numeric(field));
+        let header = lines.find(|(_, line)| has_keyword(line, "interval") || is_data(line));
         let (at, header) = header.ok_or_else(|| bad(first, TraceProblem::Interval))?;
-        let interval =
-            header.strip_prefix("interval").and_then(|nanos| nanos.trim_matches(is_gap).parse::<u64>().ok());
+        let interval = second(&header).filter(|_| has_keyword(&header, "interval"));
         let interval = interval.filter(|nanos| (INTERVAL_MIN..=INTERVAL_MAX).contains(nanos));
         let interval = interval.ok_or_else(|| bad(at, TraceProblem::Interval))?;
         let mut trace = Self::new(Duration::from_nanos(interval));
         for (at, line) in lines {
-            let (first, second) = fields(line);
-            if first == "skip" {
-                let by = second.parse().map_err(|_| bad(at, TraceProblem::Skip))?;
-                trace.skip(Duration::from_nanos(by));
+            if has_keyword(&line, "skip") {
+                trace.skip(Duration::from_nanos(second(&line).ok_or_else(|| bad(at, TraceProblem::Skip))?));
                 continue;
             }
-            if is_prose(line) {
+            if is_prose(&line) {
                 continue;
             }
-            if second.is_empty() {
+            if line.len() < 2 {
                 return Err(bad(at, TraceProblem::Words));
             }
-            let time = first.parse().map_err(|_| bad(at, TraceProblem::Time))?;
-            let seq = second.parse().map_err(|_| bad(at, TraceProblem::Number))?;
+            let time = whole_number(line[0]).ok_or_else(|| bad(at, TraceProblem::Time))?;
+            let seq = second(&line).ok_or_else(|| bad(at, TraceProblem::Number))?;
             trace.record(Beat::new(Time::from_nanos(time), seq));
         }
         Ok(trace)
     }
 }
 
-/// The first field of a line, and the rest.
-fn fields(line: &str) -> (&str, &str) {
-    line.split_once(is_gap).map_or((line, ""), |(first, rest)| (first, rest.trim_start_matches(is_gap)))
+/// Whether a line starts with the keyword. In another case it must be followed by a number, or it may be a title.
+fn has_keyword(line: &[&str], keyword: &str) -> bool {
+    line[0] == keyword
+        || (line[0].eq_ignore_ascii_case(keyword) && line.get(1).is_some_and(|field| is_numeric(field)))
+}
+
+/// The number in a line's second field. A remark may follow, but no number: that may be the rest of a split one.
+fn second(line: &[&str]) -> Option<u64> {
+    whole_number(line.get(1)?).filter(|_| !line.get(2).is_some_and(|field| is_numeric(field)))
 }
 
 /// Whether a line cannot be a damaged heartbeat: it has no number, or it is a sentence with one number inside.
-fn is_prose(line: &str) -> bool {
-    let words = line.split(is_gap).filter(|word| !word.is_empty());
+fn is_prose(line: &[&str]) -> bool {
+    let words = line.iter().flat_map(|field| field.split_whitespace());
     let numbers = words.clone().filter(|word| word.contains(|c: char| c.is_ascii_digit())).count();
-    numbers == 0 || (numbers == 1 && words.count() > 2 && !line.starts_with(|c: char| c.is_ascii_digit()))
-}
-
-fn is_gap(c: char) -> bool {
-    c.is_whitespace() || matches!(c, ',' | ';' | '\u{feff}' | '\0' | '\x1a')
+    numbers == 0 || (numbers == 1 && words.count() > 2 && !line[0].starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// A syntax error in a text trace. Fix the line and parse again.
