@@ -22,24 +22,29 @@ impl<M: Model> Search<'_, M> {
     /// whatever the others can do, it can do in their place, and they later in its.
     fn collect(&mut self) {
         let first = self.candidates.len();
-        for word in 0..self.prepared.words {
-            let mut bits = self.open[word] & !self.done[word] & !self.watch[word];
-            while bits != 0 {
-                let slot = word * 64 + bits.trailing_zeros() as usize;
-                bits &= bits - 1;
-                let operation = self.slots[slot];
-                let prep = self.prepared.operations[operation as usize];
-                let mark = &mut self.marks[prep.class as usize];
-                let candidate = Candidate { operation, rank: 0, returned: prep.returned };
-                if mark.0 == self.configurations {
-                    let rival = &mut self.candidates[first + mark.1 as usize];
-                    if (candidate.returned, operation) < (rival.returned, rival.operation) {
-                        *rival = candidate;
-                    }
-                } else {
-                    *mark = (self.configurations, (self.candidates.len() - first) as u32);
-                    self.candidates.push(candidate);
+        let mut from = 0;
+        while from < self.prepared.words * 64 {
+            let word = from / 64;
+            let bits = (self.open[word] & !self.done[word] & !self.watch[word]) >> (from % 64);
+            if bits == 0 {
+                from = (word + 1) * 64;
+                continue;
+            }
+            let slot = from + bits.trailing_zeros() as usize;
+            let operation = self.slots[slot];
+            let prep = self.prepared.operations[operation as usize];
+            // Unknown operations stay open, so they can be many. The first of a class stands for the rest.
+            from = (slot + 1).max(self.prepared.classes[prep.class as usize].slots_end as usize);
+            let mark = &mut self.marks[prep.class as usize];
+            let candidate = Candidate { operation, rank: 0, returned: prep.returned };
+            if mark.0 == self.configurations {
+                let rival = &mut self.candidates[first + mark.1 as usize];
+                if (candidate.returned, operation) < (rival.returned, rival.operation) {
+                    *rival = candidate;
                 }
+            } else {
+                *mark = (self.configurations, (self.candidates.len() - first) as u32);
+                self.candidates.push(candidate);
             }
         }
     }

@@ -72,6 +72,8 @@ pub(super) struct Class {
     /// Whether its answer is unknown.
     pub(super) unknown: bool,
     pub(super) effect: Effect,
+    /// If its answer is unknown, its operations have adjacent slots in invocation order, which end before this one.
+    pub(super) slots_end: u32,
 }
 
 impl Prepared {
@@ -80,9 +82,9 @@ impl Prepared {
         history: &[Operation<M::Input, M::Output>],
         items: &[Item],
     ) -> Self {
-        let (mut operations, classes) = classify(model, history, items);
+        let (mut operations, mut classes) = classify(model, history, items);
         let events = order(history, &mut operations);
-        let (returning, slots) = assign_slots(&mut operations, &events);
+        let (returning, slots) = assign_slots(&mut operations, &mut classes, &events);
         let grows = classes.iter().any(|class| class.effect == Effect::Grow);
         let is_blind =
             |class: &Class| class.effect == Effect::Observe || model.is_blind(&history[class.id].call);
@@ -147,7 +149,7 @@ fn classify<M: Model>(
         let output = operation.output().filter(|_| !item.relaxed);
         let class = *numbers.entry((&operation.call, output)).or_insert_with(|| {
             let effect = model.effect(&operation.call, output);
-            classes.push(Class { id: item.id, unknown: output.is_none(), effect });
+            classes.push(Class { id: item.id, unknown: output.is_none(), effect, slots_end: 0 });
             classes.len() as u32 - 1
         });
         let known = &classes[class as usize];
@@ -187,7 +189,7 @@ fn order<I, O>(history: &[Operation<I, O>], operations: &mut [Prep]) -> Vec<u32>
 }
 
 /// Slots for the operations that return, then one for each other; how many there are of the former, and of all.
-fn assign_slots(operations: &mut [Prep], events: &[u32]) -> (usize, usize) {
+fn assign_slots(operations: &mut [Prep], classes: &mut [Class], events: &[u32]) -> (usize, usize) {
     let mut free = Vec::new();
     let mut returning = 0;
     for event in events {
@@ -205,9 +207,13 @@ fn assign_slots(operations: &mut [Prep], events: &[u32]) -> (usize, usize) {
         }
     }
     let mut slots = returning;
-    for operation in operations.iter_mut().filter(|operation| operation.returned == NEVER) {
+    let mut unknown: Vec<&mut Prep> =
+        operations.iter_mut().filter(|operation| operation.returned == NEVER).collect();
+    unknown.sort_by_key(|operation| operation.class);
+    for operation in unknown {
         operation.slot = slots;
         slots += 1;
+        classes[operation.class as usize].slots_end = slots;
     }
     (returning as usize, slots as usize)
 }
