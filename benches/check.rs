@@ -2,6 +2,8 @@
 //!
 //! No comparable Rust crate finishes these histories, so there is no peer. Times are CPU time of one thread.
 
+#[path = "../crates/check/tests/faulty.rs"]
+mod faulty;
 #[path = "../crates/check/tests/stores.rs"]
 mod stores;
 
@@ -9,6 +11,7 @@ use std::fmt::Write;
 use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
+use faulty::{Fault, Faulty, Object};
 use quorate_benches::{cpu_nanos, measure, medians, selected};
 use quorate_check::read::{ModelName, parse};
 use quorate_check::session::{VersionOrder, sessions};
@@ -16,8 +19,8 @@ use quorate_check::txn::{
     Access, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
 };
 use quorate_check::{
-    AppendList, Budget, Call, CasRegister, History, Kv, Model, Operation, Queue, Register, Reply, Set, Value,
-    Verdict, linearizable, minimal,
+    AppendList, Budget, Call, CasRegister, Counter, History, Kv, Lock, Model, Operation, Queue, Register,
+    Reply, Set, Value, Verdict, linearizable, minimal,
 };
 use quorate_core::Rng;
 use stores::Store;
@@ -28,7 +31,8 @@ fn main() {
         None => eprintln!("skipped: recorded histories: QUORATE_HISTORIES is not set"),
     }
     isolation();
-    scaling();
+    session_guarantees();
+    counterexamples();
     let history = registers(1_000_000);
     measured("unique-register/operations=1000000", 5, || {
         assert!(linearizable(&Register::default(), &history, &Budget::default()).holds());
@@ -74,47 +78,48 @@ fn isolation() {
     }
 }
 
-/// Session checks and counterexamples, at two sizes.
-fn scaling() {
+fn session_guarantees() {
     for count in [10_000, 100_000] {
-        let history = stores::registers(count, 10, u64::MAX);
+        let history = stores::registers(count, 10);
         measured(&format!("sessions/operations={count}"), 5, || {
             assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
         });
-        for (name, values) in [("unique", u64::MAX), ("repeated", 7)] {
-            let mut history = stores::registers(count, u64::MAX, values);
-            // A write that times out leaves no point at which nothing is in flight.
-            let (key, call) = (Value::Int(0), Call::Write((-1).into()));
-            history.push(Operation {
-                process: 10,
-                key: key.clone(),
-                call,
-                invoked: 0,
-                reply: Reply::Unknown,
-            });
-            let read = history.invoke(0, key, Call::Read);
-            history.returned(read, Value::Nil);
-            measured(&format!("counterexample/{name}/operations={count}"), 5, || {
-                let model = Register::default();
-                let Verdict::Violated(violation) = linearizable(&model, &history, &Budget::default()) else {
-                    panic!("the last read is stale");
-                };
-                assert!(minimal(&model, &history, &violation, u64::MAX).operations.len() < 5);
-            });
-        }
-        explain("queue", &Queue, &stores::lossy(count as usize, Call::Enqueue));
-        explain("set", &Set, &stores::lossy(count as usize, Call::Add));
-        explain("list", &AppendList, &stores::lossy(count as usize, Call::Append));
     }
 }
 
-fn explain<M: Model<Input = Call, Output = Value>>(name: &str, model: &M, history: &History) {
-    measured(&format!("counterexample/{name}/operations={}", history.operations().len()), 3, || {
-        let Verdict::Violated(violation) = linearizable(model, history, &Budget::default()) else {
-            panic!("the last response lacks an item");
-        };
-        black_box(minimal(model, history, &violation, u64::MAX));
-    });
+/// The time to check and minimize a history with one fault, and the size of the counterexample.
+fn counterexamples() {
+    explain("register", &Register::default(), Object::Register, Fault::Stale);
+    explain("cas-register", &CasRegister::default(), Object::CasRegister, Fault::Unwritten);
+    explain("counter", &Counter, Object::Counter, Fault::Stale);
+    explain("lock", &Lock, Object::Lock, Fault::Duplicate);
+    explain("queue", &Queue, Object::Queue, Fault::Reordered);
+    explain("set", &Set, Object::Set, Fault::Lost);
+    explain("set-with-removals", &Set, Object::ShrinkingSet, Fault::Lost);
+    explain("list", &AppendList, Object::List, Fault::Lost);
+    explain("kv", &Kv::default(), Object::Text, Fault::Lost);
+    explain("kv-with-writes", &Kv::default(), Object::OverwrittenText, Fault::Stale);
+}
+
+fn explain<M: Model<Input = Call, Output = Value>>(name: &str, model: &M, object: Object, fault: Fault) {
+    for (percent, count) in [(0, 3_000), (0, 30_000), (1, 3_000), (1, 30_000)] {
+        // A release that timed out makes a second acquisition legal.
+        if object == Object::Lock && percent > 0 {
+            continue;
+        }
+        let name = format!("counterexample/{name}/timeouts={percent}%/operations={count}");
+        let history = Faulty { object, fault, timeouts: percent * 10_000, reads: 20 }.run(1, count);
+        let mut size = None;
+        measured(&name, 5, || {
+            let Verdict::Violated(violation) = linearizable(model, &history, &Budget::default()) else {
+                panic!("{name}: the fault is a violation");
+            };
+            size = Some(minimal(model, &history, &violation, u64::MAX).operations.len());
+        });
+        if let Some(size) = size {
+            measure(&format!("check/{name}/size"), size as f64, "operations");
+        }
+    }
 }
 
 fn recorded(folder: &Path) {

@@ -5,7 +5,9 @@ pub(crate) mod intern;
 mod memo;
 mod minimal;
 mod prepare;
+mod projected;
 mod search;
+mod shrink;
 mod sources;
 mod table;
 #[cfg(test)]
@@ -109,28 +111,10 @@ fn decide<M: Model>(
                     return Verdict::Violated(locate(model, operations, &ids, &used, violation));
                 }
                 Progress::Paused if before == 0 && allowed == first_turn => {
-                    let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
-                    match blocks::decide(model, operations, &items, blocks::GUESSES_MAX) {
-                        Some(Ok(order)) => {
-                            orders.push((key, order));
-                            continue;
-                        }
-                        Some(Err(core)) => return zones::violation(model, operations, key, core),
-                        None => {}
-                    }
-                    match decided::decide(model, operations, &search.prepared) {
-                        Decision::Order(order) => orders.push((key, order)),
-                        Decision::Impossible => {
-                            let (longest, blocked) = search.longest();
-                            let violation = Violation { key, longest, blocked };
-                            return Verdict::Violated(decided::locate(
-                                model,
-                                operations,
-                                &search.ids(),
-                                violation,
-                            ));
-                        }
-                        Decision::Unclear => {
+                    match without_search(&search, &key) {
+                        Some(Ok(order)) => orders.push((key, order)),
+                        Some(Err(verdict)) => return verdict,
+                        None => {
                             held += search.bytes();
                             still_open.push((key, search));
                         }
@@ -161,6 +145,28 @@ fn decide<M: Model>(
         limit = limit.saturating_mul(TURN_GROWTH);
     }
     Verdict::Holds(Witness { orders: if has_parts { joined(operations, orders) } else { orders } })
+}
+
+/// Tries the decision procedures on the object of a paused search. Returns an order or a violation.
+fn without_search<M: Model>(search: &Search<'_, M>, key: &Value) -> Option<Result<Vec<usize>, Verdict>> {
+    let (model, operations) = (search.model, search.history);
+    let items: Vec<Item> = search.ids().into_iter().map(Item::whole).collect();
+    let blame = |core| Err(zones::violation(model, operations, key.clone(), core));
+    let core = match blocks::decide(model, operations, &items, blocks::GUESSES_MAX) {
+        Some(Ok(order)) => return Some(Ok(order)),
+        // Blaming one of the conflicting operations takes searches, so a long conflict is the last resort.
+        Some(Err(core)) if core.len() as u64 <= FIRST_TURN => return Some(blame(core)),
+        found => found.and_then(Result::err),
+    };
+    match decided::decide(model, operations, &search.prepared) {
+        Decision::Order(order) => Some(Ok(order)),
+        Decision::Impossible => {
+            let (longest, blocked) = search.longest();
+            let violation = Violation { key: key.clone(), longest, blocked };
+            Some(Err(Verdict::Violated(decided::locate(model, operations, &search.prepared, violation))))
+        }
+        Decision::Unclear => core.map(blame),
+    }
 }
 
 /// The result of a consistency check.

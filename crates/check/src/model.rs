@@ -107,6 +107,19 @@ pub trait Model {
         self.decide(operations)
     }
 
+    /// Projects a collection's history onto some of its items, for minimization. Returns `None` if that is not possible.
+    ///
+    /// It drops the items and reads whose operations `keeps` rejects, and removes these items from the other responses.
+    /// The projection of a valid history must be valid. The operations are in invocation order; their times can tie.
+    #[doc(hidden)]
+    fn project(
+        &self,
+        _operations: &[Span<'_, Self::Input, Self::Output>],
+        _keeps: &dyn Fn(usize) -> bool,
+    ) -> Option<Projection<Self::Output>> {
+        None
+    }
+
     /// Formats a state for reports. The default uses `Debug`.
     fn spell(&self, state: &Self::State) -> String {
         format!("{state:?}")
@@ -142,6 +155,9 @@ pub trait Model {
         Turn::Other
     }
 }
+
+/// The indices of the operations that are left, in ascending order, with their projected responses.
+pub(crate) type Projection<O> = Vec<(usize, Option<O>)>;
 
 /// The result of [`Model::decide`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,6 +6,8 @@ mod growth;
 mod kv;
 mod list;
 mod lock;
+mod pieces;
+mod projection;
 mod queue;
 mod register;
 mod rope;

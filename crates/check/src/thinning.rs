@@ -97,41 +97,65 @@ pub(super) trait Thinning<M: Model> {
         })
     }
 
-    /// Offers ever smaller pieces to `thinner`, which answers with what is left if it can do without one, until it takes
-    /// no single item any more. Pieces without an item that `is_spare` are not offered.
-    ///
-    /// Each offer takes linear time. So this gives up, and returns false, if many items are left and many of their
-    /// pieces are needed: such a counterexample is too long to read.
+    /// [`by_pieces`] with a `thinner` that returns what is left without a piece. It is offered only pieces with an item that
+    /// `is_spare`.
     fn by_pieces(
         &mut self,
         items: &mut Vec<Item>,
         is_spare: impl Fn(&Self, Item) -> bool,
         thinner: impl Fn(&mut Self, &[Item], Range<usize>) -> Option<Vec<Item>>,
     ) -> bool {
-        let (mut length, mut any) = (items.len(), true);
-        while length > 1 || any {
-            (length, any) = (length.div_ceil(2), false);
-            let (mut start, mut refused) = (0, 0);
-            while start < items.len() && !self.is_spent() {
-                let piece = start..(start + length).min(items.len());
-                start = piece.end;
-                if !items[piece.clone()].iter().any(|item| is_spare(self, *item)) {
-                    continue;
-                }
-                if refused >= REFUSED_MAX && items.len() > EXACT_MAX {
-                    return false;
-                }
-                if let Some(left) = thinner(self, items, piece) {
+        by_pieces(items, |items, piece| {
+            if self.is_spent() {
+                Attempt::Stop
+            } else if items[piece.clone()].iter().any(|item| is_spare(self, *item)) {
+                thinner(self, items, piece).map_or(Attempt::Needed, Attempt::Reduced)
+            } else {
+                Attempt::Skipped
+            }
+        })
+    }
+}
+
+/// The result of an attempt to do without a piece.
+pub(super) enum Attempt<T> {
+    /// What is left without it.
+    Reduced(Vec<T>),
+    Needed,
+    /// The piece has nothing to remove.
+    Skipped,
+    Stop,
+}
+
+/// Attempts to remove ever smaller pieces, until no single item can be removed. Returns false if it stops before that.
+///
+/// Each attempt takes linear time. So this stops if many items are left and many of their pieces are needed: such a
+/// counterexample is too long to read.
+pub(super) fn by_pieces<T>(
+    items: &mut Vec<T>,
+    mut attempt: impl FnMut(&[T], Range<usize>) -> Attempt<T>,
+) -> bool {
+    let (mut length, mut any) = (items.len(), true);
+    while length > 1 || any {
+        (length, any) = (length.min(items.len()).div_ceil(2), false);
+        let (mut start, mut refused) = (0, 0);
+        while start < items.len() {
+            let piece = start..(start + length).min(items.len());
+            start = piece.end;
+            match attempt(items, piece) {
+                Attempt::Reduced(left) => {
                     // The next piece lies further left by what is gone.
                     start = start.saturating_sub(items.len() - left.len());
                     (*items, any) = (left, true);
-                } else {
-                    refused += 1;
                 }
+                Attempt::Needed if refused >= REFUSED_MAX && items.len() > EXACT_MAX => return false,
+                Attempt::Needed => refused += 1,
+                Attempt::Skipped => {}
+                Attempt::Stop => return false,
             }
         }
-        true
     }
+    true
 }
 
 /// The most effort to spend on so many operations: enough for a few binary searches with a linear test.
@@ -145,5 +169,5 @@ const EFFORT_BASE: u64 = 2_000_000;
 /// So many answers are more than a person reads; what they need is then kept whole.
 const NEEDED_MAX: usize = 64;
 /// Up to this many items are minimized exactly. Of more, at most so many pieces of one size may be needed.
-const EXACT_MAX: usize = 256;
-const REFUSED_MAX: usize = 32;
+pub(super) const EXACT_MAX: usize = 256;
+const REFUSED_MAX: usize = 16;

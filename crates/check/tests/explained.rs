@@ -33,16 +33,16 @@ impl Story {
     }
 
     fn explained<M: Model<Input = Call, Output = Value>>(&self, model: &M) -> Minimal {
-        let least = self.thinned(model);
+        let least = self.thinned(model, 1_000_000);
         assert!(least.complete, "{least:?}");
         least
     }
 
-    fn thinned<M: Model<Input = Call, Output = Value>>(&self, model: &M) -> Minimal {
+    fn thinned<M: Model<Input = Call, Output = Value>>(&self, model: &M, effort: u64) -> Minimal {
         let Verdict::Violated(found) = linearizable(model, &self.history, &Budget::default()) else {
             panic!("the last answer is wrong")
         };
-        let least = minimal(model, &self.history, &found, 1_000_000);
+        let least = minimal(model, &self.history, &found, effort);
         let last = self.history.operations().len() - 1;
         assert_eq!(least.operations.last(), Some(&last), "{least:?}");
         least
@@ -103,10 +103,10 @@ fn of_more_than_a_person_reads_the_guilty_operation_is_told() {
     let mut queue = Story::new();
     sixty(&mut queue, Call::Enqueue);
     (0..50).chain([51]).for_each(|number| queue.add(Call::Dequeue, number.into()));
-    // With dozens of answers of a queue forgotten, searches give up.
-    let queue = queue.thinned(&Queue);
-    assert!(!queue.complete, "{queue:?}");
-    for (least, last) in [(list.explained(&AppendList), 61), (queue, 111)] {
+    let (hurried, queue) = (queue.thinned(&Queue, 100), queue.explained(&Queue));
+    assert!(!hurried.complete && hurried.operations.len() > 42, "{hurried:?}");
+    assert_eq!(queue.operations, [51, 52, 111]);
+    for (least, last) in [(list.explained(&AppendList), 61), (hurried, 111), (queue, 111)] {
         let lines = least.lines(|id| format!("#{id}"));
         assert!(lines.len() <= 42 && lines.contains(&format!("#{last}")), "{lines:?}");
     }

@@ -89,6 +89,7 @@ where
                 returned: moment((true, place)),
             })
             .collect();
+        projects_rightly(model, spec, &own, &spans, seed);
         match model.decide(&spans) {
             Decision::Impossible => {
                 assert!(!has_order(spec, &own, Order::RealTime), "seed {seed}: {own:#?}");
@@ -100,6 +101,22 @@ where
             Decision::Order(_) | Decision::Unclear => {}
         }
     }
+}
+
+/// Every projection of a valid history is valid.
+fn projects_rightly<M>(model: &M, spec: Spec, own: &[Operation], spans: &[Span<'_, Call, Value>], seed: u64)
+where
+    M: Model<Input = Call, Output = Value>,
+{
+    let kept = Rng::from_seed(!seed).range(0..256);
+    let Some(projection) = model.project(spans, &|place| kept >> place & 1 == 1) else { return };
+    let project = |(place, output): (usize, Option<Value>)| {
+        let reply = own[place].returned().zip(output).map(|(at, output)| Reply::Returned { at, output });
+        Operation { reply: reply.unwrap_or(Reply::Unknown), ..own[place].clone() }
+    };
+    let left: Vec<Operation> = projection.into_iter().map(project).collect();
+    let is_valid = |operations| has_order(spec, operations, Order::RealTime);
+    assert!(is_valid(&left) || !is_valid(own), "seed {seed}: {left:#?} of {own:#?}");
 }
 
 /// The witness holds all that surely happened, once, in real-time order, and is legal.
@@ -170,6 +187,11 @@ fn maps_agree_with_the_oracle() {
 #[test]
 fn entries_that_are_changed_blindly_agree_with_the_oracle() {
     agrees("kv", &Kv::default(), Spec::Entry, &random::BLIND_KV);
+}
+
+#[test]
+fn strings_of_overlapping_pieces_agree_with_the_oracle() {
+    agrees("kv", &Kv::default(), Spec::Entry, &random::PIECES_KV);
 }
 
 #[test]

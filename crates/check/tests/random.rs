@@ -213,3 +213,17 @@ pub(crate) const BLIND_KV: Shape = Shape {
     objects: 1,
     ..KV
 };
+
+/// One string of non-empty pieces, some of which are prefixes or concatenations of others.
+pub(crate) const PIECES_KV: Shape = Shape {
+    call: |rng, _| {
+        let piece = ["a", "b", "ab", "ba"][rng.index(4)].into();
+        match rng.index(8) {
+            0..4 => Call::Read,
+            4 => Call::Write(piece),
+            _ => Call::Append(piece),
+        }
+    },
+    objects: 1,
+    ..KV
+};

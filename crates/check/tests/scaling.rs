@@ -1,13 +1,13 @@
 //! The work of minimization, counted in calls to the model, is near linear even if the caller sets no limit.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 
 use quorate_check::{
     Access, Budget, Call, Decision, Effect, History, Minimal, Model, Operation, Queue, Register, Reply, Set,
     Span, Turn, Value, Verdict, linearizable, minimal,
 };
-
-use crate::stores;
+use quorate_core::Rng;
 
 struct Counted<M>(M, Cell<usize>);
 
@@ -63,6 +63,32 @@ fn explain<M: Model<Input = Call, Output = Value>>(model: M, history: &History) 
     (least, counted.1.get())
 }
 
+/// Overlapping operations on a queue, a set or a list, into which `put` puts items. The last response lacks an item.
+fn lossy(count: usize, put: fn(Value) -> Call) -> History {
+    let is_queue = matches!(put(Value::Nil), Call::Enqueue(_));
+    let (mut rng, mut history, mut items) = (Rng::from_seed(1), History::new(), VecDeque::new());
+    let mut invoked = 0;
+    for number in 1..=count {
+        // Now and then, nothing is in flight.
+        invoked += if number % 64 == 0 { 50 } else { 10 };
+        if number == count && !is_queue {
+            items.remove(items.len() / 2);
+        }
+        let (call, output) = if is_queue && (number == count || (items.len() > 20 && rng.index(2) == 0)) {
+            (Call::Dequeue, items.remove(if number == count { 10 } else { 0 }).expect("20 items"))
+        } else if !is_queue && number % (count / 10) == 0 {
+            (Call::Read, Value::list(items.iter().cloned()))
+        } else {
+            items.push_back(Value::Int(number as i64));
+            (put(Value::Int(number as i64)), Value::Nil)
+        };
+        let at = invoked + if number == count { 40 } else { rng.range(11..40) };
+        let reply = Reply::Returned { at, output };
+        history.push(Operation { process: number as u64, key: Value::Nil, call, invoked, reply });
+    }
+    history
+}
+
 #[test]
 fn a_register_takes_a_constant_number_of_calls_for_each_operation() {
     let count = 4_000;
@@ -80,7 +106,7 @@ fn a_register_takes_a_constant_number_of_calls_for_each_operation() {
 
 #[test]
 fn searches_that_give_up_are_not_repeated_at_full_length() {
-    let (_, set) = explain(Set, &stores::lossy(300, Call::Add));
-    let (_, queue) = explain(Queue, &stores::lossy(2_000, Call::Enqueue));
+    let (_, set) = explain(Set, &lossy(300, Call::Add));
+    let (_, queue) = explain(Queue, &lossy(2_000, Call::Enqueue));
     assert!(set < 3_000_000 && queue < 3_000_000, "{set} and {queue} calls");
 }

@@ -1,9 +1,7 @@
 //! Histories of simulated stores, for tests and for the benchmark.
 
-use std::collections::VecDeque;
-
 use quorate_check::txn::{Access, Status, Transaction, Workload};
-use quorate_check::{Call, History, Operation, Reply, Value};
+use quorate_check::{Call, History, Value};
 use quorate_core::Rng;
 
 /// A correct multi-version store with ten clients.
@@ -118,45 +116,19 @@ impl Store {
 }
 
 /// Sequential reads and writes of five registers. Ten clients take turns, and each starts a new session after
-/// `session` operations. Writes are unique unless `values` is small.
-pub(crate) fn registers(count: u64, session: u64, values: u64) -> History {
+/// `session` operations. Writes are unique.
+pub(crate) fn registers(count: u64, session: u64) -> History {
     let (mut rng, mut history, mut held) = (Rng::from_seed(count), History::new(), [const { Value::Nil }; 5]);
     for number in 0..count {
         let (process, key) = (number % 10 + number / 10 / session * 10, rng.index(held.len()));
         let (call, output) = if rng.chance(500_000) {
             (Call::Read, held[key].clone())
         } else {
-            held[key] = Value::Int((number % values) as i64);
+            held[key] = Value::Int(number as i64);
             (Call::Write(held[key].clone()), Value::Nil)
         };
         let id = history.invoke(process, Value::Int(key as i64), call);
         history.returned(id, output);
-    }
-    history
-}
-
-/// Overlapping operations on a queue, a set or a list, into which `put` puts items. The last response lacks an item.
-pub(crate) fn lossy(count: usize, put: fn(Value) -> Call) -> History {
-    let is_queue = matches!(put(Value::Nil), Call::Enqueue(_));
-    let (mut rng, mut history, mut items) = (Rng::from_seed(1), History::new(), VecDeque::new());
-    let mut invoked = 0;
-    for number in 1..=count {
-        // Now and then, nothing is in flight.
-        invoked += if number % 64 == 0 { 50 } else { 10 };
-        if number == count && !is_queue {
-            items.remove(items.len() / 2);
-        }
-        let (call, output) = if is_queue && (number == count || (items.len() > 20 && rng.index(2) == 0)) {
-            (Call::Dequeue, items.remove(if number == count { 10 } else { 0 }).expect("20 items"))
-        } else if !is_queue && number % (count / 10) == 0 {
-            (Call::Read, Value::list(items.iter().cloned()))
-        } else {
-            items.push_back(Value::Int(number as i64));
-            (put(Value::Int(number as i64)), Value::Nil)
-        };
-        let at = invoked + if number == count { 40 } else { rng.range(11..40) };
-        let reply = Reply::Returned { at, output };
-        history.push(Operation { process: number as u64, key: Value::Nil, call, invoked, reply });
     }
     history
 }

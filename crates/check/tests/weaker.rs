@@ -45,7 +45,7 @@ fn bad(history: &History, causality: Causality) -> Option<BadPatternKind> {
 
 #[test]
 fn thousands_of_short_sessions_hide_no_stale_read() {
-    let mut history = super::stores::registers(20_000, 5, u64::MAX);
+    let mut history = super::stores::registers(20_000, 5);
     assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
     let write = history.operations().iter().position(|one| one.call != Call::Read).expect("half are writes");
     let (process, key) = (history.operations()[write].process, history.operations()[write].key.clone());

@@ -239,7 +239,7 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
         .clone()
         .filter(|(id, _)| operations[*id].returned().is_some_and(|at| at < read.invoked))
         .collect();
-    let mut strange = Vec::new();
+    let (mut strange, mut at_least) = (Vec::new(), "");
     match read.output().filter(|_| read.call == Call::Read)? {
         Value::Text(text) => {
             // What was appended before a write was over may rightly be gone.
@@ -249,17 +249,20 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
             });
             let reset = resets.map(|(_, write)| write.returned().unwrap_or(u64::MAX)).max();
             // Pieces mostly follow each other, so the search starts near the last one.
-            let mut from = 0usize;
+            let (mut from, mut misses) = (0usize, 0);
             lacking.retain(|(id, piece)| {
                 let Value::Text(piece) = piece else { return false };
-                Some(operations[*id].invoked) > reset && {
-                    let near = (from.saturating_sub(NEAR_BYTES)..=from).find(|at| text.is_char_boundary(*at));
+                misses < MISSES_MAX && Some(operations[*id].invoked) > reset && {
+                    let near = (from.saturating_sub(NEAR_BYTES + NEAR_PIECES * piece.len())..=from)
+                        .find(|at| text.is_char_boundary(*at));
                     let near = near.and_then(|near| Some(near + text[near..].find(&**piece)?));
                     let found = near.or_else(|| text.find(&**piece));
                     from = found.unwrap_or(from);
+                    misses += usize::from(found.is_none());
                     found.is_none()
                 }
             });
+            at_least = if misses < MISSES_MAX { "" } else { "at least " };
         }
         list => {
             let mut told: BTreeSet<&Value> = list.items()?.iter().collect();
@@ -274,7 +277,7 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
         lacking.iter().map(|(id, item)| format!("{item} (line {})", line(recorded, *id))).collect();
     let listed = |items: &[String]| {
         let more = items.len().saturating_sub(DIFFERENT_MAX);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let more = if more > 0 { format!(" and {at_least}{more} more") } else { String::new() };
         picture::cut_middle(&items[..items.len().min(DIFFERENT_MAX)].join(", "), LINE_MAX) + &more
     };
     match (lacking.is_empty(), strange.is_empty()) {
@@ -310,5 +313,8 @@ const EFFORT: u64 = 30_000_000;
 const LINE_MAX: usize = 161;
 /// The maximum number of differing items to print.
 const DIFFERENT_MAX: usize = 8;
-/// How far before its predecessor an appended piece is expected at most.
+/// How far before its predecessor an appended piece is expected at most: so many bytes, and so many times its length.
 const NEAR_BYTES: usize = 256;
+const NEAR_PIECES: usize = 16;
+/// The maximum number of missing pieces to look for. Each takes a pass over the whole string.
+const MISSES_MAX: usize = 100;

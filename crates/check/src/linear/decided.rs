@@ -1,7 +1,9 @@
+use std::ops::Range;
+
 use super::super::history::Operation;
-use super::super::model::{Decision, Model, Span};
+use super::super::model::{Decision, Effect, Model, Span};
 use super::Violation;
-use super::prepare::{Item, NEVER, Prepared};
+use super::prepare::{NEVER, Prepared};
 
 /// What the model finds out about a history without a search.
 pub(super) fn decide<M: Model>(
@@ -9,39 +11,8 @@ pub(super) fn decide<M: Model>(
     history: &[Operation<M::Input, M::Output>],
     prepared: &Prepared,
 ) -> Decision {
-    verified(model, history, prepared, |spans| model.decide(spans))
-}
-
-/// The same for callers that ask many times.
-pub(super) fn decide_quickly<M: Model>(
-    model: &M,
-    history: &[Operation<M::Input, M::Output>],
-    prepared: &Prepared,
-) -> Decision {
-    verified(model, history, prepared, |spans| model.decide_quickly(spans))
-}
-
-fn verified<M: Model>(
-    model: &M,
-    history: &[Operation<M::Input, M::Output>],
-    prepared: &Prepared,
-    decide: impl FnOnce(&[Span<'_, M::Input, M::Output>]) -> Decision,
-) -> Decision {
-    let spans: Vec<Span<'_, M::Input, M::Output>> = prepared
-        .operations
-        .iter()
-        .map(|prep| {
-            let whole = &history[prep.id];
-            let is_told = prep.returned != NEVER;
-            Span {
-                call: &whole.call,
-                output: whole.output().filter(|_| is_told),
-                invoked: u64::from(prep.invoked),
-                returned: if is_told { u64::from(prep.returned) } else { u64::MAX },
-            }
-        })
-        .collect();
-    match decide(&spans) {
+    let spans = spans(history, prepared);
+    match model.decide(&spans) {
         Decision::Order(order) if is_order(model, &spans, &order) => {
             Decision::Order(order.into_iter().map(|place| prepared.operations[place].id).collect())
         }
@@ -51,8 +22,27 @@ fn verified<M: Model>(
     }
 }
 
+/// The operations, with the indices of their events as times.
+pub(super) fn spans<'a, I, O>(history: &'a [Operation<I, O>], prepared: &Prepared) -> Vec<Span<'a, I, O>> {
+    let spans = prepared.operations.iter().map(|prep| {
+        let whole = &history[prep.id];
+        let is_told = prep.returned != NEVER;
+        Span {
+            call: &whole.call,
+            output: whole.output().filter(|_| is_told),
+            invoked: u64::from(prep.invoked),
+            returned: if is_told { u64::from(prep.returned) } else { u64::MAX },
+        }
+    });
+    spans.collect()
+}
+
 /// Whether all that returned happens once, in an order that keeps to the times of all and explains every answer.
-fn is_order<M: Model>(model: &M, spans: &[Span<'_, M::Input, M::Output>], order: &[usize]) -> bool {
+pub(super) fn is_order<M: Model>(
+    model: &M,
+    spans: &[Span<'_, M::Input, M::Output>],
+    order: &[usize],
+) -> bool {
     let mut happened = vec![false; spans.len()];
     let (mut state, mut now) = (model.initial(), 0);
     for place in order {
@@ -66,33 +56,60 @@ fn is_order<M: Model>(model: &M, spans: &[Span<'_, M::Input, M::Output>], order:
     spans.iter().zip(happened).all(|(span, happened)| happened || span.returned == u64::MAX)
 }
 
-/// The first return by which the model sees that there is no order any more, found by halving.
+/// Bisects for the first response after which the model finds that no order exists.
 pub(super) fn locate<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
-    ids: &[usize],
+    prepared: &Prepared,
     mut violation: Violation,
 ) -> Violation {
-    let mut returns: Vec<(u64, usize)> =
-        ids.iter().filter_map(|id| Some((history[*id].returned()?, *id))).collect();
-    returns.sort_unstable();
-    violation.blocked = returns.last().map_or(violation.blocked, |(_, last)| *last);
-    let (mut low, mut high) = (0, returns.len());
-    while low < high {
-        let middle = usize::midpoint(low, high);
-        let (end, blocked) = returns[middle];
-        let prepared = Prepared::new(model, history, &Item::until(history, ids, end));
-        match decide_quickly(model, history, &prepared) {
-            Decision::Impossible => {
-                violation.blocked = blocked;
-                high = middle;
+    let all = spans(history, prepared);
+    // What had begun by an event, as it was known then, and the IDs.
+    let until = |end: u64| -> (Vec<Span<'_, M::Input, M::Output>>, Vec<usize>) {
+        let begun = all.iter().zip(&prepared.operations).take_while(|(span, _)| span.invoked < end);
+        let known = begun.filter_map(|(span, prep)| {
+            if span.returned <= end {
+                return Some((Span { ..*span }, prep.id));
             }
-            Decision::Order(longest) => {
-                violation.longest = longest;
-                low = middle + 1;
-            }
-            Decision::Unclear => low = middle + 1,
+            let open = Span { output: None, returned: u64::MAX, ..*span };
+            (model.effect(span.call, None) != Effect::Observe).then_some((open, prep.id))
+        });
+        known.unzip()
+    };
+    let returns = prepared.events.iter().filter(|event| *event % 2 == 1);
+    let returns: Vec<u32> = returns.map(|event| event / 2).collect();
+    let mut longest = None;
+    let mut is_invalid = |place: usize| {
+        let (spans, ids) = until(all[returns[place] as usize].returned);
+        match model.decide_quickly(&spans) {
+            Decision::Impossible => return true,
+            Decision::Order(order) => longest = Some((spans, ids, order)),
+            Decision::Unclear => {}
         }
+        false
+    };
+    // The wrong response is usually a read's, and large reads are few. So find the read first, then look just before it.
+    let Some(last) = returns.len().checked_sub(1) else { return violation };
+    let reads: Vec<usize> =
+        (0..last).filter(|place| prepared.effect(returns[*place]) == Effect::Observe).collect();
+    let read = bisect(0..reads.len(), |read| is_invalid(reads[read]));
+    let (low, mut high) =
+        (read.checked_sub(1).map_or(0, |read| reads[read] + 1), *reads.get(read).unwrap_or(&last));
+    if low < high && is_invalid(high - 1) {
+        high = bisect(low..high - 1, is_invalid);
+    }
+    violation.blocked = prepared.operations[returns[high] as usize].id;
+    if let Some((_, ids, order)) = longest.filter(|(spans, _, order)| is_order(model, spans, order)) {
+        violation.longest = order.into_iter().map(|place| ids[place]).collect();
     }
     violation
+}
+
+/// The first index at which `holds` becomes true, or the end of the range. Any other result was tested.
+fn bisect(mut range: Range<usize>, mut holds: impl FnMut(usize) -> bool) -> usize {
+    while !range.is_empty() {
+        let middle = usize::midpoint(range.start, range.end);
+        range = if holds(middle) { range.start..middle } else { middle + 1..range.end };
+    }
+    range.end
 }

@@ -5,9 +5,10 @@ use super::super::model::Model;
 use super::super::models::{AppendList, Call, Counter, Kv, Queue, Register};
 use super::super::value::Value;
 use super::blocks;
-use super::minimal::{Shrink, last_moments};
+use super::minimal::last_moments;
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
+use super::shrink::Shrink;
 use super::{Budget, Minimal, Verdict, decide, linearizable, minimal};
 
 struct Dice(u64);
@@ -248,7 +249,8 @@ where
         }
         tried += u32::from(place != quiet);
         for place in [place, quiet].into_iter().filter(|place| *place > 0) {
-            let found = Shrink::new(model, &history, history.len(), 1_000_000).refute_from(&items, place);
+            let found =
+                Shrink::new(model, &history, history.len(), 1_000_000, usize::MAX).refute_from(&items, place);
             assert!(found.is_none(), "seed {seed}, from {place} on: {found:?} of {}", told(&history));
         }
     }

@@ -1,12 +1,13 @@
 //! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each takes O(n
 //! log n) in the number of operations and items.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::linear::intern::QuickMap;
 use super::super::model::Span;
 use super::super::value::Value;
 use super::Call;
+use super::pieces::{LENGTHS_MAX, Pieces, Split};
 
 type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
 
@@ -103,6 +104,36 @@ pub(super) fn entries(initial: &Value, operations: Spans<'_, '_>) -> bool {
     })
 }
 
+/// Finds a string that was read but is no concatenation of the pieces, or a piece that was written or appended once but
+/// has two different predecessors.
+pub(super) fn concatenations(initial: &Value, operations: Spans<'_, '_>) -> bool {
+    let set = operations.iter().filter_map(|span| match span.call {
+        Call::Write(value) | Call::Cas { new: value, .. } | Call::Append(value) => Some(value),
+        _ => None,
+    });
+    let (mut pieces, mut is_unique) = (Pieces::default(), Vec::new());
+    for text in set.chain([initial]).filter_map(text).filter(|text| !text.is_empty()) {
+        let Some(piece) = pieces.insert(text) else { return false };
+        match is_unique.get_mut(piece as usize) {
+            Some(is_unique) => *is_unique = false,
+            None => is_unique.push(true),
+        }
+    }
+    let mut predecessors: Vec<Option<Option<u32>>> = vec![None; is_unique.len()];
+    operations.iter().filter_map(found).filter_map(text).any(|read| match pieces.split(read) {
+        Split::None => true,
+        Split::Ambiguous => false,
+        Split::Unique(split) => split.iter().enumerate().any(|(place, piece)| {
+            let before = place.checked_sub(1).map(|place| split[place]);
+            is_unique[*piece as usize] && *predecessors[*piece as usize].get_or_insert(before) != before
+        }),
+    })
+}
+
+fn text(value: &Value) -> Option<&str> {
+    if let Value::Text(text) = value { Some(text) } else { None }
+}
+
 /// Of a counter: a sum beyond what all that had to be added and all that could be make.
 pub(super) fn sums(operations: Spans<'_, '_>) -> bool {
     let delta = |span: &Span<'_, Call, Value>| match span.call {
@@ -138,50 +169,84 @@ pub(super) fn sums(operations: Spans<'_, '_>) -> bool {
     })
 }
 
-/// What is known of an item of a set.
+/// When an item of a set can and must be present.
 struct Member {
-    asked: u64,
+    /// The first invocation and the last response of an addition.
+    first_add: u64,
+    last_add: u64,
+    /// The first response that shows that it was added.
     added: u64,
-    is_removed: bool,
+    /// The first invocation of a removal.
+    first_remove: u64,
+    /// The first response of a removal that follows all additions.
+    removed: u64,
 }
 
-/// Finds a set read that has an item not yet added, or lacks one that was added and never removed.
+/// Finds a set read that has an item that was not yet added or was removed for good, or that lacks one that was added
+/// and not yet removed.
 pub(super) fn members(operations: Spans<'_, '_>) -> bool {
-    let mut known: QuickMap<&Value, Member> = QuickMap::default();
-    for span in operations {
-        let (Call::Add(item) | Call::Remove(item)) = span.call else { continue };
-        let member =
-            known.entry(item).or_insert(Member { asked: u64::MAX, added: u64::MAX, is_removed: false });
-        if matches!(span.call, Call::Remove(_)) {
-            member.is_removed = true;
-        } else {
-            member.asked = member.asked.min(span.invoked);
-            member.added = member.added.min(span.returned);
-        }
-    }
-    let mut kept: Vec<u64> =
-        known.values().filter(|member| !member.is_removed).map(|member| member.added).collect();
-    kept.sort_unstable();
-    let was_asked = |item: &Value, span: &Span<'_, Call, Value>| {
-        known.get(item).is_some_and(|member| member.asked < span.returned)
-    };
-    let is_kept = |item: &Value, span: &Span<'_, Call, Value>| {
-        known.get(item).is_some_and(|member| !member.is_removed && member.added < span.invoked)
+    let known = lifetimes(operations);
+    let mut added: Vec<(&Value, &Member)> = known.iter().map(|(item, member)| (*item, member)).collect();
+    added.sort_unstable_by_key(|(_, member)| member.added);
+    let mut added = added.into_iter().peekable();
+    // The items that were added before the current operation, by their first removal.
+    let mut present: BTreeSet<(u64, &Value)> = BTreeSet::new();
+    let may_have = |item: &Value, span: &Span<'_, Call, Value>| {
+        known
+            .get(item)
+            .is_some_and(|member| member.first_add < span.returned && span.invoked < member.removed)
     };
     operations.iter().any(|span| match (span.call, span.output) {
-        (Call::Contains(item), Some(Value::Bool(true))) => !was_asked(item, span),
-        (Call::Contains(item), Some(Value::Bool(false))) => is_kept(item, span),
+        (Call::Contains(item), Some(Value::Bool(true))) => !may_have(item, span),
+        (Call::Contains(item), Some(Value::Bool(false))) => known
+            .get(item)
+            .is_some_and(|member| member.added < span.invoked && span.returned < member.first_remove),
         (Call::Read, Some(read)) => {
-            let mut items: Vec<&Value> = read.items().unwrap_or_default().iter().collect();
-            items.sort_unstable();
-            items.dedup();
-            let due = kept.partition_point(|added| *added < span.invoked);
-            items.iter().any(|item| !was_asked(item, span))
-                || items.iter().filter(|item| is_kept(item, span)).count() < due
+            while let Some((item, member)) = added.next_if(|(_, member)| member.added < span.invoked) {
+                present.insert((member.first_remove, item));
+            }
+            let items: QuickMap<&Value, ()> =
+                read.items().unwrap_or_default().iter().map(|item| (item, ())).collect();
+            let mut due = present.iter().rev().take_while(|(first_remove, _)| span.returned < *first_remove);
+            items.keys().any(|item| !may_have(item, span)) || due.any(|(_, item)| !items.contains_key(item))
         }
         _ => false,
     })
 }
 
-/// The maximum number of distinct suffix lengths.
-const LENGTHS_MAX: usize = 64;
+fn lifetimes<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, Member> {
+    let (mut known, never) = (QuickMap::default(), u64::MAX);
+    for span in operations {
+        let Call::Add(item) = span.call else { continue };
+        let new = Member {
+            first_add: span.invoked,
+            last_add: 0,
+            added: never,
+            first_remove: never,
+            removed: never,
+        };
+        let member = known.entry(item).or_insert(new);
+        member.last_add = member.last_add.max(span.returned);
+        member.added = member.added.min(span.returned);
+    }
+    for span in operations {
+        let items = match (span.call, span.output) {
+            (Call::Remove(item), _) | (Call::Contains(item), Some(Value::Bool(true))) => {
+                std::slice::from_ref(item)
+            }
+            (Call::Read, Some(read)) => read.items().unwrap_or_default(),
+            _ => continue,
+        };
+        for item in items {
+            let Some(member) = known.get_mut(item) else { continue };
+            if matches!(span.call, Call::Remove(_)) {
+                member.first_remove = member.first_remove.min(span.invoked);
+                member.removed =
+                    member.removed.min(if member.last_add < span.invoked { span.returned } else { never });
+            } else {
+                member.added = member.added.min(span.returned);
+            }
+        }
+    }
+    known
+}

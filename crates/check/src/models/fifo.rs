@@ -26,7 +26,10 @@ pub(super) fn decide(operations: &[Span<'_, Call, Value>], steps_max: usize) -> 
         return queue.arrange(Next::Earliest, usize::MAX).map_or(Decision::Impossible, Decision::Order);
     }
     // Without those items of which it is not clear who took which, the others still leave in the order in which they came.
-    if queue.plain().arrange(Next::Earliest, usize::MAX).is_none() || queue.is_displaced() {
+    if queue.plain().arrange(Next::Earliest, usize::MAX).is_none()
+        || queue.is_displaced()
+        || queue.has_lost_items()
+    {
         return Decision::Impossible;
     }
     queue.arrange(Next::Middle, steps_max).map_or(Decision::Unclear, Decision::Order)
@@ -111,6 +114,24 @@ impl Fifo {
             unknown: Vec::new(),
             counts: self.counts.clone(),
         }
+    }
+
+    /// Whether more items must have left the queue unseen than unknown dequeues can have taken. An item has left if
+    /// a later one was dequeued, or if the queue was empty later.
+    fn has_lost_items(&self) -> bool {
+        let mut first_put = vec![u64::MAX; self.counts.len()];
+        let mut unseen = Vec::new();
+        for op in &self.puts {
+            let (item, (invoked, returned)) = (self.items[*op] as usize, self.times[*op]);
+            first_put[item] = first_put[item].min(invoked);
+            unseen.extend((self.counts[item].1 == 0).then_some(returned));
+        }
+        unseen.sort_unstable();
+        let takes = self.takes.iter().map(|op| (first_put[self.items[*op] as usize], self.times[*op].1));
+        takes.chain(self.empties.iter().map(|op| self.times[*op])).any(|(before, by)| {
+            unseen.partition_point(|returned| *returned < before)
+                > self.unknown.partition_point(|op| self.times[*op].0 < by)
+        })
     }
 
     /// Whether an item's enqueue and dequeue cannot have the same rank. The operations that definitely or possibly

@@ -4,6 +4,7 @@ use super::super::linear::intern::QuickMap;
 use super::super::model::{Decision, Span};
 use super::super::value::Value;
 use super::Call;
+use super::pieces::{Pieces, Split};
 use super::schedule::{Part, Time, schedule};
 
 type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
@@ -48,49 +49,26 @@ pub(super) fn list(operations: Spans<'_, '_>) -> Decision {
 
 /// A text, empty at first, to which others are appended.
 pub(super) fn text(operations: Spans<'_, '_>) -> Decision {
-    let mut longest: &str = "";
-    let mut numbers: QuickMap<&[u8], u32> = QuickMap::default();
-    let mut lengths: Vec<usize> = Vec::new();
+    let (mut longest, mut pieces) = ("", Pieces::default());
     for span in operations {
         match (span.call, span.output) {
-            (Call::Append(Value::Text(text)), _) if !text.is_empty() => {
-                let next = numbers.len() as u32;
-                numbers.entry(text.as_bytes()).or_insert(next);
-                if !lengths.contains(&text.len()) {
-                    lengths.push(text.len());
-                }
-            }
+            (Call::Append(Value::Text(text)), _) if pieces.insert(text).is_some() => {}
             (Call::Read, Some(Value::Text(read))) if read.len() > longest.len() => longest = read,
             (Call::Read, None | Some(Value::Text(_) | Value::Nil)) => {}
             _ => return Decision::Unclear,
         }
-        if lengths.len() > LENGTHS_MAX {
-            return Decision::Unclear;
-        }
     }
-    // From its end on, because there what was appended last is found first.
-    let (mut changes, mut ends) = (Vec::new(), vec![longest.len()]);
-    let mut end = longest.len();
-    while end > 0 {
-        let last = |length: &usize| {
-            let suffix = &longest.as_bytes()[end.checked_sub(*length)?..end];
-            Some((numbers.get(suffix).copied()?, *length))
-        };
-        let mut found = lengths.iter().filter_map(last);
-        match (found.next(), found.next()) {
-            (Some((number, length)), None) => {
-                changes.push(number);
-                end -= length;
-                ends.push(end);
-            }
-            (Some(_), Some(_)) => return Decision::Unclear,
-            (None, _) => return Decision::Impossible,
-        }
+    let changes = match pieces.split(longest) {
+        Split::Unique(changes) => changes,
+        Split::Ambiguous => return Decision::Unclear,
+        Split::None => return Decision::Impossible,
+    };
+    let mut ends = vec![0];
+    for piece in &changes {
+        ends.push(ends[ends.len() - 1] + pieces.text(*piece).len());
     }
-    changes.reverse();
-    ends.reverse();
     let part = |span: &Span<'_, Call, Value>| match (span.call, span.output) {
-        (Call::Append(Value::Text(text)), _) => numbers.get(text.as_bytes()).copied().map(Part::Makes),
+        (Call::Append(Value::Text(text)), _) => pieces.number(text).map(Part::Makes),
         (_, Some(Value::Text(read))) if longest.starts_with(&**read) => {
             ends.binary_search(&read.len()).ok().map(Part::Sees)
         }
@@ -163,6 +141,3 @@ fn alike(operations: Spans<'_, '_>, step: i128) -> Decision {
     }
     decided(operations, Some(parts), &changes)
 }
-
-/// The maximum number of distinct suffix lengths.
-const LENGTHS_MAX: usize = 64;

@@ -1,12 +1,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::super::model::{Access, Decision, Effect, Model, Span};
+use super::super::model::{Access, Decision, Effect, Model, Projection, Span};
 use super::super::roles::Roles;
 use super::super::value::Value;
 use super::register::changes_nothing;
 use super::rope::{PIECE_BYTES, Rope};
-use super::{Call, bounds, growth, texts, told};
+use super::{Call, bounds, growth, projection, texts, told};
 
 /// A key-value store model. Supports [`Call::Read`], [`Call::Write`], [`Call::Cas`] and [`Call::Append`] of text.
 ///
@@ -149,8 +149,17 @@ impl Model for Kv {
         let decision = if self.initial == Value::Nil { growth::text(operations) } else { Decision::Unclear };
         match decision {
             Decision::Unclear if bounds::entries(&self.initial, operations) => Decision::Impossible,
+            Decision::Unclear if bounds::concatenations(&self.initial, operations) => Decision::Impossible,
             decision => decision,
         }
+    }
+
+    fn project(
+        &self,
+        operations: &[Span<'_, Call, Value>],
+        keeps: &dyn Fn(usize) -> bool,
+    ) -> Option<Projection<Value>> {
+        if self.initial == Value::Nil { projection::text(operations, keeps) } else { None }
     }
 
     fn spell(&self, state: &Entry) -> String {

@@ -1,7 +1,7 @@
-use super::super::model::{Decision, Effect, Model, Span};
+use super::super::model::{Decision, Effect, Model, Projection, Span};
 use super::super::value::Value;
 use super::sequence::{self, Sequence};
-use super::{Call, growth};
+use super::{Call, growth, projection};
 
 /// An append-only list model, initially empty. Supports [`Call::Append`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -57,6 +57,14 @@ impl Model for AppendList {
 
     fn decide(&self, operations: &[Span<'_, Call, Value>]) -> Decision {
         growth::list(operations)
+    }
+
+    fn project(
+        &self,
+        operations: &[Span<'_, Call, Value>],
+        keeps: &dyn Fn(usize) -> bool,
+    ) -> Option<Projection<Value>> {
+        Some(projection::collection(operations, keeps))
     }
 
     fn spell(&self, state: &Sequence) -> String {

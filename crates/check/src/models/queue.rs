@@ -1,10 +1,10 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
-use super::super::model::{Decision, Effect, Model, Span, Turn};
+use super::super::model::{Decision, Effect, Model, Projection, Span, Turn};
 use super::super::value::Value;
 use super::sequence::{self, BASE, Sequence};
-use super::{Call, fifo};
+use super::{Call, fifo, projection};
 
 /// A FIFO queue model, initially empty. Supports [`Call::Enqueue`] and [`Call::Dequeue`].
 ///
@@ -117,6 +117,14 @@ impl Model for Queue {
 
     fn decide_quickly(&self, operations: &[Span<'_, Call, Value>]) -> Decision {
         fifo::decide(operations, QUICK_STEPS * operations.len())
+    }
+
+    fn project(
+        &self,
+        operations: &[Span<'_, Call, Value>],
+        keeps: &dyn Fn(usize) -> bool,
+    ) -> Option<Projection<Value>> {
+        Some(projection::collection(operations, keeps))
     }
 
     fn spell(&self, state: &Waiting) -> String {

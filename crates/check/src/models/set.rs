@@ -1,9 +1,9 @@
 use std::collections::BTreeSet;
 
-use super::super::model::{Decision, Effect, Model, Span};
+use super::super::model::{Decision, Effect, Model, Projection, Span};
 use super::super::value::Value;
 use super::trie::{PATH_BYTES, Trie};
-use super::{Call, additions, bounds, told};
+use super::{Call, additions, bounds, projection, told};
 
 /// A set model, initially empty. Supports [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -90,6 +90,14 @@ impl Model for Set {
             Call::Add(item) | Call::Remove(item) | Call::Contains(item) => Some(item.clone()),
             _ => None,
         }
+    }
+
+    fn project(
+        &self,
+        operations: &[Span<'_, Call, Value>],
+        keeps: &dyn Fn(usize) -> bool,
+    ) -> Option<Projection<Value>> {
+        Some(projection::collection(operations, keeps))
     }
 
     fn spell(&self, state: &Trie) -> String {

@@ -8,6 +8,7 @@ use super::super::roles::{Role, Roles};
 use super::super::value::Value;
 use super::Call;
 use super::bounds::found;
+use super::pieces::LENGTHS_MAX;
 
 /// The roles of operations on a string entry. Returns `None` if it can hold other types or is ever cleared, which makes
 /// an empty read ambiguous.
@@ -232,6 +233,5 @@ fn extended(hash: u64, byte: u8) -> u64 {
 }
 
 const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
-const LENGTHS_MAX: usize = 64;
 /// Operations that are weighed against one another.
 const OPEN_MAX: usize = 256;
