@@ -65,7 +65,7 @@ pub(super) fn locate<M: Model>(
 ) -> Violation {
     let all = spans(history, prepared);
     // What had begun by an event, as it was known then, and the IDs.
-    let until = |end: u64| -> (Vec<Span<'_, M::Input, M::Output>>, Vec<usize>) {
+    let until = |end: u64| -> (Vec<_>, Vec<usize>) {
         let begun = all.iter().zip(&prepared.operations).take_while(|(span, _)| span.invoked < end);
         let known = begun.filter_map(|(span, prep)| {
             if span.returned <= end {
