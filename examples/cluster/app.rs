@@ -38,7 +38,7 @@ pub fn main() -> ExitCode {
 
 fn run_host(command: host::Command) -> ExitCode {
     start_tracing(LevelFilter::INFO);
-    match runtime().map_err(Into::into).and_then(|runtime| runtime.block_on(command.run())) {
+    match node_runtime().map_err(Into::into).and_then(|runtime| runtime.block_on(command.run())) {
         Ok(text) => {
             Console::default().line(text);
             ExitCode::SUCCESS
@@ -49,7 +49,7 @@ fn run_host(command: host::Command) -> ExitCode {
 
 pub(crate) fn run_node(options: NodeOptions) -> ExitCode {
     let id = options.id;
-    let run = || -> Result<(), NodeError> { runtime()?.block_on(node::run(options)) };
+    let run = || -> Result<(), NodeError> { node_runtime()?.block_on(node::run(options)) };
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(format_args!("node {id}: {error}")),
@@ -59,7 +59,7 @@ pub(crate) fn run_node(options: NodeOptions) -> ExitCode {
 fn run_cluster(options: Options) -> ExitCode {
     let console = Console::default();
     let run = || -> Result<End, AppError> {
-        runtime().map_err(ClusterError::Io)?.block_on(supervise(options, &console))
+        parent_runtime().map_err(ClusterError::Io)?.block_on(supervise(options, &console))
     };
     let conclude = |table: &dyn Display, is_clean| {
         console.line(table);
@@ -205,9 +205,14 @@ pub(crate) fn start_tracing(default: LevelFilter) {
         .init();
 }
 
-/// One thread, as in Redis. Syncs, snapshots and other slow work run on the blocking pool. A second worker costs a
-/// quarter more CPU per write, because the two keep waking each other.
-fn runtime() -> std::io::Result<Runtime> {
+/// Two threads, so that a state machine at a long batch doesn't keep the node from its heartbeats. One thread
+/// is a tenth faster where three nodes share two cores, and would take that risk.
+fn node_runtime() -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(2).enable_all().build()
+}
+
+/// The parent has only waiting to do, and in a tour the clients' part, which one thread can well bear.
+fn parent_runtime() -> std::io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 

@@ -56,7 +56,7 @@ impl Keyspace {
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8], deadline: u64) {
         let (hash, position) = self.locate(key);
         let shard = Arc::make_mut(&mut self.shards[shard_of(hash)]);
-        let join = || key.iter().chain(value).copied().collect();
+        let join = || Arc::from([key, value].concat());
         self.bytes += cost(key.len(), value.len());
         let before = match position {
             Ok(position) => {
@@ -83,15 +83,6 @@ impl Keyspace {
             let entry = &mut Arc::make_mut(&mut self.shards[shard_of(hash)])[position];
             let before = std::mem::replace(&mut entry.deadline, deadline);
             self.reindex(hash, before, deadline);
-        }
-    }
-
-    /// Removes all keys. Freeing millions of them would delay heartbeats, so another thread does that.
-    pub(super) fn clear(&mut self) {
-        let old = std::mem::take(self);
-        if old.bytes > FREED_INLINE_BYTES_MAX {
-            // If no thread can start, the keys are freed here.
-            let _ = std::thread::Builder::new().spawn(move || drop(old));
         }
     }
 
@@ -186,4 +177,3 @@ const fn shard_of(hash: u64) -> usize {
 pub(super) const NEVER: u64 = u64::MAX;
 /// A store that is full of the smallest entries has about 700 in each shard.
 const SHARD_BITS: u32 = 14;
-const FREED_INLINE_BYTES_MAX: u64 = 8 << 20;

@@ -103,7 +103,7 @@ impl Store {
             Op::Add { key, delta } => self.add(&key, delta),
             Op::Append { key, value } => self.append(&key, &value),
             Op::Clear => {
-                self.keyspace.clear();
+                self.keyspace = Keyspace::default();
                 Answer::Done
             }
             Op::Expire { key, deadline, condition, order } => {
