@@ -202,6 +202,8 @@ pub(crate) fn start_tracing(default: LevelFilter) {
         .with_max_level(level)
         .with_ansi(std::io::stderr().is_terminal())
         .with_writer(std::io::stderr)
+        // Reporting a closed stderr on stderr would panic.
+        .log_internal_errors(false)
         .init();
 }
 

@@ -122,6 +122,23 @@ async fn a_cluster_grows_replaces_every_disk_and_shrinks() {
 }
 
 #[tokio::test]
+async fn a_node_outlives_the_reader_of_its_log() {
+    let hosts = Hosts::new();
+    let (peers, listen) = (hosts.list([1]), hosts.ports[&1].local_addr().unwrap());
+    let words = format!("serve --id 1 --dir 1 --peers {peers} --listen {listen} --redis 127.0.0.1:0");
+    let mut command = hosts.command(PROGRAM, &words);
+    command.env("QUORATE_LOG", "info").stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    drop(child.stderr.take());
+    let mut lines = BufReader::new(child.stdout.as_mut().unwrap()).lines();
+    let line = timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap().expect("the node starts");
+    let port = line.rsplit_once(':').unwrap().1.parse().unwrap();
+    // The election is logged. A write can time out before that.
+    let written = async { while ask(port, "SET key value").await != "+OK" {} };
+    timeout(PATIENCE, written).await.expect("the node serves");
+}
+
+#[tokio::test]
 async fn a_cluster_is_recovered_by_force_and_from_a_backup() {
     let mut hosts = Hosts::new();
     let peers = hosts.list(1..=3);

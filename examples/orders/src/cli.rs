@@ -48,6 +48,8 @@ pub fn main() -> ExitCode {
         .with_ansi(color)
         .with_max_level(LevelFilter::WARN)
         .with_writer(std::io::stderr)
+        // Reporting a closed stderr on stderr would panic.
+        .log_internal_errors(false)
         .init();
     match block_on(run(cli)) {
         Ok(()) => ExitCode::SUCCESS,

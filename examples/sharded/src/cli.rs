@@ -139,7 +139,8 @@ async fn run(arguments: Arguments) -> Result<(), BoxError> {
 async fn run_node(arguments: NodeArguments) -> Result<(), BoxError> {
     let NodeArguments { id, listen, data, bootstrap, join, cluster, tuning, log, exit_with_stdin } =
         arguments;
-    tracing_subscriber::fmt().with_max_level(log).with_writer(io::stderr).init();
+    // Reporting a closed stderr on stderr would panic.
+    tracing_subscriber::fmt().with_max_level(log).with_writer(io::stderr).log_internal_errors(false).init();
     if exit_with_stdin {
         std::thread::spawn(|| {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
