@@ -60,8 +60,8 @@ pub trait Disk: Clone + Send + 'static {
         Ok(Claim::unguarded())
     }
 
-    /// Whether the log may preallocate segments on a background thread. The default is `false`, which keeps the order
-    /// of operations deterministic.
+    /// Whether the log may preallocate segments and close deleted ones on background threads. The default is `false`,
+    /// which keeps the order of operations deterministic.
     fn concurrent(&self) -> bool {
         false
     }

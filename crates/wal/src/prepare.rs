@@ -31,6 +31,8 @@ pub(crate) struct Preparer<D: Disk> {
     next_slot: u32,
     stop: Arc<AtomicBool>,
     running: Option<Preparing<D::File>>,
+    /// Threads that close deleted files.
+    closing: Vec<JoinHandle<()>>,
     /// Whether the last attempt found the disk full. Background attempts would only fill it again after each sync.
     full: bool,
     /// Why the last file could not be prepared, if that was not for want of room: it ends the log.
@@ -39,11 +41,22 @@ pub(crate) struct Preparer<D: Disk> {
 
 impl<D: Disk> Preparer<D> {
     pub(crate) fn new(disk: D, store: StoreId, next_slot: u32) -> Self {
-        Self { disk, store, next_slot, stop: Arc::default(), running: None, full: false, failure: None }
+        Self {
+            disk,
+            store,
+            next_slot,
+            stop: Arc::default(),
+            running: None,
+            closing: Vec::new(),
+            full: false,
+            failure: None,
+        }
     }
 
     /// Prepares a file now.
     pub(crate) fn prepare(&mut self, length: u32) -> io::Result<Spare<D::File>> {
+        // The new file may need their space.
+        self.await_closing();
         let slot = self.slot()?;
         let prepared = prepare(&self.disk, self.store, slot, length, &self.stop);
         self.full = prepared.as_ref().is_err_and(is_full);
@@ -91,6 +104,22 @@ impl<D: Disk> Preparer<D> {
         None
     }
 
+    /// Deletes a file. Closing it frees its pages and blocks, which can take hundreds of milliseconds, so another
+    /// thread does that unless the space is needed now.
+    pub(crate) fn delete(&mut self, Spare { name, file, .. }: Spare<D::File>) {
+        // If this fails, the next open finds the file again.
+        let _ = self.disk.remove(&name);
+        self.closing.retain(|thread| !thread.is_finished());
+        if self.disk.concurrent() && !self.full && self.closing.len() < CLOSING_MAX {
+            // If no thread can start, the file is closed here.
+            self.closing.extend(Builder::new().name("wal-close".to_owned()).spawn(move || drop(file)));
+        }
+    }
+
+    fn await_closing(&mut self) {
+        self.closing.drain(..).for_each(|thread| drop(thread.join()));
+    }
+
     fn slot(&mut self) -> io::Result<u32> {
         let slot = self.next_slot;
         self.next_slot =
@@ -103,6 +132,7 @@ impl<D: Disk> Drop for Preparer<D> {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         self.finish();
+        self.await_closing();
     }
 }
 
@@ -153,5 +183,6 @@ fn write_zeros<D: Disk>(
     Ok(file)
 }
 
+const CLOSING_MAX: usize = 16;
 const CHUNK: usize = 256 << 10;
 const SYNC_STEP: usize = 4 << 20;

@@ -97,8 +97,7 @@ impl<D: Disk> Log<D> {
         if spare.length == self.config.segment_bytes && self.spares.len() < self.config.spare_segments {
             self.spares.push(spare);
         } else {
-            // If this fails, the next open finds the file again.
-            let _ = self.disk.remove(&spare.name);
+            self.preparer.delete(spare);
         }
     }
 
@@ -110,14 +109,13 @@ impl<D: Disk> Log<D> {
 
     /// Deletes the spares that have none of these lengths.
     pub(crate) fn drop_spares_except(&mut self, lengths: &[u32]) {
-        self.spares.retain(|spare| {
-            let kept = lengths.contains(&spare.length);
-            if !kept {
-                // If this fails, the next open finds the file again.
-                let _ = self.disk.remove(&spare.name);
+        for spare in std::mem::take(&mut self.spares) {
+            if lengths.contains(&spare.length) {
+                self.spares.push(spare)
+            } else {
+                self.preparer.delete(spare)
             }
-            kept
-        });
+        }
     }
 
     /// Keeps a newly prepared file.
