@@ -182,7 +182,7 @@ struct Member {
     removed: u64,
 }
 
-/// Finds a set read that has an item that was not yet added or was removed for good, or that lacks one that was added
+/// Finds a set read that has an item that was not yet added or was permanently removed, or that lacks one that was added
 /// and not yet removed.
 pub(super) fn members(operations: Spans<'_, '_>) -> bool {
     let known = lifetimes(operations);
