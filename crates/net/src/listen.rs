@@ -38,6 +38,7 @@ pub(crate) struct Listener {
 
 struct Served {
     boot: BootId,
+    order: u64,
     /// Its task, and that of a predecessor which is being ended in order.
     tasks: Vec<AbortHandle>,
     /// The ends of its task and of those that it replaced: no sender is left then.
@@ -121,8 +122,13 @@ impl Listener {
     /// and begins when they are over: an aborted task still runs to its next `.await`, and until then it may
     /// be delivering. One that continues another lets that one come to its own end.
     fn admit(&mut self, arrived: Arrived) {
-        let Arrived { stream, reader, theirs, place, visit, arrival } = arrived;
+        let Arrived { stream, reader, theirs, place, visit, arrival, order } = arrived;
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
+        // Handshake tasks finish in any order.
+        if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.boot == boot && it.order > order) {
+            tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer has opened a newer one");
+            return;
+        }
         let Some(standing) = self.shared.boots.meet(&theirs.met(arrival)) else {
             // Its successor was met while it shook hands. It learns so at its next attempt.
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer process was superseded");
@@ -184,7 +190,7 @@ impl Listener {
             }
         });
         tasks.push(task);
-        self.newest.insert((node, theirs.class), Served { boot, tasks, ends });
+        self.newest.insert((node, theirs.class), Served { boot, order, tasks, ends });
     }
 }
 

@@ -524,12 +524,20 @@ impl Handler for Slow {
         if body == "first" {
             let mut state = self.state.lock().expect("no panic");
             state.0 = true;
-            while !state.1 {
-                state = self.changed.wait(state).expect("no panic");
-            }
+            // Bounded, because a failed test's runtime waits for this thread.
+            drop(self.changed.wait_timeout_while(state, Duration::from_secs(120), |state| !state.1));
         }
         self.log.lock().expect("no panic").push(body);
     }
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    soon(async {
+        while !condition() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -540,9 +548,7 @@ async fn a_replaced_connection_is_over_before_its_successor_delivers() {
     two.register(PROTOCOL, slow.clone()).expect("it is the only handler").forever();
     let mut before = introduced(&wires).await;
     before.write_all(&frame(ONE_WAY, 1, 0, b"first")).await.expect("two reads");
-    while !slow.state.lock().expect("no panic").0 {
-        tokio::task::yield_now().await;
-    }
+    until(|| slow.state.lock().expect("no panic").0).await;
     // The second of these is replaced while it waits for the first.
     let mut between = introduced(&wires).await;
     between.write_all(&frame(ONE_WAY, 1, 0, b"between")).await.expect("two reads");
@@ -555,8 +561,29 @@ async fn a_replaced_connection_is_over_before_its_successor_delivers() {
     slow.state.lock().expect("no panic").1 = true;
     slow.changed.notify_all();
     assert!(overtaken.is_empty(), "{overtaken:?} went before the first");
-    while slow.log.lock().expect("no panic").last().is_none_or(|last| last != "after") {
-        tokio::task::yield_now().await;
-    }
+    until(|| slow.log.lock().expect("no panic").last().is_some_and(|last| last == "after")).await;
     assert_eq!(slow.log.lock().expect("no panic")[0], "first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handshake_that_finishes_late_does_not_replace_its_successor() {
+    let wires = Wires::default();
+    let two = wires.start(2, 2, config());
+    let slow = Arc::new(Slow::default());
+    two.register(PROTOCOL, slow.clone()).expect("it is the only handler").forever();
+    // The small buffer keeps the older handshake in the middle of its reply.
+    let mut older = wires.dial_with_buffer("2", 64).expect("two listens");
+    older.write_all(&hello((1, 1))).await.expect("two reads");
+    older.read_exact(&mut [0; 1]).await.expect("two answers");
+    older.write_all(&frame(ONE_WAY, 1, 0, b"stale")).await.expect("two reads");
+    let mut newer = introduced(&wires).await;
+    newer.write_all(&frame(ONE_WAY, 1, 0, b"one")).await.expect("two reads");
+    sleep(Duration::from_millis(10)).await;
+
+    older.read_exact(&mut [0; 95]).await.expect("two answers");
+    sleep(Duration::from_millis(10)).await;
+    newer.write_all(&frame(ONE_WAY, 1, 0, b"two")).await.expect("the newer connection stays open");
+    sleep(Duration::from_millis(10)).await;
+    assert_eq!(*slow.log.lock().expect("no panic"), ["one", "two"]);
+    assert_eq!(older.read(&mut [0; 1]).await.expect("it is closed"), 0);
 }

@@ -25,6 +25,8 @@ pub(super) struct Arrived {
     pub(super) visit: Option<Visit>,
     /// The number of the connection.
     pub(super) arrival: u64,
+    /// Orders a peer's connections. It is taken before the peer can learn of this one and open the next.
+    pub(super) order: u64,
 }
 
 pub(super) struct Arriving {
@@ -70,11 +72,14 @@ impl Arriving {
         let Self { shared, places, arrival } = self;
         let mut reader = FrameReader::new(0);
         let (mut place, mut visit, mut link) = (None, None, None);
+        let mut order = *arrival;
         // A TLS client without a certificate must not receive what is meant for the node that it claims to be.
         let is_anonymous = stream.is_sealed() && !stream.is_proven();
         // All is reserved before the reply, so that an accepted peer is not then disconnected or unknown.
         let object = |theirs: &Hello| {
             let node = theirs.identity.node;
+            // A stream that began with an inquiry may have waited while the peer used other connections.
+            order = shared.boots.arrival();
             if shared.boots.is_old(&theirs.met(*arrival)) {
                 return Objection::OldBoot;
             }
@@ -103,7 +108,7 @@ impl Arriving {
             let _ = link.send(Dialled { stream, reader, theirs, standing });
             return Ok(None);
         }
-        Ok(place.map(|place| Arrived { stream, reader, theirs, place, visit, arrival: *arrival }))
+        Ok(place.map(|place| Arrived { stream, reader, theirs, place, visit, arrival: *arrival, order }))
     }
 
     async fn open_reverse(self, node: NodeId, invitation: Invitation) -> Result<Arrived, HandshakeError> {
@@ -121,7 +126,7 @@ impl Arriving {
         let shaking = handshake::dial(&mut stream, &mut reader, &ours, |_| Ok(()));
         let (theirs, ()) = within(shared.config.handshake_timeout, "the handshake", shaking).await?;
         let theirs = Hello { class, continues, ..theirs };
-        Ok(Arrived { stream, reader, theirs, place, visit: None, arrival })
+        Ok(Arrived { stream, reader, theirs, place, visit: None, arrival, order: arrival })
     }
 }
 

@@ -84,14 +84,19 @@ impl Wires {
 
     /// A stream to an address, for a test to write to by hand.
     pub(crate) fn dial(&self, address: &str) -> io::Result<DuplexStream> {
+        self.dial_with_buffer(address, BUFFER)
+    }
+
+    /// Like `dial`, but a write waits once `buffer` bytes are unread.
+    pub(crate) fn dial_with_buffer(&self, address: &str, buffer: usize) -> io::Result<DuplexStream> {
         if let Some(streams) = self.0.by_hand.lock().expect("no panic").get(address) {
-            let (mine, theirs) = duplex(BUFFER);
+            let (mine, theirs) = duplex(buffer);
             streams.send(theirs).map_err(|_| io::ErrorKind::ConnectionRefused)?;
             return Ok(mine);
         }
         let listening = self.0.listening.lock().expect("no panic");
         let listener = listening.get(address).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let (mine, theirs) = duplex(BUFFER);
+        let (mine, theirs) = duplex(buffer);
         let (reader, writer) = split(theirs);
         let writer = Counted(writer, self.0.writes.clone());
         let reader = Silenced(reader, self.0.silent.clone());
