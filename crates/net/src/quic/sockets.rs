@@ -57,7 +57,10 @@ impl Sockets {
     /// Closes all connections and frees the ports.
     pub(super) async fn shutdown(&self) {
         let endpoints = std::mem::take(&mut *lock(&self.endpoints));
+        let mut held = Vec::new();
         if !endpoints.is_empty() {
+            // A socket is closed after its count reaches zero, so the last handle must be dropped here.
+            held.extend(lock(&self.tasks.sockets).iter().filter_map(Weak::upgrade));
             endpoints.iter().for_each(|(_, endpoint)| endpoint.close(0u8.into(), b""));
             let idle = async {
                 for (_, endpoint) in &endpoints {
@@ -69,8 +72,9 @@ impl Sockets {
         }
         drop(endpoints);
         // Tasks drop their handles when they next run, and quinn has no signal for the last one.
+        let ours = usize::from(!held.is_empty());
         let released = async {
-            while lock(&self.tasks.sockets).iter().any(|socket| socket.strong_count() > 0) {
+            while lock(&self.tasks.sockets).iter().any(|socket| socket.strong_count() > ours) {
                 sleep(Duration::from_millis(1)).await;
             }
         };
