@@ -71,10 +71,10 @@ pub(crate) fn start<S: StateMachine>(
     config: &Config,
     mut core: Engine,
     storage: Box<dyn Storage>,
-    applier: Applier<S>,
+    mut applier: Applier<S>,
     links: Arc<dyn Links>,
 ) -> Result<Running<S>, StartError> {
-    let snapshots = core.attach(&applier, storage.as_ref())?;
+    let snapshots = core.attach(&mut applier, storage.as_ref())?;
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
     links.configure(config);

@@ -8,6 +8,7 @@ use std::fmt;
 use std::io::Read;
 
 use bytes::Bytes;
+use quorate_core::StoreId;
 
 pub use self::checkpoint::Checkpoint;
 use super::extended::{Proposal, is_stamped};
@@ -96,6 +97,11 @@ impl<S: StateMachine> Applier<S> {
 
     pub(super) fn instance(&self) -> Option<Instance> {
         self.checkpoint.instance
+    }
+
+    /// Binds a database in format 1 to a log's storage. Returns false if it belongs to another.
+    pub(super) fn bind(&mut self, store: StoreId) -> bool {
+        self.checkpoint.bind(store)
     }
 
     /// Carries out [`Output::Apply`](crate::Output::Apply). Returns one answer for each
@@ -235,7 +241,7 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// [`ApplyError`] if the snapshot cannot be read or the state machine fails.
     pub fn restore(&mut self, mut snapshot: SnapshotReader) -> Result<(), ApplyError> {
-        self.checkpoint = Checkpoint::default();
+        self.checkpoint = Checkpoint { log: self.checkpoint.log, ..Checkpoint::default() };
         (self.checkpoint.applied, self.checkpoint.instance) =
             (snapshot.meta.last, instance(&snapshot.meta.membership)?);
         let restored = self.read(&mut snapshot);

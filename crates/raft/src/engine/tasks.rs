@@ -63,7 +63,7 @@ impl Engine {
     /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster.
     pub fn attach<S: StateMachine>(
         &mut self,
-        applier: &Applier<S>,
+        applier: &mut Applier<S>,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
         let (applied, files) = (applier.applied(), storage.snapshot_files());
@@ -73,7 +73,7 @@ impl Engine {
         }
         let is_behind = applied.index < self.applying.snapshot.index;
         let is_related = applier.instance().is_none_or(|instance| self.lineage().contains(&instance));
-        if !is_related || !(is_behind || self.log.contains(applied)) {
+        if !is_related || !applier.bind(self.disk) || !(is_behind || self.log.contains(applied)) {
             return Err(Misconfiguration::ForeignStateMachine { applied, last: self.log.last_id() });
         }
         if !is_behind {

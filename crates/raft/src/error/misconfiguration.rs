@@ -98,9 +98,9 @@ pub enum Misconfiguration {
         /// The log's last entry.
         last: EntryId,
     },
-    /// An on-disk state machine is empty or old, and the log no longer has the entries that it lacks.
+    /// An on-disk state machine is empty or older than the log's latest snapshot, whose data it must hold.
     #[error(
-        "the state machine's database is missing or older than entry {needed}, where the log was compacted; check its \
+        "the state machine's database is missing or older than entry {needed}, the latest snapshot; check its \
          path, or move the database and the log away and start the node empty"
     )]
     #[non_exhaustive]

@@ -107,6 +107,26 @@ async fn a_database_that_does_not_fit_the_log_is_refused_and_kept() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_foreign_database_in_format_1_is_refused() {
+    fn format_1(config: &mut Config) {
+        config.format_version = 1;
+    }
+    let (mut staging, other) = stores(|config| (config.group, config.format_version) = (1, 1), 3).await;
+    staging.stop(2).await;
+    for tune in [format_1, |_: &mut Config| {}, small_parts] {
+        let (mut group, directory) = stores(tune, 30).await;
+        group.stop(2).await;
+        let started = group.start(2, store(&other, 2)).await;
+        assert!(
+            matches!(started, Err(StartError::Misconfigured(Misconfiguration::ForeignStateMachine { .. }))),
+            "{started:?}"
+        );
+        group.start(2, store(&directory, 2)).await.unwrap();
+        assert!(holds(&group, 2, 30).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backup_is_restored_only_into_an_empty_database() {
     let (mut group, directory) = stores(small_parts, 5).await;
     group.stop(2).await;

@@ -75,9 +75,10 @@ impl Host {
             Release::New(engine) if options.features.attached => {
                 let refused =
                     |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
-                let applier = Applier::new(registers).map_err(|error| refused(error.to_string()))?;
-                let snapshots =
-                    engine.attach(&applier, &medium.storage).map_err(|error| refused(error.to_string()))?;
+                let mut applier = Applier::new(registers).map_err(|error| refused(error.to_string()))?;
+                let snapshots = engine
+                    .attach(&mut applier, &medium.storage)
+                    .map_err(|error| refused(error.to_string()))?;
                 let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
                 (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
             }

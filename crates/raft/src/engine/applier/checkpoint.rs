@@ -1,6 +1,8 @@
+use std::hash::Hasher;
 use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{Fingerprint, StoreId};
 
 use super::ledger::Ledger;
 use crate::entry::{EntryId, Index};
@@ -18,6 +20,8 @@ pub struct Checkpoint {
     pub(crate) applied: EntryId,
     /// `None` while the applied entries are in format 1.
     pub(crate) instance: Option<Instance>,
+    /// Identifies the log instead, because format 1 has no instance. It is even, unlike an instance; 0 is unknown.
+    pub(super) log: u64,
     pub(super) ledger: Ledger,
 }
 
@@ -30,7 +34,8 @@ impl Checkpoint {
     /// The bytes to store.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(128);
-        for number in [self.applied.term, self.applied.index, Instance::encode(self.instance)] {
+        let origin = self.instance.map_or(self.log, |instance| instance.0.get());
+        for number in [self.applied.term, self.applied.index, origin] {
             out.put_u64_le(number);
         }
         self.ledger.encode(&mut out);
@@ -55,8 +60,20 @@ impl Checkpoint {
             return Err(WireError::Field("checksum"));
         }
         let mut reader = Reader::new(Bytes::copy_from_slice(body));
-        let (applied, instance) = (reader.id()?, Instance::decode(reader.u64()?));
-        Ok(Self { applied, instance, ledger: Ledger::decode(&mut reader)? })
+        let (applied, origin) = (reader.id()?, reader.u64()?);
+        let (instance, log) = if origin % 2 == 1 { (Instance::decode(origin), 0) } else { (None, origin) };
+        Ok(Self { applied, instance, log, ledger: Ledger::decode(&mut reader)? })
+    }
+
+    /// Binds the checkpoint to a log's storage. Returns false if it belongs to another.
+    pub(super) fn bind(&mut self, store: StoreId) -> bool {
+        let mut hash = Fingerprint::default();
+        hash.write(&store.get().to_le_bytes());
+        let log = hash.finish() << 1;
+        if self.log == 0 {
+            self.log = log;
+        }
+        self.log == log
     }
 }
 
