@@ -121,6 +121,22 @@ async fn sessions_expire_when_idle_and_are_limited() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_handle_survives_a_lost_first_attempt() {
+    let group = counters(|config| config.session_timeout = Duration::from_secs(60)).await;
+    let mut session = group[3].session().await.unwrap();
+    // The session is about to expire, and then has expired.
+    for (total, idle) in [(1, Duration::from_millis(59_990)), (2, Duration::from_secs(100))] {
+        sleep(idle).await;
+        group.hub.isolate(3);
+        let heal = async {
+            sleep(Duration::from_millis(50)).await;
+            group.hub.heal();
+        };
+        assert_eq!(tokio::join!(session.propose(1), heal).0, Ok(total));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_nodes_see_the_leaders_time_and_elapsed_time_skips_leader_changes() {
     let group = counters(|_| {}).await;
     for change_leader in [false, false, true] {

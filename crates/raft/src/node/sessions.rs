@@ -29,7 +29,10 @@ impl<S: StateMachine> Node<S> {
         let mut retries = Retries::new(self.0.proposal_timeout);
         loop {
             match self.open_session().await {
-                Ok(id) => return Ok(Session { node: self.clone(), id, sequence: 0, unanswered: None }),
+                Ok(id) => {
+                    let renewed = Instant::now();
+                    return Ok(Session { node: self.clone(), id, sequence: 0, renewed, unanswered: None });
+                }
                 Err(error) if retries.wait(&error).await => {}
                 Err(error) => return Err(error),
             }
@@ -136,13 +139,15 @@ pub(super) struct Sessions {
 
 /// A client session: it retries a command until it has an answer, and the cluster applies the command once.
 ///
-/// It has one command in flight, so open one for each concurrent client. An idle session that has expired is
-/// replaced at its next command. Dropping it closes it. `docs/sessions.md` has an example.
+/// It has one command in flight, so open one for each concurrent client. After half of `session_timeout` without
+/// a command, the next one first replaces the session. Dropping it closes it. `docs/sessions.md` has an example.
 #[doc(alias("exactly once", "client session"))]
 pub struct Session<S: StateMachine> {
     node: Node<S>,
     id: SessionId,
     sequence: u64,
+    /// When the cluster last confirmed the session.
+    renewed: Instant,
     /// The latest command, while its outcome is unknown.
     unanswered: Option<Bytes>,
 }
@@ -190,18 +195,26 @@ impl<S: StateMachine> Session<S> {
     ) -> Result<S::Response, ProposeError> {
         let (mut retries, mut is_reopened) = (Retries::new(self.node.0.proposal_timeout), false);
         self.unanswered = Some(command.clone());
+        // If the session expired between two attempts, the outcome would stay unknown.
+        let mut must_reopen = doubt.is_none() && self.renewed.elapsed() >= self.node.0.sessions.timeout / 2;
         let result = loop {
+            if must_reopen {
+                match self.reopen().await {
+                    Ok(()) => (must_reopen, is_reopened) = (false, true),
+                    Err(error) if retries.wait(&error).await => continue,
+                    Err(error) if error.outcome() == Outcome::NotDone => break Err(error),
+                    Err(_) => break Err(ProposeError::NoLeader),
+                }
+            }
             let once = Proposal::Once { session: self.id, sequence: self.sequence, command: command.clone() };
             let error = match self.node.submit(once).await {
-                Ok(response) => break response.ok_or(ProposeError::ResponseLost),
+                Ok(response) => {
+                    self.renewed = Instant::now();
+                    break response.ok_or(ProposeError::ResponseLost);
+                }
                 // No attempt can have been applied, so a new session may take the command.
                 Err(ProposeError::SessionExpired) if doubt.is_none() && !is_reopened => {
-                    match self.node.open_session().await {
-                        Ok(id) => (self.id, is_reopened) = (id, true),
-                        Err(error) if retries.wait(&error).await => {}
-                        Err(error) if error.outcome() == Outcome::NotDone => break Err(error),
-                        Err(_) => break Err(ProposeError::NoLeader),
-                    }
+                    must_reopen = true;
                     continue;
                 }
                 Err(error) => error,
@@ -213,6 +226,14 @@ impl<S: StateMachine> Session<S> {
         };
         self.unanswered.take_if(|_| !result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown));
         result
+    }
+
+    /// Closes the old session first, so that a delayed command of it cannot follow one of the new session.
+    async fn reopen(&mut self) -> Result<(), ProposeError> {
+        self.node.close_session(self.id).await?;
+        self.id = self.node.open_session().await?;
+        self.renewed = Instant::now();
+        Ok(())
     }
 }
 
