@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use quorate_core::Rng;
 use quorate_raft::coordination::{Coordinator, Lease, LockError, LockTable};
-use quorate_raft::{BootId, Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RoleKind};
+use quorate_raft::{
+    BootId, Change, Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RoleKind,
+};
 use quorate_transport::{Faults, Faulty, MemoryNetwork};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -142,6 +144,30 @@ async fn a_partitioned_holder_is_told_before_the_lock_moves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_without_a_quorum_returns_soon_and_continues() {
+    let (group, ttl) = (Group::formed(3).await, Duration::from_secs(3600));
+    let lease = group[2].lock("job", ttl).await.unwrap();
+    group.hub.isolate(2);
+    assert_eq!(within(TTL * 2, lease.release()).await, Err(ProposeError::TimedOut.into()));
+    group.hub.heal();
+    assert!(within(TTL * 5, group[1].lock("job", ttl)).await.unwrap().is_held());
+}
+
+#[tokio::test(start_paused = true)]
+async fn observers_on_a_removed_member_fail() {
+    let group = Group::formed(4).await;
+    let leader = group.leader().await;
+    let removed = leader % 3 + 1;
+    let mut observer = group[removed].observe("job");
+    assert_eq!(observer.next().await, Ok(None));
+    group[leader].node().change_members(Change::new().remove(removed)).await.unwrap();
+    for mut observer in [observer, group[removed].observe("job")] {
+        let error = within(TTL * 10, observer.next()).await.unwrap_err();
+        assert!(matches!(error, LockError::Propose(ProposeError::Misconfigured(_))), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lease_survives_changes_of_the_raft_leader() {
     let mut group = Group::formed(3).await;
     let holder = group.leader().await % 3 + 1;
@@ -241,10 +267,13 @@ async fn bad_arguments_and_format_1_are_refused() {
 async fn a_campaign_waits_for_a_new_cluster_to_form() {
     let (hub, members) = (MemoryHub::new(), [(1, "a:1"), (2, "b:1")]);
     let first = start(Config::new(1).members(members), Memory::new(1), &hub, 1).await;
+    let mut observer = first.observe("other");
+    let observed = tokio::spawn(async move { observer.next().await });
     let call = tokio::spawn(async move { first.lock("job", TTL * 10).await });
     sleep(TTL * 15).await;
     let _second = start(Config::new(2).members(members), Memory::new(2), &hub, 2).await;
     assert!(within(TTL, call).await.unwrap().unwrap().is_held());
+    assert_eq!(within(TTL, observed).await.unwrap(), Ok(None));
 }
 
 #[tokio::test(start_paused = true)]

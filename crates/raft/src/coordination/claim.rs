@@ -122,12 +122,12 @@ impl Claim {
 
     /// Returns when this node's table shows the claim as the holder, or the node has stopped.
     async fn granted(&self) {
-        let mut handovers = self.coordinator.0.handovers.clone();
+        let mut progress = self.coordinator.0.progress.clone();
         loop {
-            handovers.mark_unchanged();
+            progress.mark_unchanged();
             let (name, id) = (self.name.clone(), self.id);
             let is_held = self.coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
-            if is_held == Ok(true) || handovers.changed().await.is_err() {
+            if is_held == Ok(true) || progress.changed().await.is_err() {
                 return;
             }
         }
@@ -190,7 +190,7 @@ enum Left {
     Nothing,
 }
 
-fn is_transient(error: &ProposeError) -> bool {
+pub(super) fn is_transient(error: &ProposeError) -> bool {
     match error {
         // The members of a new cluster start one after another.
         ProposeError::Misconfigured(problem) => {
@@ -202,7 +202,10 @@ fn is_transient(error: &ProposeError) -> bool {
 }
 
 /// Returns the output of the future that ends first: `Ok` for `first`, which wins a tie.
-async fn race<A, B>(first: impl Future<Output = A>, second: impl Future<Output = B>) -> Result<A, B> {
+pub(super) async fn race<A, B>(
+    first: impl Future<Output = A>,
+    second: impl Future<Output = B>,
+) -> Result<A, B> {
     let (mut first, mut second) = (pin!(first), pin!(second));
     poll_fn(|cx| match first.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Ok(output)),

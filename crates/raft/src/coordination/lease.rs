@@ -1,8 +1,8 @@
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Coordinator, LockError};
+use super::{Coordinator, LockError, RELEASE_WAIT};
 use crate::ProposeError;
 
 /// A held lock or a won election. A background task renews it, and dropping it releases it.
@@ -60,12 +60,13 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// [`LockError::Propose`] if the node has stopped, or no quorum answered within the `ttl`. The lease then
-    /// expires by itself.
+    /// [`LockError::Propose`] if the node has stopped, or no quorum answered within 5 s or the `ttl`, whichever is
+    /// shorter. The release continues in the background for one `ttl`, by which the lease has expired anyway.
     #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<(), LockError> {
         drop(self.interest);
-        self.task.await.unwrap_or(Err(ProposeError::Stopped.into()))
+        let released = timeout(RELEASE_WAIT, self.task).await.map_err(|_| ProposeError::TimedOut)?;
+        released.unwrap_or(Err(ProposeError::Stopped.into()))
     }
 
     /// Gives up the leadership of an election. It is the same as [`release`](Self::release).

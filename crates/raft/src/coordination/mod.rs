@@ -37,8 +37,7 @@ pub struct Coordinator(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     node: Node<LockTable>,
-    /// Changes when a lock changes hands in this node's table.
-    handovers: watch::Receiver<u64>,
+    progress: watch::Receiver<monitor::Progress>,
     /// Each release in progress holds a receiver.
     releasing: watch::Sender<()>,
     monitor: AbortHandle,
@@ -70,9 +69,9 @@ impl Coordinator {
     ///
     /// Outside a Tokio runtime.
     pub fn new(node: Node<LockTable>) -> Self {
-        let (publish, handovers) = watch::channel(0);
+        let (publish, progress) = watch::channel(monitor::Progress::default());
         let monitor = tokio::spawn(monitor::run(node.clone(), publish)).abort_handle();
-        Self(Arc::new(Shared { node, handovers, releasing: watch::Sender::new(()), monitor }))
+        Self(Arc::new(Shared { node, progress, releasing: watch::Sender::new(()), monitor }))
     }
 
     /// Waits for the lock. Waiters are served in order of arrival, and the lock is not reentrant.

@@ -1,16 +1,46 @@
 //! The task that announces handovers and, on the Raft leader, keeps the table's clock running.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::claim::{is_transient, race};
 use super::table::Request;
 use super::{LockTable, RETRY_PAUSE};
-use crate::{Node, ReadError, RoleKind, Status};
+use crate::{Node, ProposeError, ReadError, RoleKind, Status};
+
+/// What observers and waiters follow.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// How often a lock has changed hands in this node's table.
+    handovers: u64,
+    /// Why the node will learn of no more handovers without an operator.
+    pub(super) problem: Option<ProposeError>,
+}
 
 /// Runs until the node stops.
-pub(super) async fn run(node: Node<LockTable>, handovers: watch::Sender<u64>) {
+pub(super) async fn run(node: Node<LockTable>, progress: watch::Sender<Progress>) {
+    let _ = race(follow_table(&node, &progress), follow_problems(&node, &progress)).await;
+}
+
+/// Reports a misconfiguration, such as this node's removal, while the node has no leader.
+async fn follow_problems(node: &Node<LockTable>, published: &watch::Sender<Progress>) {
+    while node.wait(|status| status.leader.is_none()).await.is_ok() {
+        let problem = match timeout(PROBE_INTERVAL, node.wait(|status| status.leader.is_some())).await {
+            Ok(Err(_stopped)) => return,
+            // A read writes nothing during an ordinary election, but only a proposal names the problem.
+            Err(_) if node.read(|_| ()).await == Err(ReadError::Misconfigured) => {
+                node.propose(Request::Tick).await.err().filter(|error| !is_transient(error))
+            }
+            _ => None,
+        };
+        published.send_if_modified(|it| replace(&mut it.problem, problem.clone()) != problem);
+    }
+}
+
+async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress>) {
     let progress = |status: &Status| (status.applied, status.role == RoleKind::Leader);
     loop {
         let seen @ (_, is_leader) = progress(&node.status());
@@ -23,7 +53,7 @@ pub(super) async fn run(node: Node<LockTable>, handovers: watch::Sender<u64>) {
                 continue;
             }
         };
-        handovers.send_if_modified(|published| std::mem::replace(published, count) != count);
+        published.send_if_modified(|it| replace(&mut it.handovers, count) != count);
         let changed = node.wait(|status| progress(status) != seen);
         let changed = match until_expiry.filter(|_| is_leader) {
             Some(pause) => timeout(pause.min(TICK_INTERVAL_MAX), changed).await,
@@ -40,3 +70,5 @@ pub(super) async fn run(node: Node<LockTable>, handovers: watch::Sender<u64>) {
 
 /// The clock advances only between two commands of one term. Regular ticks limit what a change of leader loses.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// How long a node has no leader before it looks for the reason.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -38,18 +38,22 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// [`LockError::Read`] once the node has stopped.
+    /// [`LockError::Read`] once the node has stopped. [`LockError::Propose`] within seconds if the node is
+    /// misconfigured or was removed from the group.
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
-        let (node, mut handovers) = (self.coordinator.node(), self.coordinator.0.handovers.clone());
+        let (node, mut progress) = (self.coordinator.node(), self.coordinator.0.progress.clone());
         loop {
-            handovers.mark_unchanged();
+            let problem = progress.borrow_and_update().problem.clone();
+            if let Some(problem) = problem.filter(|_| node.status().leader.is_none()) {
+                return Err(problem.into());
+            }
             let name = self.name.clone();
             let find = move |table: &LockTable| table.holder(&name);
             // A node that has just started replays old holders, so the first read must be linearizable.
             let found = if self.seen.is_none() { node.read(find).await } else { node.local(find).await };
             match found {
                 Ok(holder) if self.seen.as_ref() == Some(&holder) => {
-                    handovers.changed().await.map_err(|_| ReadError::Stopped)?;
+                    progress.changed().await.map_err(|_| ReadError::Stopped)?;
                 }
                 Ok(holder) => return Ok(self.seen.insert(holder).clone()),
                 Err(ReadError::Stopped) => return Err(ReadError::Stopped.into()),
