@@ -81,7 +81,10 @@ pub fn parse<T>(
     from_str_radix: fn(&str, u32) -> Result<T, ParseIntError>,
     expected: &'static str,
 ) -> Result<T, ParseIdError> {
-    let (digits, radix) = text.strip_prefix("0x").map_or((text, radix), |digits| (digits, 16));
+    let (digits, radix) = match text.strip_prefix("0x") {
+        Some(digits) if !digits.starts_with('+') => (digits, 16),
+        _ => (text, radix),
+    };
     from_str_radix(digits, radix).map_err(|source| ParseIdError { expected, source })
 }
 

@@ -32,7 +32,7 @@ fn width_fill_and_radix_work_as_for_integers() {
 
 #[test]
 fn invalid_text_is_an_error_that_names_the_form() {
-    for text in ["", "0x", "-1", " 1", "1a", "é", "18446744073709551616"] {
+    for text in ["", "0x", "0x+1", "-1", " 1", "1a", "é", "18446744073709551616"] {
         let error = text.parse::<NodeId>().unwrap_err();
         assert_eq!(
             error.to_string(),

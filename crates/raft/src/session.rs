@@ -1,8 +1,6 @@
 //! Client sessions (Ongaro's thesis, section 6.3).
 
 use std::fmt;
-use std::num::ParseIntError;
-use std::str::FromStr;
 
 use quorate_core::text::pad;
 
@@ -31,15 +29,7 @@ impl fmt::Display for SessionId {
     }
 }
 
-quorate_core::numeric_id!(SessionId: LowerHex, UpperHex, Octal, Binary);
-
-impl FromStr for SessionId {
-    type Err = ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, ParseIntError> {
-        u128::from_str_radix(text, 16).map(Self)
-    }
-}
+quorate_core::numeric_id!(SessionId(u128), radix 16, label "");
 
 /// Serializes as the `Display` text, because many formats have no 128-bit integers.
 #[cfg(feature = "serde")]
