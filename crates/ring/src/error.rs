@@ -29,7 +29,7 @@ pub enum Error {
     /// [`Ring::decode_within`](crate::Ring::decode_within).
     #[error(
         "ring not built: {points} virtual nodes exceed the limit of {max}; \
-         lower the weights or `points_per_weight`, or raise the decoding limit with `decode_within`"
+         lower the weights or `points_per_weight` (for encoded rings, see `Ring::decode_within`)"
     )]
     TooManyPoints {
         /// The requested number.

@@ -28,7 +28,7 @@ use crate::{Error, KeyHash, Node, Ring, RingConfig};
 /// # Serde
 ///
 /// With the `serde` feature, the ring is stored as its `config` and a list of `nodes`, each with a `node` and a
-/// `weight`. The configuration and weights are optional in the input. Deserialization rejects more than
+/// `weight`. The configuration and weights are optional in the input. Both directions reject more than
 /// [`Ring::DECODED_POINTS_MAX`] virtual nodes.
 #[derive(Clone)]
 pub struct HashRing<N> {

@@ -60,12 +60,20 @@ fn serde_rejects_invalid_rings() {
         (r#"{"nodes":[{"node":"a"},{"node":"a"}]}"#, r#"duplicate node name "a""#),
         (r#"{"nodes":[{"node":"a","weight":100000}]}"#, "16000000 virtual nodes"),
         (r#"{"nodes":[{"node":"a","mass":2}]}"#, "mass"),
+        (r#"{"nodes":["a"]}"#, "expected a map with `node`"),
         (r#"{"config":{"points_per_weight":0},"nodes":[]}"#, "points_per_weight"),
         (r#"{"config":{"placement":"v9"},"nodes":[]}"#, "v9"),
     ] {
         let error = serde_json::from_str::<HashRing<String>>(json).unwrap_err().to_string();
         assert!(error.contains(cause), "{error}");
     }
+}
+
+#[test]
+fn a_ring_too_large_to_read_back_is_not_serialized() {
+    let ring = HashRing::with_config(RingConfig::EVEN, [("a", 700)]).unwrap();
+    let error = serde_json::to_string(&ring).unwrap_err().to_string();
+    assert!(error.contains("4480000 virtual nodes"), "{error}");
 }
 
 #[test]
