@@ -54,8 +54,8 @@ pub struct Phi {
 pub struct PhiConfig {
     /// The distribution of intervals. Default: [`Model::Normal`].
     pub model: Model,
-    /// The number of intervals sampled, from 1 to 65,536, at 8 bytes each. Default: 1,000. Larger windows are steadier
-    /// and adapt more slowly.
+    /// The number of intervals sampled, above zero, at 8 bytes each. Default: 1,000. Larger windows are steadier and
+    /// adapt more slowly. At most 65,536 are kept.
     #[doc(alias("max_sample_size"))]
     pub window: usize,
     /// The minimum standard deviation. Default: 1 ms. An idle LAN deviates by microseconds, so without a minimum any
