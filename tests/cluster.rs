@@ -219,9 +219,11 @@ async fn a_dead_node_that_is_never_started_again_stays_dead() {
     let at = at.unwrap();
     let mut ports = ports(&lines);
     assert!(signal("KILL", pids[at]).await);
-    cluster.until(&format!("node={victim} died")).await;
-    let next = leader(&cluster.until("leader=").await);
-    assert_ne!(next, victim);
+    // On a busy machine, the next leader may be reported before the death.
+    let mut lines = cluster.until(&format!("node={victim} died")).await;
+    while !lines.iter().any(|line| line.starts_with("leader=")) || leader(&lines) == victim {
+        lines = cluster.until("leader=").await;
+    }
     ports.remove(at);
     for port in ports {
         assert_eq!(ask(port, "SET key value").await, "+OK");

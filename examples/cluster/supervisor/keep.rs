@@ -56,7 +56,8 @@ impl Keep {
         let due = Some(Instant::now());
         let nodes = (1..=directory.nodes()).map(|node| (node, Slot { due, ..Slot::default() })).collect();
         view.send_modify(|view| {
-            view.nodes = (1..=directory.nodes()).map(|node| (node, Default::default())).collect()
+            view.nodes = (1..=directory.nodes()).map(|node| (node, Default::default())).collect();
+            view.bootstrapped = directory.is_founded();
         });
         Self { directory, plan, view, nodes, events, sender, told_term: 0 }
     }
@@ -186,6 +187,7 @@ impl Keep {
                             .console
                             .line(format_args!("cannot record that bootstrap finished: {error}"));
                     }
+                    self.view.send_modify(|view| view.bootstrapped = true);
                 }
             }
             What::Reported(Report::Full) => {

@@ -35,6 +35,8 @@ pub struct View {
     pub nodes: BTreeMap<u64, NodeView>,
     /// The leader and its term, unless it has died since.
     pub leader: Option<(u64, u64)>,
+    /// Whether every node has stored the cluster's first entry. Until then, Raft cannot survive losing its leader.
+    pub bootstrapped: bool,
     /// The fatal error, if any.
     pub failure: Option<String>,
 }
@@ -56,10 +58,11 @@ impl View {
         self.nodes.iter().filter_map(|(node, view)| Some((*node, view.redis?))).collect()
     }
 
-    /// Whether every node is serving and, for Raft, a leader is known.
+    /// Whether every node is serving and, for Raft, the bootstrap is complete and a leader is known.
     pub fn is_whole(&self) -> bool {
         let all_full = self.nodes.values().all(|node| node.full);
-        (self.leader.is_some() || all_full) && self.nodes.values().all(|node| node.redis.is_some())
+        let is_ready = if self.leader.is_some() { self.bootstrapped } else { all_full };
+        is_ready && self.nodes.values().all(|node| node.redis.is_some())
     }
 }
 
@@ -109,7 +112,7 @@ impl Cluster {
         self.view.clone()
     }
 
-    /// Waits until every node is serving and, for Raft, a leader is known.
+    /// Waits until the view [is whole](View::is_whole).
     ///
     /// # Errors
     ///
@@ -306,6 +309,14 @@ mod tests {
         cluster.wait("it is dead", |view| view.nodes[&1].redis.is_none()).await.unwrap();
         assert_eq!(cluster.view().nodes[&1].starts, 4);
         assert_eq!(cluster.shutdown(pending()).await, Shutdown::InOrder);
+    }
+
+    #[test]
+    fn an_elected_leader_is_not_enough_before_the_bootstrap_is_complete() {
+        let node = NodeView { redis: "127.0.0.1:1".parse().ok(), ..NodeView::default() };
+        let view = View { nodes: [(1, node)].into(), leader: Some((1, 1)), ..View::default() };
+        assert!(!view.is_whole());
+        assert!(View { bootstrapped: true, ..view }.is_whole());
     }
 
     async fn failure(program: &str, restart_after: RestartAfter) -> String {
