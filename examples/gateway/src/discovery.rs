@@ -1,5 +1,6 @@
 //! Service discovery: services register themselves, and the gateway follows them.
 
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -111,7 +112,10 @@ pub(crate) fn follow(discovery: &Discovery, gateway: &Gateway, config: &Config) 
 
 fn backends(snapshot: Snapshot) -> Vec<Backend<SocketAddr>> {
     let backend = |instance: &Instance| {
-        let ignore = |_: &_| eprintln!("ignoring {}: backends must be IP addresses", instance.address);
+        // `eprintln!` would panic once the log's reader has exited.
+        let ignore = |_: &_| {
+            _ = writeln!(io::stderr(), "ignoring {}: backends must be IP addresses", instance.address)
+        };
         Some(Backend::new(instance.address.parse().inspect_err(ignore).ok()?).with_weight(instance.weight))
     };
     snapshot.ready().filter_map(backend).collect()

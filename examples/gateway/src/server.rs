@@ -1,7 +1,7 @@
 //! An HTTP/1.1 server, used by the gateway and by the services.
 
 use std::convert::Infallible;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::pin::Pin;
@@ -104,7 +104,7 @@ where
             }
             Err(error) => {
                 // Usually the process is out of file descriptors, and an immediate retry would spin.
-                eprintln!("cannot accept a connection: {error}");
+                let _ = writeln!(io::stderr(), "cannot accept a connection: {error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
