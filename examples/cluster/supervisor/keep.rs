@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
@@ -19,6 +21,7 @@ pub(super) struct Keep {
     directory: Directory,
     plan: Plan,
     view: watch::Sender<View>,
+    bootstrapped: Arc<AtomicBool>,
     nodes: BTreeMap<u64, Slot>,
     events: mpsc::Receiver<Event>,
     // Handed to each process; never the last sender, so the channel stays open.
@@ -51,15 +54,19 @@ struct Slot {
 }
 
 impl Keep {
-    pub(super) fn new(directory: Directory, plan: Plan, view: watch::Sender<View>) -> Self {
+    pub(super) fn new(
+        directory: Directory,
+        plan: Plan,
+        view: watch::Sender<View>,
+        bootstrapped: Arc<AtomicBool>,
+    ) -> Self {
         let (sender, events) = mpsc::channel(256);
         let due = Some(Instant::now());
         let nodes = (1..=directory.nodes()).map(|node| (node, Slot { due, ..Slot::default() })).collect();
         view.send_modify(|view| {
-            view.nodes = (1..=directory.nodes()).map(|node| (node, Default::default())).collect();
-            view.bootstrapped = directory.is_founded();
+            view.nodes = (1..=directory.nodes()).map(|node| (node, Default::default())).collect()
         });
-        Self { directory, plan, view, nodes, events, sender, told_term: 0 }
+        Self { directory, plan, view, bootstrapped, nodes, events, sender, told_term: 0 }
     }
 
     pub(super) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
@@ -187,7 +194,7 @@ impl Keep {
                             .console
                             .line(format_args!("cannot record that bootstrap finished: {error}"));
                     }
-                    self.view.send_modify(|view| view.bootstrapped = true);
+                    self.view.send_modify(|_| self.bootstrapped.store(true, Ordering::Release));
                 }
             }
             What::Reported(Report::Full) => {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use thiserror::Error;
@@ -24,6 +26,8 @@ use self::keep::Keep;
 #[derive(Debug)]
 pub struct Cluster {
     view: watch::Receiver<View>,
+    /// Whether every node has stored the first entry. The view is marked as changed when this is set.
+    bootstrapped: Arc<AtomicBool>,
     orders: mpsc::Sender<Order>,
     task: JoinHandle<()>,
 }
@@ -35,8 +39,6 @@ pub struct View {
     pub nodes: BTreeMap<u64, NodeView>,
     /// The leader and its term, unless it has died since.
     pub leader: Option<(u64, u64)>,
-    /// Whether every node has stored the cluster's first entry. Until then, Raft cannot survive losing its leader.
-    pub bootstrapped: bool,
     /// The fatal error, if any.
     pub failure: Option<String>,
 }
@@ -58,11 +60,10 @@ impl View {
         self.nodes.iter().filter_map(|(node, view)| Some((*node, view.redis?))).collect()
     }
 
-    /// Whether every node is serving and, for Raft, the bootstrap is complete and a leader is known.
+    /// Whether every node is serving and, for Raft, a leader is known.
     pub fn is_whole(&self) -> bool {
         let all_full = self.nodes.values().all(|node| node.full);
-        let is_ready = if self.leader.is_some() { self.bootstrapped } else { all_full };
-        is_ready && self.nodes.values().all(|node| node.redis.is_some())
+        (self.leader.is_some() || all_full) && self.nodes.values().all(|node| node.redis.is_some())
     }
 }
 
@@ -98,8 +99,9 @@ impl Cluster {
     pub fn start(directory: Directory, plan: Plan) -> Self {
         let (sender, view) = watch::channel(View::default());
         let (orders, inbox) = mpsc::channel(16);
-        let task = tokio::spawn(Keep::new(directory, plan, sender).run(inbox));
-        Self { view, orders, task }
+        let bootstrapped = Arc::new(AtomicBool::new(directory.is_founded()));
+        let task = tokio::spawn(Keep::new(directory, plan, sender, bootstrapped.clone()).run(inbox));
+        Self { view, bootstrapped, orders, task }
     }
 
     /// Returns the current view.
@@ -112,13 +114,15 @@ impl Cluster {
         self.view.clone()
     }
 
-    /// Waits until the view [is whole](View::is_whole).
+    /// Waits until every node is serving and, for Raft, a leader is known and the bootstrap is complete.
     ///
     /// # Errors
     ///
     /// [`ClusterError`]: a node can't be started, or it takes more than a minute.
     pub async fn whole(&self) -> Result<View, ClusterError> {
-        self.wait("every node serves", View::is_whole).await
+        // Until the bootstrap is complete, Raft cannot survive losing its leader.
+        let is_safe = |view: &View| view.leader.is_none() || self.bootstrapped.load(Ordering::Acquire);
+        self.wait("every node serves", |view| view.is_whole() && is_safe(view)).await
     }
 
     /// Waits up to a minute for a condition on the view.
@@ -270,12 +274,12 @@ mod tests {
         }
     }
 
-    /// A program that says it serves, and ends by order or with its standard input.
+    /// A program that says it serves and leads, and ends by order or with its standard input.
     fn idler(directory: &Path) -> PathBuf {
         let program = directory.join("idler");
         // Through a shell: while this process writes the file itself, its children may hold it open and so
         // keep it from being started.
-        let script = "#!/bin/sh\necho ready 127.0.0.1:1 127.0.0.1:2\n\
+        let script = "#!/bin/sh\necho ready 127.0.0.1:1 127.0.0.1:2\necho leader 1 1\n\
                       while read order && [ \"$order\" != shutdown ]; do :; done\n";
         let written = std::process::Command::new("sh")
             .args(["-c", "printf %s \"$1\" > \"$2\"", "sh", script])
@@ -311,12 +315,13 @@ mod tests {
         assert_eq!(cluster.shutdown(pending()).await, Shutdown::InOrder);
     }
 
-    #[test]
-    fn an_elected_leader_is_not_enough_before_the_bootstrap_is_complete() {
-        let node = NodeView { redis: "127.0.0.1:1".parse().ok(), ..NodeView::default() };
-        let view = View { nodes: [(1, node)].into(), leader: Some((1, 1)), ..View::default() };
-        assert!(!view.is_whole());
-        assert!(View { bootstrapped: true, ..view }.is_whole());
+    #[tokio::test]
+    async fn an_elected_leader_is_not_enough_before_the_bootstrap_is_complete() {
+        let folder = tempfile::tempdir().unwrap();
+        let cluster = Cluster::start(three(), plan(idler(folder.path()), RestartAfter::Never));
+        cluster.wait("one leads", View::is_whole).await.unwrap();
+        assert!(timeout(Duration::ZERO, cluster.whole()).await.is_err());
+        assert_eq!(cluster.shutdown(pending()).await, Shutdown::InOrder);
     }
 
     async fn failure(program: &str, restart_after: RestartAfter) -> String {
