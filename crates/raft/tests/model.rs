@@ -5,8 +5,8 @@
 //! and its completion, and then loses what was not durable. After each step the safety properties of Raft
 //! (figure 3) are checked. The simulation goes deeper, along fewer paths.
 //!
-//! `cargo test` goes through small scopes completely. `QUORATE_MODEL=full cargo test --release -p quorate-raft
-//! --test integration model::the_full -- --nocapture` goes through three nodes, two terms, two proposals and one crash, and
+//! `cargo test` goes through small scopes completely. `cargo test --release -p quorate-raft --test integration
+//! model::the_full -- --ignored --nocapture` goes through three nodes, two terms, two proposals and one crash, and
 //! prints how far it has come. There heartbeats are never delivered: what they do beside an append is to
 //! confirm a reign to its readers and to have lost appends sent again, and here nobody reads and no append is
 //! lost for good. A smaller scope has them. Pre-vote and check-quorum are off in all scopes: both only ever keep a node from
@@ -412,13 +412,8 @@ fn what_is_forgotten_brings_nothing_about() {
 }
 
 #[test]
+#[ignore = "takes about 15 minutes and 3.5 GB in a release build"]
 fn the_full_scope_is_safe_in_every_order() {
-    if std::env::var("QUORATE_MODEL").as_deref() != Ok("full") {
-        eprintln!(
-            "skipped: the_full_scope_is_safe_in_every_order: QUORATE_MODEL=full is not set, it takes long"
-        );
-        return;
-    }
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 2, crashes: 1, forgets: true };
     let explored = explore(scope, true);
