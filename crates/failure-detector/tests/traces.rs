@@ -276,21 +276,21 @@ fn after_one_pause_ours_does_not_wait_long_for_another() {
 
 #[test]
 fn the_committed_curves_are_what_the_example_writes() {
-    let check = |beats, file| {
-        let panels: Vec<_> = Kind::ALL
-            .into_iter()
-            .map(|kind| Panel::new(kind.to_string(), &kind.generate(1, beats), 40))
-            .collect();
-        let path = format!("{}/docs/{file}", env!("CARGO_MANIFEST_DIR"));
-        let committed = std::fs::read_to_string(path).expect("it is in the crate");
-        assert!(
-            svg(&panels) == committed,
-            "{file}: run the example detector_curves and look at what changed"
-        );
-    };
-    check(5_000, "detector_curves_small.svg");
-    // The large one takes a minute without optimisation.
-    if std::env::var_os("QUORATE_CURVES").is_some() {
-        check(200_000, "detector_curves.svg");
-    }
+    check_curves(5_000, "detector_curves_small.svg");
+}
+
+#[test]
+#[ignore = "takes a minute without optimisation"]
+fn the_committed_large_curves_are_what_the_example_writes() {
+    check_curves(200_000, "detector_curves.svg");
+}
+
+fn check_curves(beats: u64, file: &str) {
+    let panels: Vec<_> = Kind::ALL
+        .into_iter()
+        .map(|kind| Panel::new(kind.to_string(), &kind.generate(1, beats), 40))
+        .collect();
+    let path = format!("{}/docs/{file}", env!("CARGO_MANIFEST_DIR"));
+    let committed = std::fs::read_to_string(path).expect("it is in the crate");
+    assert!(svg(&panels) == committed, "{file}: run the example detector_curves and look at what changed");
 }
