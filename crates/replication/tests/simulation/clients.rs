@@ -28,6 +28,8 @@ pub(crate) struct Clients {
     hurried: u64,
     /// The key that all read in this hurry.
     watched: Option<u64>,
+    /// The partitioned node that gets all operations of this hurry, at level ONE.
+    isolated: Option<NodeId>,
     processes: u64,
     values: i64,
     rng: Rng,
@@ -95,6 +97,7 @@ impl Clients {
             left: options.operations,
             hurried: 0,
             watched: None,
+            isolated: None,
             processes,
             values: 0,
             rng,
@@ -112,8 +115,14 @@ impl Clients {
 
     /// Has some operations follow each other at once, for what is wrong only for a moment.
     pub(crate) fn hurry(&mut self, now: Time) {
-        (self.hurried, self.watched) = (HURRIED, None);
+        (self.hurried, self.watched, self.isolated) = (HURRIED, None, None);
         self.clients.iter_mut().filter(|client| client.asked.is_none()).for_each(|client| client.next = now);
+    }
+
+    /// Sends a burst of operations to a node that cannot reach a quorum.
+    pub(crate) fn hurry_to(&mut self, now: Time, isolated: NodeId) {
+        self.hurry(now);
+        self.isolated = Some(isolated);
     }
 
     fn pause(&mut self, options: &Options) -> Duration {
@@ -131,10 +140,12 @@ impl Clients {
             let pause = self.pause(options);
             self.clients[place].next = world.now() + pause;
             let nodes: Vec<NodeId> = world.alive().map(|(id, _)| id).collect();
+            self.isolated = self.isolated.filter(|_| self.hurried > 0);
             let left = if self.hurried > 0 { &mut self.hurried } else { &mut self.left };
             if !nodes.is_empty() && *left > 0 {
                 *left -= 1;
                 let (node, key) = (nodes[self.rng.index(nodes.len())], self.rng.range(0..options.keys));
+                let node = self.isolated.unwrap_or(node);
                 // Who deletes looks first what there is.
                 let reads = self.rng.chance(500_000) || self.mood == Mood::Reading;
                 let watched = self.watched.filter(|_| self.hurried > 0);
@@ -181,7 +192,7 @@ impl Clients {
         let new = (!deletes || options.keyspace == LATEST && options.sessions).then_some(self.values);
         let text = |number: i64| Bytes::from(format!("{number:<0$}", options.value_bytes));
         let value = new.map(text);
-        let is_quorum = self.rng.chance(500_000) || !options.sessions;
+        let is_quorum = (self.rng.chance(500_000) || !options.sessions) && self.isolated.is_none();
         let is_weak = options.weak_writes && !reads && self.rng.chance(500_000);
         let level = if is_quorum && !is_weak { Level::QUORUM } else { Level::ONE };
         let (action, call) = match (options.keyspace, reads) {
@@ -243,6 +254,7 @@ impl Clients {
 
     /// Nobody waits any more.
     pub(crate) fn give_up_all(&mut self) {
+        self.isolated = None;
         (0..self.clients.len()).for_each(|place| self.give_up(place));
     }
 

@@ -32,7 +32,7 @@ fn sessions_on_causal_keys_see_causes_first() {
 #[test]
 fn every_kind_of_mistake_is_made() {
     let made = std::sync::Mutex::new(std::collections::BTreeSet::new());
-    Seeds::exactly(0..200, REPLAY).check(|run| {
+    Seeds::exactly(0..400, REPLAY).check(|run| {
         let mistakes = scenario::simulate_counting(run, &["register", "consensus"])?;
         made.lock().expect("no panic").extend(mistakes);
         Ok(())

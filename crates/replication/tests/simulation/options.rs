@@ -58,6 +58,8 @@ pub(crate) struct Options {
     pub(crate) split: bool,
     /// Whether that cut is mended as the change is completed, or outlasts it.
     pub(crate) split_mended: bool,
+    /// Whether the operator removes members that are partitioned from their peers but still serve clients.
+    pub(crate) evicts: bool,
     /// How long the members stay the same; zero for ever.
     pub(crate) change_every: Duration,
     /// Of how many operations one deletes.
@@ -96,8 +98,11 @@ fn promise(is_prompt: bool) -> Promise {
 impl Options {
     pub(crate) fn draw(swarm: &mut Swarm, modes: &[&str]) -> Self {
         let ms = Duration::from_millis;
-        let nodes = swarm.pick("nodes", &[3, 3, 3, 4, 5, 6]);
-        let members = swarm.number("members", 3..nodes + 1);
+        // An eviction needs a spare member, membership changes and weak writes. A lost disk would excuse a lost write.
+        let evicts = swarm.chance("evicts", 200_000);
+        let members_min = if evicts { 4 } else { 3 };
+        let nodes = swarm.pick("nodes", &[3, 3, 3, 4, 5, 6]).max(members_min);
+        let members = swarm.number("members", members_min..nodes + 1);
         let first = View::new(3, (1..=members).map(|node| Member::new(NodeId::new(node))));
         let name = swarm.pick("keyspace", modes);
         let sessions = matches!(name, "latest" | CART_SESSIONS);
@@ -111,7 +116,7 @@ impl Options {
         let chaos = ms(swarm.pick("chaos_ms", &[3_000, 6_000, 12_000]));
         let operations = swarm.pick("operations", &[40, 80, 160]);
         let clients = swarm.pick("clients", &[2, 4, 6]);
-        let changes = swarm.chance("changes", 600_000) && nodes > 3;
+        let changes = evicts || swarm.chance("changes", 600_000) && nodes > 3;
         let ask = match swarm.pick("ask", &["all", "enough", "live"]) {
             "all" => AskFirst::Everyone,
             "enough" => AskFirst::Enough { hedge: Hedge::After(ms(10)) },
@@ -130,7 +135,7 @@ impl Options {
         let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
         Self {
             aborts: changes && swarm.chance("aborts", 300_000),
-            weak_writes: swarm.chance("weak_writes", 500_000) && !sessions,
+            weak_writes: (evicts || swarm.chance("weak_writes", 500_000)) && !sessions,
             bytes_per_second,
             value_bytes: if is_large && swarm.chance("large_values", 500_000) { 17_000 } else { 0 },
             nodes,
@@ -152,12 +157,13 @@ impl Options {
             sync_max: Duration::from_micros(swarm.pick("sync_max_us", &[100, 1_000, 20_000])),
             read_max: Duration::from_micros(swarm.pick("read_max_us", &[0, 0, 500, 10_000])),
             turn_max: Duration::from_micros(swarm.pick("turn_max_us", &[0, 0, 100, 1_000])),
-            losses: swarm.pick("disks_lost", &[0, 0, 1, 3, 6]),
+            losses: if evicts { 0 } else { swarm.pick("disks_lost", &[0, 0, 1, 3, 6]) },
             loss_chance: 500_000,
             absence,
             farewell,
             split: changes && swarm.chance("split", 500_000),
             split_mended: changes && swarm.chance("split_mended", 500_000),
+            evicts,
             change_every: if changes {
                 ms(swarm.pick("change_every_ms", &[200, 500, 1_500]))
             } else {
@@ -183,6 +189,11 @@ impl Options {
     /// Whether every acknowledged write must survive, at any level: no disk is lost, and no hint or hand-over expires.
     pub(crate) fn keeps_all(&self) -> bool {
         self.losses == 0 && self.horizon != HORIZON_SHORT
+    }
+
+    /// Whether a run lasts long enough for a session to report a lost version as expired.
+    pub(crate) fn expires_sessions(&self) -> bool {
+        self.horizon == HORIZON_SHORT
     }
 
     /// Whether a version on a single replica can vanish, or stay out of reach beyond the grace period.

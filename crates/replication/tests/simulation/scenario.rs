@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_replication::{Error, Key, Member, Strategy, ZonedRendezvous, wire};
+use quorate_replication::{Error, Key, Member, Strategy, View, ZonedRendezvous, wire};
 use quorate_sim::check::causal::{Causality, causal};
 use quorate_sim::check::session::{VersionOrder, sessions};
 use quorate_sim::check::{Budget, CasRegister};
@@ -29,6 +29,8 @@ struct Cluster {
     split: Option<u64>,
     /// Such a cut that has outlasted its change, until the operator looks again.
     outlasting: Option<u64>,
+    /// The member that is being evicted, and the partition that keeps it from hearing of that.
+    evicted: Option<(NodeId, u64)>,
 }
 
 /// The whole run, in one of these modes.
@@ -54,6 +56,7 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
         splits,
         split: None,
         outlasting: None,
+        evicted: None,
     };
     cluster.found()?;
     cluster.chaos()?;
@@ -126,8 +129,12 @@ impl Cluster {
             self.world.mend(cut);
         }
         let view = self.board.notes().view.clone();
+        if let Some((_, cut)) = self.evicted.take_if(|_| view.next.is_none()) {
+            return self.world.mend(cut);
+        }
         let next = match &view.next {
             None if self.board.notes().is_busy() => return,
+            None if self.options.evicts && view.members.len() > 3 => self.evict(&view),
             None => {
                 let count = self.rng.range(3..self.options.nodes + 1) as usize;
                 let mut members: Vec<u64> = (1..=self.options.nodes).collect();
@@ -176,11 +183,21 @@ impl Cluster {
         self.tell();
     }
 
+    /// Partitions a member from its peers and returns the view that starts its removal. State transfer misses the
+    /// writes that the member accepts meanwhile.
+    fn evict(&mut self, view: &View) -> View {
+        let mut members = view.members.clone();
+        let node = members.remove(self.rng.index(members.len())).node;
+        self.evicted = Some((node, self.world.cut(apart(&BTreeSet::from([node]), self.options.nodes))));
+        self.clients.hurry_to(self.world.now(), node);
+        view.joint(members)
+    }
+
     /// Tells some node of the view; the others hear of it from each other.
     fn tell(&mut self) {
         let view = self.board.notes().view.clone();
         for node in self.world.nodes().collect::<Vec<_>>() {
-            if self.rng.chance(500_000) {
+            if self.rng.chance(500_000) && self.evicted.is_none_or(|(evicted, _)| evicted != node) {
                 self.world.task(node, Duration::ZERO, Task::View(view.clone()));
             }
         }
@@ -271,8 +288,11 @@ impl Cluster {
             }
             match self.clients.error {
                 None => return Ok(()),
-                // What the session has seen may be gone with its only copy.
-                Some(Error::Behind) if self.options.loses_copies() => self.clients.renew(place),
+                // What the session has seen may be gone with its only copy. The session must report that once the
+                // version has expired, so it is kept if the run can wait that long.
+                Some(Error::Behind) if self.options.loses_copies() && !self.options.expires_sessions() => {
+                    self.clients.renew(place)
+                }
                 Some(_) => self.run_until(self.world.now() + Duration::from_millis(200))?,
             }
         }
