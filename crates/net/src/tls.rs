@@ -96,7 +96,7 @@ pub struct TlsConfig {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum TlsProvider {
-    /// `ring`, which needs only a C compiler to build.
+    /// `ring`, which needs only a C compiler to build. It has no post-quantum key exchange.
     #[default]
     Ring,
     /// `aws-lc-rs`, which is faster on some machines and supports hybrid post-quantum key exchange.
@@ -257,6 +257,8 @@ fn build(material: &TlsMaterial, config: TlsConfig) -> Result<Current, TlsError>
 /// The provider is passed explicitly: with two compiled in, rustls panics when choosing a default.
 fn provider(chosen: TlsProvider) -> CryptoProvider {
     let mut provider = match chosen {
+        // Not `expect`, which would warn before rustls 0.23.48.
+        #[allow(deprecated, reason = "ring has no post-quantum algorithms; `AwsLc` is the choice for those")]
         TlsProvider::Ring => rustls::crypto::ring::default_provider(),
         #[cfg(feature = "tls-aws-lc")]
         TlsProvider::AwsLc => rustls::crypto::aws_lc_rs::default_provider(),
