@@ -204,8 +204,12 @@ fn tune(options: &mut ResolverOpts, family: LookupIpStrategy) {
 }
 
 /// For how long an answer still holds.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "hickory dates its answers by the system's clock, not by Tokio's"
+)]
 fn remaining(lookup: &Lookup) -> Duration {
-    lookup.valid_until().saturating_duration_since(Instant::now().into_std())
+    lookup.valid_until().saturating_duration_since(std::time::Instant::now())
 }
 
 /// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one attempt.

@@ -434,6 +434,7 @@ mod server {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("loopback is free");
         let address = socket.local_addr().expect("it is bound");
         let socket = Arc::new(socket);
+        tokio::spawn(pace_the_clock());
         tokio::spawn(async move {
             let mut asked = [0; 512];
             while let Ok((len, from)) = socket.recv_from(&mut asked).await {
@@ -483,26 +484,24 @@ mod server {
         bytes
     }
 
-    /// Asks until there are so many addresses in the answer: on a busy machine a datagram may come too late.
-    async fn known(resolver: &DnsResolver, address: &str, count: usize) -> Answer {
-        let asking = async {
-            loop {
-                let answer = resolver.resolve(address).await;
-                let found = |answer: &Answer| {
-                    answer.targets.iter().map(|target| target.addresses.len()).sum::<usize>()
-                };
-                if let Some(answer) = answer.ok().filter(|answer| found(answer) == count) {
-                    return answer;
-                }
-            }
-        };
-        soon(asking).await
+    /// Advances the paused clock by a millisecond at a time, and gives datagrams a real one to arrive. The clock
+    /// neither jumps to the resolver's timeouts nor counts the time for which a busy machine stalls the test.
+    #[expect(clippy::disallowed_methods, reason = "the kernel delivers datagrams in real time")]
+    async fn pace_the_clock() {
+        loop {
+            std::thread::sleep(Duration::from_millis(1));
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
-    #[tokio::test]
+    async fn known(resolver: &DnsResolver, address: &str) -> Answer {
+        soon(resolver.resolve(address)).await.expect(address)
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn hosts_and_services_are_resolved_with_their_lifetimes() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
-        let host = known(&resolver, "a.two.test.:7000", 2).await;
+        let host = known(&resolver, "a.two.test.:7000").await;
         let expected: Vec<SocketAddr> = ["[fd00::1]:7000", "10.0.0.1:7000"]
             .iter()
             .map(|address| address.parse().expect("numeric"))
@@ -511,7 +510,7 @@ mod server {
         let ttl = host.ttl.expect("it is told");
         assert!((Duration::from_secs(1)..=Duration::from_secs(17)).contains(&ttl), "{ttl:?}");
 
-        let mut service = known(&resolver, "_quorate._tcp.two.test.", 3).await;
+        let mut service = known(&resolver, "_quorate._tcp.two.test.").await;
         service.targets.sort_by_key(|target| target.priority);
         let found: Vec<_> = service
             .targets
@@ -527,26 +526,20 @@ mod server {
         assert!(service.ttl.is_some_and(|ttl| ttl <= Duration::from_secs(17)));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_question_that_is_never_answered_costs_no_other_address() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         for (address, port) in [("half.test.:7000", 7000), ("_mute._tcp.two.test.", 7010)] {
-            let asking = async {
-                loop {
-                    // As long as `Names` waits. On a busy machine a datagram may come too late.
-                    let limit = Duration::from_secs(1);
-                    if let Ok(Ok(answer)) = tokio::time::timeout(limit, resolver.resolve(address)).await {
-                        return answer;
-                    }
-                }
-            };
-            let answer = soon(asking).await;
+            let began = Instant::now();
+            let answer = known(&resolver, address).await;
+            // As long as `Names` waits.
+            assert!(began.elapsed() < Duration::from_secs(1), "{address}: {:?}", began.elapsed());
             let found: Vec<_> = answer.targets.into_iter().flat_map(|target| target.addresses).collect();
             assert_eq!(found, [SocketAddr::from(([10, 0, 0, 4], port))], "{address}");
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_server_that_takes_half_a_second_is_waited_for() {
         let lines = Lines::default();
         let _listening = lines.listen("10.0.0.5:1");
@@ -557,7 +550,7 @@ mod server {
         tokio::join!(connect("slow.test:1"), connect("_slow._tcp.test"));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn host_names_of_docker_and_kubernetes_resolve() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         for address in
@@ -568,23 +561,23 @@ mod server {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_record_of_a_day_binds_nobody_for_longer_than_a_minute() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
-        let host = known(&resolver, "long.test.:7000", 1).await;
+        let host = known(&resolver, "long.test.:7000").await;
         let ttl = host.ttl.expect("it is told");
         assert!((Duration::from_secs(18)..=Duration::from_secs(60)).contains(&ttl), "{ttl:?}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_target_that_is_the_root_closes_a_service_only_if_it_is_the_only_one() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
-        let half = known(&resolver, "_half._tcp.two.test.", 2).await;
+        let half = known(&resolver, "_half._tcp.two.test.").await;
         assert_eq!(half.targets.len(), 1);
         assert_eq!(half.targets[0].addresses.len(), 2);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_is_not_there_is_an_error() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         for unknown in ["nobody.test.:1", "_closed._tcp.two.test.", "_none._tcp.two.test."] {
