@@ -9,19 +9,19 @@ use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::{Discovery, Dns, Error, Provider, Watch};
 use tokio::time::Instant;
 
-use super::{Process, free_address};
+use super::{Port, Process};
 use crate::support::{TTL, expect, expect_no_change, ids, until};
 
 /// A dnsmasq without upstream servers. It refuses names outside `.test`.
 struct Dnsmasq {
-    address: SocketAddr,
+    port: Port,
     records: Vec<String>,
     process: Option<Process>,
 }
 
 impl Dnsmasq {
     async fn start(records: &[&str]) -> Self {
-        let mut server = Self { address: free_address(), records: Vec::new(), process: None };
+        let mut server = Self { port: Port::reserve(), records: Vec::new(), process: None };
         server.serve(records).await;
         server
     }
@@ -34,24 +34,24 @@ impl Dnsmasq {
     async fn restart(&mut self) {
         self.process = None;
         let program = Some("/usr/sbin/dnsmasq").filter(|path| Path::new(path).exists()).unwrap_or("dnsmasq");
-        let mut command = Command::new(program);
+        let mut command = Command::new(std::env::var_os("QUORATE_DNSMASQ").unwrap_or_else(|| program.into()));
         command.args(["--keep-in-foreground", "--pid-file=", "--log-facility=-"]);
         command.args(["--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces"]);
         command.args(["--listen-address=127.0.0.1", "--local=/test/", "--local-ttl=1"]);
-        command.arg(format!("--port={}", self.address.port()));
+        command.arg(format!("--port={}", self.port.address.port()));
         command.args(self.records.iter().map(|record| format!("--{record}")));
-        self.process = Some(Process::start(&mut command, self.address).await);
+        self.process = Some(Process::start(&mut command, self.port.address).await);
     }
 
     fn watch(&self, service: &str) -> Watch {
-        Discovery::new(Dns::with_servers(&[self.address]).unwrap()).watch(service).unwrap()
+        Discovery::new(Dns::with_servers(&[self.port.address]).unwrap()).watch(service).unwrap()
     }
 }
 
 #[async_trait]
 impl Harness for Dnsmasq {
     async fn watcher(&mut self) -> Arc<dyn Provider> {
-        Arc::new(Dns::with_servers(&[self.address]).unwrap())
+        Arc::new(Dns::with_servers(&[self.port.address]).unwrap())
     }
 
     async fn set(&mut self, service: &str, addresses: &[SocketAddr]) {
@@ -164,7 +164,7 @@ async fn negative_answers_keep_the_last_good_list() {
 
 #[tokio::test]
 async fn names_that_cannot_be_looked_up_are_refused() {
-    let discovery = Discovery::new(Dns::with_servers(&[free_address()]).unwrap());
+    let discovery = Discovery::new(Dns::with_servers(&[Port::reserve().address]).unwrap());
     for name in ["orders", "a.test:0", "a.test:80\n", "a..test:80", "_a b._tcp.test", "192.0.2.1:80"] {
         assert!(matches!(discovery.watch(name), Err(Error::Invalid { field: "service", .. })), "{name:?}");
     }

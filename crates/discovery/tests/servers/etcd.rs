@@ -13,24 +13,27 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::{Process, free_address};
+use super::{Port, Process};
 use crate::support::{TTL, expect, expect_no_change, instance, until};
 
 struct Cluster {
     members: Vec<(SocketAddr, Option<Process>)>,
     proxy: Proxy,
+    _ports: Vec<Port>,
     _directory: TempDir,
 }
 
 impl Cluster {
     async fn start(size: usize) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let peers: Vec<_> = (0..size).map(|_| format!("http://{}", free_address())).collect();
+        let program = std::env::var_os("QUORATE_ETCD").unwrap_or_else(|| "etcd".into());
+        let ports: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
+        let peers: Vec<_> = ports[size..].iter().map(|port| format!("http://{}", port.address)).collect();
         let all: Vec<_> = peers.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
         let mut members = Vec::new();
         for (n, peer) in peers.iter().enumerate() {
-            let address = free_address();
-            let (url, mut command) = (format!("http://{address}"), Command::new("etcd"));
+            let address = ports[n].address;
+            let (url, mut command) = (format!("http://{address}"), Command::new(&program));
             command.current_dir(&directory).args([
                 "--name",
                 &format!("m{n}"),
@@ -42,7 +45,7 @@ impl Cluster {
             members.push((address, Some(Process::start(&mut command, address).await)));
         }
         let proxy = Proxy::start(members.iter().map(|member| member.0).collect()).await;
-        let cluster = Self { members, proxy, _directory: directory };
+        let cluster = Self { members, proxy, _ports: ports, _directory: directory };
         expect(&mut Discovery::new(cluster.direct().await).watch("ready").unwrap(), &[]).await;
         cluster
     }
