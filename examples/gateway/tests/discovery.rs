@@ -1,16 +1,22 @@
 //! Services, the gateway and the registry as real processes.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Request;
+use quorate_discovery::Instance;
+use quorate_discovery::provider::{Lease, Provider};
+use quorate_discovery::registry::Client;
+use quorate_net::{ClusterId, Endpoint, Tcp};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::Instant;
 
-use crate::fixture::{PROGRAM, dead, one_route, send, soon, until};
+use crate::fixture::{PROGRAM, Port, answering, one_route, send, soon, until};
 
 const LEASE: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(4);
@@ -42,10 +48,6 @@ fn program(arguments: &[&str]) -> Command {
     command
 }
 
-fn free_address() -> SocketAddr {
-    dead().local_addr().unwrap()
-}
-
 /// The backends that the gateway has, healthy or not.
 async fn listed(admin: SocketAddr) -> Vec<SocketAddr> {
     let metrics = send(admin, Request::get("/metrics"), "").await.into_body();
@@ -53,23 +55,13 @@ async fn listed(admin: SocketAddr) -> Vec<SocketAddr> {
     series.map(|rest| rest.split('"').next().unwrap().parse().unwrap()).collect()
 }
 
-/// A busy machine can delay any process, so a run that is only late is repeated.
-async fn assert_within_limit(run: impl AsyncFn() -> Duration) {
-    for _ in 0..3 {
-        if run().await < LIMIT {
-            return;
-        }
-    }
-    panic!("a killed service stayed for {LIMIT:?} or longer in each of three runs");
-}
-
-/// Returns the longest time that a killed service stayed. `start_registry` returns once the registry has a leader.
-async fn killed_services_leave(
+/// `start_registry` returns once the registry has a leader, and gives a client of it.
+async fn killed_services_leave<P: Provider>(
     directory: &Path,
     source: &str,
-    start_registry: impl AsyncFn() -> Process,
-) -> Duration {
-    let mut registry = start_registry().await;
+    start_registry: impl AsyncFn() -> (Process, P),
+) {
+    let (mut registry, client) = start_registry().await;
     let (config, top) = (directory.join("gateway.toml"), "listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'");
     std::fs::write(&config, one_route(&[], top, "").replace("app", "users")).unwrap();
     let mut gateway = Process::start(program(&["serve", source]).arg(config));
@@ -82,25 +74,31 @@ async fn killed_services_leave(
     }
     until(async || listed(admin).await.len() == 4).await;
 
-    // Until one service has left, the others stay listed and requests succeed.
-    let leaves = async |when: &str, killed: SocketAddr, others: usize| {
-        let start = Instant::now();
+    // A busy machine can delay any process, so the registry's own clock times the limit: a marker with a lease of
+    // `LIMIT`, which is never renewed, must not leave the gateway before the killed service.
+    let leaves = async |when: &str, client: &P, killed: SocketAddr, others: usize| {
+        let (marker, mut was_listed) = (answering(200, "").await, false);
+        let lease = Lease::new("users", Instance::new("marker", marker.address()), LIMIT).unwrap();
+        soon(client.put(&lease)).await.unwrap();
         until(async || {
-            let listed = listed(admin).await;
-            assert_eq!(listed.iter().filter(|backend| **backend != killed).count(), others, "{when}");
+            let mut listed = BTreeSet::from_iter(listed(admin).await);
+            let (stays, is_listed) = (listed.remove(&killed), listed.remove(&marker.address()));
+            assert!(!stays || is_listed || !was_listed, "{when}: it stayed for longer than {LIMIT:?}");
+            was_listed |= is_listed;
+            assert_eq!(listed.len(), others, "{when}");
             assert_eq!(send(front, Request::get("/users/1"), "").await.status(), 200, "{when}");
-            !listed.contains(&killed)
+            !stays && was_listed
         })
         .await;
-        println!("killed {when}: left after {:?}", start.elapsed());
-        start.elapsed()
+        soon(client.revoke(&lease)).await.unwrap();
+        until(async || !listed(admin).await.contains(&marker.address())).await;
     };
     let mut kill = async || {
         let (address, mut service): (_, Process) = services.pop().unwrap();
         service.child.kill().await.unwrap();
         address
     };
-    let before = leaves("before the restart", kill().await, 3).await;
+    leaves("before the restart", &client, kill().await, 3).await;
 
     registry.child.kill().await.unwrap();
     let (killed, outage) = (kill().await, Instant::now());
@@ -109,25 +107,24 @@ async fn killed_services_leave(
         outage.elapsed() > LEASE
     })
     .await;
-    let _registry = start_registry().await;
-    let during = leaves("during the outage", killed, 2).await;
-    before.max(during).max(leaves("after the restart", kill().await, 1).await)
+    let (_registry, client) = start_registry().await;
+    leaves("during the outage", &client, killed, 2).await;
+    leaves("after the restart", &client, kill().await, 1).await;
 }
 
 #[tokio::test]
 async fn killed_services_leave_the_embedded_registry_within_their_lease_and_a_second() {
-    assert_within_limit(on_the_embedded_registry).await;
-}
-
-async fn on_the_embedded_registry() -> Duration {
-    let (directory, servers) = (tempfile::tempdir().unwrap(), format!("1={}", free_address()));
+    let (directory, port) = (tempfile::tempdir().unwrap(), Port::reserve());
+    let servers = format!("1={}", port.address);
     let start = async || {
         let mut registry =
             Process::start(program(&["registry", &servers, "--data"]).arg(directory.path().join("data")));
         while !registry.line().await.contains("leader") {}
-        registry
+        let node = getrandom::u64().unwrap().into();
+        let transport = Endpoint::builder(ClusterId::new(1), node).start_client(Tcp).unwrap();
+        (registry, Client::new(Arc::new(transport), [(1, port.address)]).unwrap())
     };
-    killed_services_leave(directory.path(), &format!("--registry={servers}"), start).await
+    killed_services_leave(directory.path(), &format!("--registry={servers}"), start).await;
 }
 
 #[tokio::test]
@@ -148,6 +145,7 @@ async fn bad_registry_arguments_are_explained() {
 
 #[cfg(feature = "etcd")]
 mod servers {
+    use quorate_discovery::etcd::Etcd;
     use quorate_example_gateway::{Body, fetch};
 
     use super::*;
@@ -155,14 +153,11 @@ mod servers {
     #[tokio::test]
     #[ignore = "needs etcd"]
     async fn killed_services_leave_etcd_within_their_lease_and_a_second() {
-        assert_within_limit(on_etcd).await;
-    }
-
-    async fn on_etcd() -> Duration {
-        let (directory, address) = (tempfile::tempdir().unwrap(), free_address());
-        let (client, peer) = (format!("http://{address}"), format!("http://{}", free_address()));
+        let (directory, ports) = (tempfile::tempdir().unwrap(), [Port::reserve(), Port::reserve()]);
+        let address = ports[0].address;
+        let (client, peer) = (format!("http://{address}"), format!("http://{}", ports[1].address));
         let start = async || {
-            let mut etcd = Command::new("etcd");
+            let mut etcd = Command::new(std::env::var_os("QUORATE_ETCD").unwrap_or_else(|| "etcd".into()));
             etcd.current_dir(&directory)
                 .stderr(Stdio::null())
                 .arg(format!("--initial-cluster=default={peer}"));
@@ -176,8 +171,8 @@ mod servers {
                 health.is_ok_and(|response| response.status() == 200)
             })
             .await;
-            etcd
+            (etcd, Etcd::connect([address]).await.unwrap())
         };
-        killed_services_leave(directory.path(), &format!("--etcd={address}"), start).await
+        killed_services_leave(directory.path(), &format!("--etcd={address}"), start).await;
     }
 }

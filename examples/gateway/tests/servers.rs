@@ -7,7 +7,7 @@ use http::Request;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use crate::fixture::{PROGRAM, any_port, metric, one_route, send, soon, until, until_health};
+use crate::fixture::{PROGRAM, Port, any_port, metric, one_route, send, soon, until, until_health};
 
 struct Process {
     child: Child,
@@ -50,11 +50,11 @@ async fn signal(child: &Child, name: &str) {
 #[tokio::test]
 #[ignore = "needs wrk"]
 async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
-    let mut backends = Vec::new();
-    for _ in 0..3 {
-        backends.push(Process::users(any_port()).await);
+    let ports = [(); 3].map(|()| Port::reserve());
+    let (addresses, mut backends) = (ports.each_ref().map(|port| port.address), Vec::new());
+    for address in addresses {
+        backends.push(Process::users(address).await);
     }
-    let addresses = Vec::from_iter(backends.iter().map(|backend| backend.address));
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("gateway.toml");
     let keys = "timeout = '1s'\nhealth_path = '/health'\nchecks = { every = '200ms' }";
@@ -64,7 +64,8 @@ async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
     let admin = gateway.next_address().await;
 
     let url = format!("http://{}/users/1", gateway.address);
-    let wrk = spawn("wrk", &["-t1", "-c32", "-d10m", "--timeout", "10s", &url]);
+    let wrk = std::env::var("QUORATE_WRK").unwrap_or_else(|_| "wrk".into());
+    let wrk = spawn(&wrk, &["-t1", "-c32", "-d10m", "--timeout", "10s", &url]);
     let served = async || metric(admin, r#"gateway_requests_total{route="all",status="200"}"#).await;
     let serve_more = async || {
         let target = served().await + 1_000.0;
