@@ -17,7 +17,7 @@ pub(crate) struct Report {
 /// wrk corrects its latencies for coordinated omission, so a slow response also counts for the requests that it delayed.
 pub(crate) fn run(proxy: &Proxy) -> Report {
     let script = file(SCRIPT);
-    let mut wrk = Command::new("wrk");
+    let mut wrk = Command::new(std::env::var_os("QUORATE_WRK").unwrap_or_else(|| "wrk".into()));
     wrk.args([
         "-t1",
         &format!("-c{}", setting("CONNECTIONS", 64)),

@@ -16,11 +16,13 @@ impl Server {
     pub(crate) fn redis(directory: &Path) -> Result<Self> {
         let options =
             "--bind 127.0.0.1 --appendonly yes --appendfsync always --auto-aof-rewrite-percentage 0";
-        Self::start("redis-server", options.split(' ').chain(["--save", "", "--dir"]), directory)
+        let program = std::env::var("QUORATE_REDIS_SERVER").unwrap_or_else(|_| "redis-server".into());
+        Self::start(&program, options.split(' ').chain(["--save", "", "--dir"]), directory)
     }
 
     pub(crate) fn nats(directory: &Path) -> Result<Self> {
-        Self::start("nats-server", ["--addr", "127.0.0.1", "--jetstream", "--store_dir"], directory)
+        let program = std::env::var("QUORATE_NATS_SERVER").unwrap_or_else(|_| "nats-server".into());
+        Self::start(&program, ["--addr", "127.0.0.1", "--jetstream", "--store_dir"], directory)
     }
 
     #[expect(clippy::disallowed_methods, reason = "it waits for another process")]

@@ -23,7 +23,7 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Returns a name such as `etcd-3.4.23`.
     pub(crate) fn name() -> String {
-        let output = Command::new("etcd").arg("--version").output().expect("etcd is installed");
+        let output = Command::new(program()).arg("--version").output().expect("etcd is installed");
         let text = String::from_utf8_lossy(&output.stdout);
         format!("etcd-{}", text.split_whitespace().nth(2).expect("it prints its version"))
     }
@@ -36,7 +36,7 @@ impl Etcd {
         let nodes = [0, 1, 2].map(|at| {
             let name = format!("n{at}");
             let [peer, server] = [peers[at], servers[at]].map(|address| format!("http://{address}"));
-            let mut command = Command::new("etcd");
+            let mut command = Command::new(program());
             command.args(["--name", &name, "--initial-cluster", &members]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
             command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
@@ -109,4 +109,8 @@ struct StatusResponse {
 struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     member_id: u64,
+}
+
+fn program() -> std::ffi::OsString {
+    std::env::var_os("QUORATE_ETCD").unwrap_or_else(|| "etcd".into())
 }

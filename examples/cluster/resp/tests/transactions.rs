@@ -139,7 +139,8 @@ mod servers {
         port.set_reuseaddr(true).unwrap();
         port.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let (address, dir) = (port.local_addr().unwrap(), tempfile::tempdir().unwrap());
-        let mut command = tokio::process::Command::new("redis-server");
+        let program = std::env::var_os("QUORATE_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
+        let mut command = tokio::process::Command::new(program);
         command.args(["--bind", "127.0.0.1", "--save", "", "--logfile", "log", "--port"]);
         let _server =
             command.arg(address.port().to_string()).current_dir(&dir).kill_on_drop(true).spawn().unwrap();

@@ -19,9 +19,10 @@ const LOSS_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Starts a server on a free loopback port and returns its address. Dropping the child kills it.
 async fn nats_server() -> (Child, String) {
-    let mut command = Command::new("nats-server");
+    let mut command =
+        Command::new(std::env::var_os("QUORATE_NATS_SERVER").unwrap_or_else(|| "nats-server".into()));
     command.args(["--addr", "127.0.0.1", "--port", "-1"]).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut server = command.spawn().expect("nats-server is on the PATH");
+    let mut server = command.spawn().expect("nats-server is installed");
     let mut log = BufReader::new(server.stderr.take().expect("stderr is piped")).lines();
     loop {
         let line =
