@@ -141,7 +141,8 @@ impl Api {
     ) -> Result<Answer<PublishAck>> {
         let has_id = headers.get(async_nats::header::NATS_MESSAGE_ID).is_some();
         let retry = if has_id { Retry::Always } else { Retry::IfNotDone };
-        self.request(subject, Some(headers).filter(|headers| !headers.is_empty()), body, retry, parse).await
+        self.request(subject, Some(headers).filter(|headers| !headers.is_empty()), body, retry, parse_ack)
+            .await
     }
 
     /// Sends an acknowledgement of any kind, and waits for the server to confirm it.
@@ -172,6 +173,11 @@ impl Api {
                 timeout(request_timeout, self.client.send_request(subject.to_owned(), request)).await;
             let source: BoxError = match response {
                 Ok(Ok(response)) => match parse(&response.payload)? {
+                    // Another publish with this ID may yet be stored.
+                    Err(error) if error.error_code() == ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT => {
+                        outcome = Outcome::Unknown;
+                        error.into()
+                    }
                     Err(error) if TRANSIENT.contains(&error.error_code()) => error.into(),
                     // An earlier attempt may have stored what this one finds no room for.
                     Err(error) if outcome == Outcome::Unknown && headers.is_some() => {
@@ -213,6 +219,22 @@ fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<Answer<T>> {
     match serde_json::from_slice::<Envelope>(payload).map_err(refused)?.error {
         Some(error) => Ok(Err(error)),
         None => serde_json::from_slice(payload).map(Ok).map_err(refused),
+    }
+}
+
+/// A cluster reserves a message's ID before it replicates the message, and NATS 2.10 keeps the reservation even if it
+/// then refuses the message. It confirms a repeat as a duplicate with sequence 0, where later servers give this error.
+fn parse_ack(payload: &[u8]) -> Result<Answer<PublishAck>> {
+    match parse(payload)? {
+        Ok(PublishAck { seq: 0, .. }) => serde_json::from_value(json!({
+            "code": 409,
+            "err_code": ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT,
+            "description": "the message ID is reserved by a publish that is in flight or was refused; \
+                the reservation ends with `dedup_window`",
+        }))
+        .map(Err)
+        .map_err(refused),
+        answer => Ok(answer),
     }
 }
 
