@@ -1,11 +1,14 @@
 //! NATS servers with JetStream on loopback. The orders example's tests use this file too.
 
-use std::net::TcpListener;
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions, jetstream};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 
 /// Dropping it kills the servers.
@@ -13,24 +16,23 @@ pub(crate) struct Cluster {
     servers: Vec<Child>,
     /// The servers' client addresses, separated by commas.
     pub(crate) urls: String,
+    _reserved: Vec<Port>,
     _directory: TempDir,
 }
 
 impl Cluster {
     /// Returns once the servers accept a stream with a replica on each.
     pub(crate) async fn start(size: usize) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let listeners: Vec<_> = (0..2 * size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports: Vec<_> =
-            listeners.into_iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+        // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
+        let ports: Vec<_> = reserved.iter().map(|port| port.address.port()).collect();
         let urls = |ports: &[u16]| {
             Vec::from_iter(ports.iter().map(|port| format!("nats://127.0.0.1:{port}"))).join(",")
         };
         let (clients, routes) = ports.split_at(size);
-        // Debian installs it outside the path of users other than root.
-        let program = if std::fs::exists(DEBIAN_PATH).unwrap_or(false) { DEBIAN_PATH } else { "nats-server" };
         let start = |index: usize| {
-            let mut command = Command::new(program);
+            let mut command = Command::new(program());
             command.args([
                 "-js",
                 "-a",
@@ -47,8 +49,12 @@ impl Cluster {
             }
             command.stderr(Stdio::null()).kill_on_drop(true).spawn().expect("nats-server is installed")
         };
-        let cluster =
-            Self { servers: (0..size).map(start).collect(), urls: urls(clients), _directory: directory };
+        let cluster = Self {
+            servers: (0..size).map(start).collect(),
+            urls: urls(clients),
+            _reserved: reserved,
+            _directory: directory,
+        };
 
         let context = jetstream::new(cluster.connect().await);
         let probe =
@@ -75,5 +81,30 @@ impl Cluster {
     }
 }
 
-const DEBIAN_PATH: &str = "/usr/sbin/nats-server";
+/// A loopback address for a server that has yet to start, or to restart.
+struct Port {
+    address: SocketAddr,
+    _reservation: Option<TcpSocket>,
+}
+
+impl Port {
+    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
+    /// Elsewhere the port has to be released.
+    fn reserve() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        Self {
+            address: socket.local_addr().unwrap(),
+            _reservation: cfg!(target_os = "linux").then_some(socket),
+        }
+    }
+}
+
+fn program() -> OsString {
+    // Debian installs it outside the path of users other than root.
+    let default = Some("/usr/sbin/nats-server").filter(|path| Path::new(path).exists());
+    std::env::var_os("QUORATE_NATS_SERVER").unwrap_or_else(|| default.unwrap_or("nats-server").into())
+}
+
 const SECOND: Duration = Duration::from_secs(1);
