@@ -62,6 +62,13 @@ pub(super) struct ConsumerInfo {
     pub(super) ack_floor: Position,
     pub(super) num_ack_pending: u64,
     pub(super) num_pending: u64,
+    cluster: Option<ClusterInfo>,
+}
+
+#[derive(Deserialize)]
+struct ClusterInfo {
+    #[serde(default)]
+    leader: String,
 }
 
 #[derive(Deserialize)]
@@ -101,8 +108,28 @@ impl Api {
         self.call("STREAM.INFO", stream, Value::Null).await
     }
 
+    /// Waits for the consumer's leader. Until a new consumer has one, its replicas answer with counts of zero.
     pub(super) async fn consumer(&self, stream: &str, consumer: &str) -> Result<Option<ConsumerInfo>> {
-        self.call("CONSUMER.INFO", &format!("{stream}.{consumer}"), Value::Null).await
+        let (path, started) = (format!("{stream}.{consumer}"), Instant::now());
+        loop {
+            let info = self.call::<ConsumerInfo>("CONSUMER.INFO", &path, Value::Null).await?;
+            let is_leaderless = match info.as_ref().map(|info| &info.cluster) {
+                None => false,
+                Some(Some(cluster)) => cluster.leader.is_empty(),
+                // A single server, or a replica that has not started yet.
+                Some(None) => {
+                    self.client.server_info().cluster.is_some()
+                        && self.stream(stream).await?.is_some_and(|info| info.config.num_replicas > 1)
+                }
+            };
+            if !is_leaderless {
+                return Ok(info);
+            }
+            if started.elapsed() >= self.config.retry_timeout {
+                return Err(unavailable(Outcome::NotDone, format!("the consumer {path} has no leader")));
+            }
+            sleep(PAUSE_MAX / 2).await;
+        }
     }
 
     pub(super) async fn consumer_names(&self, stream: &str) -> Result<Vec<String>> {
