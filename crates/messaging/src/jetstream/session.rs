@@ -279,6 +279,8 @@ fn position(reply: &str) -> Option<(u32, u64)> {
 }
 
 const BATCH_MAX: usize = 1024;
-const PULL_EXPIRY: Duration = Duration::from_secs(1);
+/// NATS 2.9 skips a redelivery that is due just as the waiting pull expires, and the message then waits for its
+/// visibility timeout. A pull often starts with a delay or a lease, so this must not divide their usual lengths.
+const PULL_EXPIRY: Duration = Duration::from_millis(1300);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const HOLD_TIMEOUTS_MAX: u32 = 30;
