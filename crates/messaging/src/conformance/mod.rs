@@ -42,7 +42,7 @@ impl Suite {
         Ok(Self { broker })
     }
 
-    /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about ten
+    /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about 15
     /// seconds of Tokio time, which may be paused if the broker does no network I/O.
     pub async fn run(self) -> Vec<String> {
         let results = checks().map(|Check { name, config, run }| {
@@ -136,4 +136,6 @@ fn is_full<T>(result: &Result<T>) -> bool {
 }
 
 const SECOND: Duration = Duration::from_secs(1);
+/// A server times leases on the wall clock, so they must outlast the stalls of a busy machine.
+const LEASE: Duration = Duration::from_secs(6);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(180);

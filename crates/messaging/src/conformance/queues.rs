@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{Check, Fixture, SECOND, assert_idle, await_stats, check, is_full, take};
+use super::{Check, Fixture, LEASE, SECOND, assert_idle, await_stats, check, is_full, take};
 use crate::Retention::UntilAcked;
 use crate::error::{Error, Result};
 use crate::{Failure, GroupConfig, Message, Order, Raw, TopicConfig};
@@ -21,7 +21,7 @@ pub(super) fn checks() -> Vec<Check> {
         check!(delivery_limit_dead_letters, UntilAcked),
         check!(full_dead_letter_queue_loses_nothing, UntilAcked),
         check!(undecodable_message_is_dead_lettered, UntilAcked),
-        check!(ids_deduplicate_within_the_window, UntilAcked, dedup_window: 6 * SECOND),
+        check!(ids_deduplicate_within_the_window, UntilAcked, dedup_window: 2 * LEASE),
         check!(keys_keep_their_order_through_failures, UntilAcked),
         check!(held_key_does_not_block_others, UntilAcked),
         check!(message_limit_rejects_and_loses_nothing, UntilAcked, messages_max: 3),
@@ -48,13 +48,12 @@ async fn consumers_share_the_messages(fixture: Fixture) -> Result<()> {
 }
 
 async fn expired_lease_is_redelivered_and_fenced(fixture: Fixture) -> Result<()> {
-    let queue =
-        fixture.queue(GroupConfig { visibility_timeout: 2 * SECOND, ..GroupConfig::default() }).await?;
+    let queue = fixture.queue(GroupConfig { visibility_timeout: LEASE, ..GroupConfig::default() }).await?;
     let (sequence, started) = (queue.send(7).await?.sequence, Instant::now());
     let first = queue.consumer().receive().await?;
-    sleep(2 * SECOND).await;
+    sleep(LEASE).await;
     let second = queue.consumer().receive().await?;
-    assert!(started.elapsed() >= 2 * SECOND);
+    assert!(started.elapsed() >= LEASE);
     assert_eq!((first.attempt, second.attempt, second.sequence, second.body), (1, 2, sequence, 7));
     assert!(matches!(first.ack().await, Err(Error::LeaseLost { .. })));
     await_stats(queue.group(), |stats| (stats.lag, stats.in_flight) == (1, 1)).await?;
@@ -62,12 +61,11 @@ async fn expired_lease_is_redelivered_and_fenced(fixture: Fixture) -> Result<()>
 }
 
 async fn extend_keeps_a_message_hidden(fixture: Fixture) -> Result<()> {
-    let queue =
-        fixture.queue(GroupConfig { visibility_timeout: 3 * SECOND, ..GroupConfig::default() }).await?;
+    let queue = fixture.queue(GroupConfig { visibility_timeout: LEASE, ..GroupConfig::default() }).await?;
     queue.send(7).await?;
     let mut delivery = queue.consumer().receive().await?;
     let mut rival = queue.consumer();
-    for _ in 0..9 {
+    for _ in 0..3 * LEASE.as_secs() {
         assert_idle(&mut rival).await;
         delivery.extend().await?;
     }
@@ -95,7 +93,7 @@ async fn nack_delays_and_backs_off(fixture: Fixture) -> Result<()> {
 }
 
 async fn delivery_limit_dead_letters(fixture: Fixture) -> Result<()> {
-    let config = GroupConfig { deliveries_max: 2, visibility_timeout: 2 * SECOND, ..GroupConfig::default() };
+    let config = GroupConfig { deliveries_max: 2, visibility_timeout: LEASE, ..GroupConfig::default() };
     let queue = fixture.queue(config).await?;
     let (group, mut consumer) = (queue.group(), queue.consumer());
     // The first message is nacked to its limit, and the second times out.
@@ -318,14 +316,13 @@ async fn cancelled_receive_loses_nothing(fixture: Fixture) -> Result<()> {
 }
 
 async fn resumed_receive_skips_an_expired_lease(fixture: Fixture) -> Result<()> {
-    let queue =
-        fixture.queue(GroupConfig { visibility_timeout: 2 * SECOND, ..GroupConfig::default() }).await?;
+    let queue = fixture.queue(GroupConfig { visibility_timeout: LEASE, ..GroupConfig::default() }).await?;
     let mut paused = queue.consumer();
     queue.send(1).await?;
     assert_eq!(take(&mut paused, 1).await?, [1]);
     assert_idle(&mut paused).await;
     queue.send(2).await?;
-    sleep(2 * SECOND).await;
+    sleep(LEASE).await;
     assert_eq!(take(&mut queue.consumer(), 1).await?, [2]);
     assert_idle(&mut paused).await;
     Ok(())

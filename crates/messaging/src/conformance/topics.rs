@@ -3,7 +3,7 @@
 use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
-use super::{Check, Fixture, SECOND, assert_idle, await_stats, check, is_full, take};
+use super::{Check, Fixture, LEASE, SECOND, assert_idle, await_stats, check, is_full, take};
 use crate::Retention::Limits;
 use crate::error::{Error, Result};
 use crate::{GroupConfig, Message, Order, Overflow, Start, Topic, TopicConfig};
@@ -17,7 +17,7 @@ pub(super) fn checks() -> Vec<Check> {
         check!(slow_group_blocks_the_publisher, Limits, messages_max: 3),
         check!(slow_group_loses_the_oldest, Limits, messages_max: 3, overflow: Overflow::DropOldest),
         check!(retention_by_bytes, Limits, bytes_max: 3500),
-        check!(retention_by_age, Limits, age_max: Some(6 * SECOND)),
+        check!(retention_by_age, Limits, age_max: Some(2 * LEASE)),
         check!(bad_settings_are_typed_errors, Limits),
         check!(deletion_ends_consumers, Limits),
     ]
@@ -127,20 +127,16 @@ async fn retention_by_bytes(fixture: Fixture) -> Result<()> {
 async fn retention_by_age(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic().await?;
     let group = topic.group("idle").await?;
+    // A new group may have to elect its leader first.
+    group.stats().await?;
     for body in 1..=2 {
         topic.publish(Message::new(body)).await?;
     }
     await_stats(&group, |stats| (stats.lag, stats.dropped) == (2, 0)).await?;
     await_stats(&group, |stats| (stats.lag, stats.dropped) == (0, 2)).await?;
-    let mut consumer = group.consumer();
-    // On a cluster, an election can outlast this message too.
-    loop {
-        topic.publish(Message::new(3)).await?;
-        if let Ok(delivery) = tokio::time::timeout(6 * SECOND, consumer.receive()).await {
-            assert_eq!(delivery?.body, 3);
-            return Ok(());
-        }
-    }
+    topic.publish(Message::new(3)).await?;
+    assert_eq!(group.consumer().receive().await?.body, 3);
+    Ok(())
 }
 
 async fn bad_settings_are_typed_errors(fixture: Fixture) -> Result<()> {

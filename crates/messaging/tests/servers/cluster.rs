@@ -1,6 +1,8 @@
 //! NATS servers on loopback.
 
-use std::net::{TcpListener, TcpStream};
+use std::ffi::OsString;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +10,14 @@ use std::time::Duration;
 use quorate_messaging::{JetStream, JetStreamConfig};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpSocket;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::{Instant, sleep};
 
 pub(crate) struct Cluster {
     servers: Vec<Child>,
     ports: Vec<u16>,
+    _reserved: Vec<Port>,
     _directory: tempfile::TempDir,
 }
 
@@ -21,10 +25,10 @@ impl Cluster {
     /// Starts the servers and waits until JetStream can place a replica on each. `limits` goes into their
     /// `jetstream` block.
     pub(crate) async fn start(size: usize, limits: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let listeners: Vec<_> = (0..2 * size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let mut ports: Vec<_> =
-            listeners.into_iter().map(|listener| listener.local_addr().unwrap().port()).collect();
+        // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+        let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
+        let mut ports: Vec<_> = reserved.iter().map(|port| port.address.port()).collect();
         let route_ports = ports.split_off(size);
         let routes: Vec<_> = route_ports.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
         let servers = (0..size).map(|index| {
@@ -37,10 +41,9 @@ impl Cluster {
                 config += &format!("cluster {{ name: test, listen: 127.0.0.1:{}, routes: {routes:?} }}", route_ports[index]);
             }
             std::fs::write(&file, config).unwrap();
-            let spawn = |program| Command::new(program).arg("-c").arg(&file).stderr(Stdio::null()).spawn();
-            spawn("nats-server").or_else(|_| spawn("/usr/sbin/nats-server")).expect("nats-server is installed")
+            Command::new(program()).arg("-c").arg(&file).stderr(Stdio::null()).spawn().expect("nats-server is installed")
         });
-        let cluster = Self { servers: servers.collect(), ports, _directory: directory };
+        let cluster = Self { servers: servers.collect(), ports, _reserved: reserved, _directory: directory };
         let started = Instant::now();
         let probe = format!(r#"{{"name":"probe","num_replicas":{size}}}"#);
         while !cluster.ports.iter().all(|port| TcpStream::connect(("127.0.0.1", *port)).is_ok())
@@ -96,8 +99,33 @@ impl Cluster {
     }
 
     pub(crate) async fn leader_of(&self, stream: &str) -> usize {
-        let info = self.api(&format!("STREAM.INFO.{stream}"), "").await;
-        info["cluster"]["leader"].as_str().unwrap()[1..].parse().unwrap()
+        let started = Instant::now();
+        loop {
+            let info = self.api(&format!("STREAM.INFO.{stream}"), "").await;
+            if let Some(leader) = info["cluster"]["leader"].as_str() {
+                return leader[1..].parse().unwrap();
+            }
+            assert!(started.elapsed() < Duration::from_secs(60), "no leader: {info}");
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Waits until the cluster and each of its streams have a leader other than `dead`.
+    pub(crate) async fn await_failover(&self, dead: usize) {
+        let started = Instant::now();
+        let is_led = |stream: &Value| {
+            stream["cluster"]["leader"].as_str().is_some_and(|leader| leader != format!("s{dead}"))
+        };
+        loop {
+            let list = self.api("STREAM.LIST", "").await;
+            if list["missing"].is_null()
+                && list["streams"].as_array().is_some_and(|all| all.iter().all(is_led))
+            {
+                return;
+            }
+            assert!(started.elapsed() < Duration::from_secs(60), "no failover: {list}");
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     pub(crate) fn kill(&mut self, server: usize) {
@@ -110,4 +138,30 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         (0..self.servers.len()).for_each(|server| self.kill(server));
     }
+}
+
+/// A loopback address for a server that has yet to start, or to restart.
+struct Port {
+    address: SocketAddr,
+    _reservation: Option<TcpSocket>,
+}
+
+impl Port {
+    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
+    /// Elsewhere the port has to be released.
+    fn reserve() -> Self {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        Self {
+            address: socket.local_addr().unwrap(),
+            _reservation: cfg!(target_os = "linux").then_some(socket),
+        }
+    }
+}
+
+fn program() -> OsString {
+    // Debian installs it outside the path of users other than root.
+    let default = Some("/usr/sbin/nats-server").filter(|path| Path::new(path).exists());
+    std::env::var_os("QUORATE_NATS_SERVER").unwrap_or_else(|| default.unwrap_or("nats-server").into())
 }

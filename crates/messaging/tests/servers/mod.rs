@@ -13,46 +13,70 @@ use quorate_messaging::{
     Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Outcome, Queue, Raw, Topic, TopicConfig,
 };
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use self::cluster::Cluster;
 
-/// The checks time leases on the wall clock, and an election or a stall can upset any of them. So each must pass in one
-/// of three runs.
-async fn assert_conforms(run: impl AsyncFn() -> Vec<String>) {
-    let mut failures = run().await;
-    for _ in 0..2 {
-        if !failures.is_empty() {
-            eprintln!("running the suite again after {failures:#?}");
-            let again = run().await;
-            failures.retain(|failure| {
-                again.iter().any(|other| other.split(':').next() == failure.split(':').next())
-            });
-        }
-    }
-    assert!(failures.is_empty(), "{failures:#?}");
+/// A publish without an ID fails after one timeout, which a busy machine must not reach.
+fn patient() -> JetStreamConfig {
+    let mut config = JetStreamConfig::default();
+    (config.request_timeout, config.retry_timeout) = (Duration::from_secs(10), Duration::from_secs(60));
+    config
 }
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn single_server_conforms() {
-    assert_conforms(async || {
-        let cluster = Cluster::start(1, "").await;
-        Suite::prepare(cluster.broker().await).await.unwrap().run().await
-    })
-    .await;
+    let cluster = Cluster::start(1, "").await;
+    let failures = Suite::prepare(cluster.broker_at(0, patient()).await).await.unwrap().run().await;
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
-    assert_conforms(async || {
-        let mut cluster = Cluster::start(3, "").await;
-        let suite = Suite::prepare(cluster.broker_at(1, JetStreamConfig::default()).await).await.unwrap();
-        cluster.kill(1);
-        suite.run().await
-    })
-    .await;
+    let mut cluster = Cluster::start(3, "").await;
+    let suite = Suite::prepare(cluster.broker_at(1, patient()).await).await.unwrap();
+    cluster.kill(1);
+    // The checks count deliveries and publish without IDs, so they cannot run through an election.
+    cluster.await_failover(1).await;
+    let failures = suite.run().await;
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_publish_repeated_after_full_is_confirmed_only_if_stored() {
+    let cluster = Cluster::start(3, "").await;
+    let mut config = TopicConfig::default();
+    (config.messages_max, config.dedup_window) = (11, Duration::from_secs(2));
+    let topic = Topic::open_with(cluster.broker().await, "events", config).await.unwrap();
+    let mut consumer = topic.group("readers").await.unwrap().consumer();
+    let publish = |body: u32| topic.publish(Message::new(body).with_id(body.to_string()));
+    // An unacknowledged first message keeps the publishers from purging.
+    publish(20).await.unwrap();
+    let held = consumer.receive().await.unwrap();
+    // Each publisher sees room, so it is the server that refuses half of them.
+    let results = (0..20).zip(join_all((0..20).map(publish)).await);
+    let (mut stored, refused): (Vec<_>, Vec<_>) = results.partition(|(_, result)| result.is_ok());
+    assert_eq!(stored.len(), 10, "{stored:?}");
+    stored.sort_by_key(|(_, result)| result.as_ref().unwrap().sequence);
+    held.ack().await.unwrap();
+
+    let check = async {
+        for (body, mut result) in stored.into_iter().chain(refused) {
+            while matches!(result, Err(Error::Full { .. } | Error::Unavailable { .. })) {
+                sleep(Duration::from_millis(50)).await;
+                result = publish(body).await;
+            }
+            let sequence = result.unwrap().sequence;
+            assert_ne!(sequence, 0, "{body} was confirmed but not stored");
+            let delivery = consumer.receive().await.unwrap();
+            assert_eq!((delivery.sequence, delivery.body), (sequence, body));
+            delivery.ack().await.unwrap();
+        }
+    };
+    timeout(Duration::from_secs(90), check).await.unwrap();
 }
 
 #[tokio::test]
