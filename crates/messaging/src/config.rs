@@ -1,4 +1,4 @@
-//! Settings. Brokers store them with serde, so a change to these types is a change of format.
+//! Settings. `stored.rs` has the layouts in which they are stored.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;

@@ -42,6 +42,7 @@ mod handover;
 mod jetstream;
 mod message;
 mod queue;
+mod stored;
 mod subject;
 mod telemetry;
 mod topic;

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::Message;
 use crate::error::{Error, Result};
-use crate::{GroupConfig, Message, TopicConfig};
+use crate::stored::{StoredGroup, StoredTopic};
 
 /// The state of stream 0: this marker, then the next free stream number.
 pub(super) const MARKER: &[u8] = b"quorate-messaging 1\n";
@@ -13,9 +14,9 @@ pub(super) const MARKER: &[u8] = b"quorate-messaging 1\n";
 #[derive(Serialize, Deserialize)]
 pub(super) enum Definition {
     /// Its stream holds [`Entry`] records, and the next stream [`Id`] records.
-    Topic { name: String, config: TopicConfig },
+    Topic { name: String, config: StoredTopic },
     /// Its stream holds [`Progress`] records, and the next stream [`Dead`] records.
-    Group { topic: String, name: String, config: GroupConfig, first: u64 },
+    Group { topic: String, name: String, config: StoredGroup, first: u64 },
 }
 
 /// A message's metadata. The body follows it.

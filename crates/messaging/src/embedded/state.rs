@@ -8,6 +8,7 @@ use super::store::{Reader, Store};
 use super::topic::TopicState;
 use crate::broker::{Lease, Resolution, Settlement};
 use crate::error::{Error, Result, group_label, topic_label};
+use crate::stored::{StoredGroup, StoredTopic};
 use crate::subject::check_name;
 use crate::{DeadLetter, GroupConfig, Message, Published, Start, Stats, TopicConfig};
 
@@ -36,11 +37,11 @@ impl State {
         let mut topics = BTreeMap::<String, TopicState>::new();
         for (&stream, state) in streams.range(2..) {
             match state.as_ref().map(|state| decode(state)).transpose()? {
-                Some((Definition::Topic { name, config }, _)) => {
+                Some((Definition::Topic { name, config: StoredTopic(config) }, _)) => {
                     config.validate().map_err(Error::storage)?;
                     topics.insert(name.clone(), TopicState::load(&*store, stream, name, config)?);
                 }
-                Some((Definition::Group { topic, name, config, first }, _)) => {
+                Some((Definition::Group { topic, name, config: StoredGroup(config), first }, _)) => {
                     config.validate().map_err(Error::storage)?;
                     let topic = find_topic(&mut topics, &topic).map_err(Error::storage)?;
                     topic
@@ -61,7 +62,7 @@ impl State {
     pub(super) fn create_topic(&mut self, name: &str, config: TopicConfig) -> Result<()> {
         check_name("topic", name)?;
         config.validate()?;
-        let definition = Definition::Topic { name: name.to_owned(), config: config.clone() };
+        let definition = Definition::Topic { name: name.to_owned(), config: StoredTopic(config.clone()) };
         let Some(old) = self.topics.get(name) else {
             let stream = self.define(None, &definition)?;
             self.topics
@@ -93,7 +94,7 @@ impl State {
         let define = |config: &GroupConfig, first| Definition::Group {
             topic: topic.to_owned(),
             name: name.to_owned(),
-            config: config.clone(),
+            config: StoredGroup(config.clone()),
             first,
         };
         if let Some(old) = old {
