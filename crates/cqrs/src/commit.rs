@@ -57,6 +57,7 @@ pub struct Commit {
 struct Body {
     format: u32,
     id: u64,
+    #[serde(with = "StreamIdV1")]
     stream: StreamId,
     expected_version: u64,
     event_version: u32,
@@ -65,6 +66,14 @@ struct Body {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
     events: Vec<Box<RawValue>>,
+}
+
+/// The stored layout of a [`StreamId`]. It is frozen, so a new field there fails to compile here.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "StreamId")]
+struct StreamIdV1 {
+    aggregate: String,
+    id: String,
 }
 
 impl Commit {
@@ -233,6 +242,19 @@ impl Checkpoint {
     pub fn commit_id(self) -> u64 {
         self.commit_id
     }
+}
+
+/// A [`Checkpoint`] in a snapshot, or as a relay's position.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct StoredCheckpoint(#[serde(with = "CheckpointV1")] pub(crate) Checkpoint);
+
+/// The stored layout of a [`Checkpoint`]. It is frozen, so a new field there fails to compile here.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Checkpoint")]
+struct CheckpointV1 {
+    position: u64,
+    commit_id: u64,
 }
 
 const FORMAT: u32 = 1;

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use futures_util::future::try_join_all;
 use quorate_messaging::{Message, Payload, Topic};
 
+use crate::commit::StoredCheckpoint;
 use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection, StreamId};
 
 /// A transactional outbox relay: a [`Projection`] that publishes messages for stored events.
@@ -119,7 +120,7 @@ impl<T: Payload> Relay<T> {
     async fn save(&mut self, checkpoint: Checkpoint) -> Result<(), Error> {
         // If the outcome is unknown, the next step reads it from the store.
         self.checkpoint = None;
-        self.store.put(&self.key(), &checkpoint).await?;
+        self.store.put(&self.key(), &StoredCheckpoint(checkpoint)).await?;
         self.checkpoint = Some(checkpoint);
         Ok(())
     }
@@ -129,7 +130,8 @@ impl<T: Payload> Relay<T> {
 impl<T: Payload> Projection for Relay<T> {
     async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
         if self.checkpoint.is_none() {
-            self.checkpoint = Some(self.store.get(&self.key()).await?.unwrap_or_default());
+            let StoredCheckpoint(stored) = self.store.get(&self.key()).await?.unwrap_or_default();
+            self.checkpoint = Some(stored);
         }
         Ok(self.checkpoint.unwrap_or_default())
     }

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::commit::StoredCheckpoint;
 use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
 
 /// Runs commands with optimistic concurrency: it loads the aggregate, lets it decide, and appends the events with the
@@ -192,7 +193,7 @@ impl<A: Aggregate> Repository<A> {
         if snapshot.schema_version != snapshots.schema_version {
             return Ok(None);
         }
-        let Snapshot { last, command_ids, state, .. } = snapshot;
+        let Snapshot { last: StoredCheckpoint(last), command_ids, state, .. } = snapshot;
         let commit = self.store.read_stream(stream, last.position(), 1).await?.pop();
         let Some(commit) = commit.filter(|commit| commit.checkpoint() == last) else { return Ok(None) };
         let state = (snapshots.decode)(state.get()).map_err(Error::encode)?;
@@ -213,7 +214,7 @@ impl<A: Aggregate> Repository<A> {
         };
         let snapshot = Snapshot {
             schema_version: snapshots.schema_version,
-            last: replay.last,
+            last: StoredCheckpoint(replay.last),
             command_ids: replay.command_ids.clone(),
             state: (snapshots.encode)(&replay.state).map_err(Error::encode)?,
         };
@@ -245,7 +246,7 @@ struct Snapshots<A> {
 #[derive(Serialize, Deserialize)]
 struct Snapshot {
     schema_version: u32,
-    last: Checkpoint,
+    last: StoredCheckpoint,
     command_ids: VecDeque<String>,
     state: Box<RawValue>,
 }
