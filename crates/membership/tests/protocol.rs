@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_core::{Core, Rng, Time};
+use quorate_core::{Core, NodeId, Rng, Time};
 use quorate_membership::swim::{DecodeError, Input, Output, Packet, Swim};
 use quorate_membership::{Config, Event, Liveness, METADATA_MAX};
 
@@ -238,6 +238,33 @@ fn format_version_1_is_frozen() {
         format!("{:?} {digest:?} {:?}", &bytes[..2], &bytes[130..]),
         "[1, 5] [(8, 113), (9, 5), (10, 199), (11, 55)] [1, 172, 2, 0, 155, 194, 3, 111, 0, 0, 1, 97, 1, 109]"
     );
+}
+
+#[test]
+fn the_other_kinds_and_claims_are_frozen() {
+    let version = "version: Version { generation: 0, process: 7, incarnation: 9 }";
+    let claim = |claim| packet(&[GOSSIP], &[update(2, 9, claim)]);
+    for (bytes, meaning) in [
+        (
+            packet(&[PING, 5, 0, 7, 0, 0, 0, 9, 1, b'a'], &[]),
+            format!("Ping {{ sequence: 5, {version}, address: \"a\""),
+        ),
+        (
+            packet(&[PING_REQUEST, 5, 3], &[]),
+            format!("PingRequest {{ sequence: 5, target: {:?}", NodeId::new(3)),
+        ),
+        (packet(&[ACK, 5], &[]), "Ack { sequence: 5 }".into()),
+        (packet(&[NACK, 5], &[]), "Nack { sequence: 5 }".into()),
+        (packet(&[SYNC_RESPONSE, 1, 2, 0, 0], &[]), "SyncResponse { buckets: 513 }".into()),
+        (claim(&[1]), format!("{version}, claim: Suspect {{ accuser: None }}")),
+        (claim(&[2, 3]), format!("claim: Suspect {{ accuser: Some({:?})", NodeId::new(3))),
+        (claim(DEAD), "claim: Dead".into()),
+        (claim(LEFT), "claim: Left".into()),
+    ] {
+        let packet = Packet::decode(&bytes).unwrap();
+        assert!(format!("{packet:?}").contains(&meaning), "{packet:?}");
+        assert_eq!(packet.encode(), bytes);
+    }
 }
 
 #[test]

@@ -43,6 +43,10 @@ fn serde_keeps_the_placement() {
     let ring = HashRing::new(["a".to_owned()]).unwrap();
     assert_eq!(serde_json::to_string(&ring).unwrap(), json);
     assert_eq!(serde_json::from_str::<HashRing<String>>(r#"{"nodes":[{"node":"a"}]}"#).unwrap(), ring);
+    // A format without field names depends on the order and number of the fields.
+    let values = (ring, Node::from((7, 2)), Location::new("east", "b"));
+    let bytes = bincode::serde::encode_to_vec(values, bincode::config::standard()).unwrap();
+    assert_eq!(bytes, b"\xa0\x16quorate-ring/xxh3-64/1\x01\x01a\x01\x07\x02\x04east\x01b");
 
     let mut ring = addresses();
     ring.add_weighted(NAMES[0].parse().unwrap(), 0).unwrap();

@@ -160,6 +160,29 @@ mod tests {
         assert!(wire::decode::<Command>(b"\x02\0").unwrap_err().contains("version 2"));
     }
 
+    #[test]
+    fn the_other_messages_and_the_gossip_metadata_are_frozen() {
+        let (lease, nine) = (lease("a"), 9u64.to_le_bytes());
+        // The test above fixes the bytes of a lease and its instance.
+        let (of_lease, of_instance) = (&wire::encode(&lease)[1..], &wire::encode(&lease.instance)[1..]);
+        for (tag, request) in (1..).zip([Request::Revoke, Request::Renew, Request::Forwarded]) {
+            assert_eq!(wire::encode(&request(lease.clone())), [&[1, tag], of_lease].concat());
+        }
+        assert_eq!(wire::encode(&Command::Revoke(lease.clone())), [&[1, 1], of_lease].concat());
+        let list = Request::List { service: "s".into(), known: 9 };
+        assert_eq!(wire::encode(&list), b"\x01\x04\x01\0\0\0s\x09\0\0\0\0\0\0\0");
+
+        assert_eq!(wire::encode(&Response::Done), [1, 0]);
+        assert_eq!(wire::encode(&Response::Refused("r".into())), b"\x01\x01\x01\0\0\0r");
+        for (tag, renewal) in (2..).zip([Renewal::Current, Renewal::Outdated, Renewal::Replaced]) {
+            assert_eq!(wire::encode(&Response::Renewed(renewal)), [1, tag]);
+        }
+        let listed = Response::Listed { digest: 9, instances: vec![lease.instance.clone()] };
+        assert_eq!(wire::encode(&listed), [&[1, 5][..], &nine, &[1, 0, 0, 0], of_instance].concat());
+
+        assert_eq!(wire::encode(&vec![(9u64, lease)]), [&[1, 1, 0, 0, 0][..], &nine, of_lease].concat());
+    }
+
     fn check<T: Wire + PartialEq + Debug>(value: T, at: Index, byte: u8) {
         let mut bytes = wire::encode(&value);
         let at = at.index(bytes.len());
