@@ -1,4 +1,5 @@
 mod expiry;
+mod released;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,6 +8,7 @@ use quorate_cqrs::sqlite::rusqlite::Connection;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+mod released;
 mod servers;
 
 fn orders(arguments: &str, data: &Path) -> Command {

@@ -2,4 +2,5 @@
 #![allow(clippy::unwrap_used, reason = "a panic in a test's helper fails the test")]
 
 mod processes;
+mod released;
 mod simulation;

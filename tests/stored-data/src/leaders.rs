@@ -26,6 +26,7 @@ pub(crate) async fn write_single(data: &Path) -> Result {
     two.promote(Promotion::Lossless).await?;
     let last = two.delete("deleted").await?;
     one.fresh(Freshness::after(last)).get("deleted").await?;
+    two.backup(data.join("single-leader-2.backup")).await?;
     tokio::join!(one.shutdown(), two.shutdown());
     Ok(())
 }
@@ -45,6 +46,23 @@ async fn released_replicas_keep_their_records_and_their_leader() -> Result {
             }
         }
         tokio::join!(one.shutdown(), two.shutdown());
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_backup_of_a_replica_restores_a_lost_group() -> Result {
+    crate::since("82db914", async |data| {
+        crate::replication::restore(&data.join("single-leader-2"))?;
+        let two = replica(data, &MemoryNetwork::new(1.into()), single_leader::Config::new(2, [1, 2])).await?;
+        two.promote(Promotion::Forced).await?;
+        let local = two.fresh(Freshness::ANY);
+        assert_eq!(local.get("deleted").await?, None);
+        for (key, value) in pairs() {
+            assert_eq!(local.get(key).await?, Some(value));
+        }
+        two.shutdown().await;
         Ok(())
     })
     .await
@@ -75,6 +93,7 @@ pub(crate) async fn write_multi(data: &Path) -> Result {
     two.shutdown().await;
     // Site 2 must learn of this after the restart.
     one.delete("deleted").await?;
+    one.backup(data.join("multi-leader-1.backup")).await?;
     one.shutdown().await;
     Ok(())
 }
@@ -94,6 +113,23 @@ async fn released_sites_keep_their_records_and_resume_replication() -> Result {
             while site.get("deleted").await?.is_some() {}
         }
         tokio::join!(one.shutdown(), two.shutdown());
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_backup_of_a_site_keeps_its_records_and_conflicts() -> Result {
+    crate::since("82db914", async |data| {
+        crate::replication::restore(&data.join("multi-leader-1"))?;
+        let one = site(data, &MemoryNetwork::new(1.into()), 1).await?;
+        assert_eq!(one.read("conflict").await?.values, ["a", "b"]);
+        assert_eq!(one.get("deleted").await?, None);
+        for (key, value) in pairs() {
+            assert_eq!(one.get(key).await?, Some(value));
+        }
+        one.put("new", "value").await?;
+        one.shutdown().await;
         Ok(())
     })
     .await

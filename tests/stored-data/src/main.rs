@@ -1,11 +1,21 @@
 //! Data written by a release must stay readable.
 //!
 //! Each module has a `write` function, which the `generate` script runs against a release, and a test, which
-//! reads that data back from `fixtures/` with the current crates.
+//! reads that data back from `fixtures/` with the current crates. The examples' directories are written by
+//! `run_examples.py`, and read by the examples' own tests.
 
+mod broker;
+mod events;
 mod leaders;
+mod partition;
 mod quorum;
 mod raft;
+mod raft_state;
+mod registry;
+#[cfg(test)]
+mod releases;
+#[cfg(test)]
+mod replication;
 mod wal;
 
 use std::path::PathBuf;
@@ -18,9 +28,14 @@ async fn main() -> Result {
     std::fs::create_dir(&data)?;
     wal::write(&data)?;
     raft::write(&data).await?;
+    raft_state::write(&data).await?;
     quorum::write(&data).await?;
     leaders::write_single(&data).await?;
-    leaders::write_multi(&data).await
+    leaders::write_multi(&data).await?;
+    registry::write(&data).await?;
+    partition::write(&data)?;
+    broker::write(&data).await?;
+    events::write(&data).await
 }
 
 /// The keys and values that every key-value store holds.
@@ -31,14 +46,13 @@ fn pairs() -> impl Iterator<Item = (String, bytes::Bytes)> {
 /// Runs `check` on a temporary copy of each release's data.
 #[cfg(test)]
 async fn for_each_release(check: impl AsyncFn(&std::path::Path) -> Result) -> Result {
-    const RELEASES: &[&str] = &["590fed3"];
-    for release in RELEASES {
-        println!("reading the data of {release}");
-        let archive = format!("{}/fixtures/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        let data = tempfile::tempdir()?;
-        let status =
-            std::process::Command::new("tar").args(["-xzf", &archive]).current_dir(&data).status()?;
-        assert!(status.success(), "cannot unpack {archive}");
+    since("590fed3", check).await
+}
+
+/// Like [`for_each_release`], for a format that the release `first` introduced.
+#[cfg(test)]
+async fn since(first: &str, check: impl AsyncFn(&std::path::Path) -> Result) -> Result {
+    for data in releases::since(first) {
         tokio::time::timeout(std::time::Duration::from_secs(60), check(data.path())).await??;
     }
     Ok(())

@@ -74,19 +74,28 @@ pub(crate) async fn write(data: &Path) -> Result {
 
 #[tokio::test]
 async fn a_released_log_keeps_its_snapshot_entries_and_hard_state() -> Result {
-    use quorate_raft::{Standing, Storage};
+    use quorate_raft::{EntryPayload, Standing, Storage};
 
     crate::for_each_release(async |data| {
         let mut logs = Vec::new();
         for id in 1..=3 {
-            let mut log = Log::open(data.join(format!("raft-{id}")))?;
+            let directory = data.join(format!("raft-{id}"));
+            let format = quorate_wal::Log::open(&directory)?.state(0.into()).ok_or("no hard state")?[0];
+            let mut log = Log::open(directory)?;
             let recovered = log.recover()?;
-            assert_eq!(recovered.hard_state.standing, Standing::Voter);
+            // In format 2, the configuration says who votes.
+            assert_eq!(
+                recovered.hard_state.standing,
+                if format == 1 { Standing::Voter } else { Standing::Standby }
+            );
             assert!(recovered.hard_state.vote.is_some());
             assert_ne!(recovered.before_first, Default::default(), "the log was compacted");
             let snapshot = log.snapshot()?.ok_or("the snapshot is missing")?;
-            assert_eq!(recovered.hard_state.term, snapshot.meta.last.term);
-            let entries = log.entries(snapshot.meta.last.index + 1, recovered.last + 1, usize::MAX)?;
+            // In format 2, a leader that stops hands over, which adds terms and blank entries.
+            let later_terms = recovered.hard_state.term.checked_sub(snapshot.meta.last.term);
+            assert!(matches!((format, later_terms), (1, Some(0)) | (2, Some(0..=3))));
+            let mut entries = log.entries(snapshot.meta.last.index + 1, recovered.last + 1, usize::MAX)?;
+            entries.retain(|entry| matches!(entry.payload, EntryPayload::Command(_)));
             assert!(!entries.is_empty());
             assert_eq!(snapshot.data.len() + entries.len(), usize::from(COMMANDS));
             logs.push(entries.last().cloned());
