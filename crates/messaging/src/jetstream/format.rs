@@ -86,3 +86,30 @@ pub(super) const SUBJECT: &str = "Quorate-Subject";
 pub(super) const SEQUENCE: &str = "Quorate-Sequence";
 pub(super) const ATTEMPT: &str = "Quorate-Attempt";
 pub(super) const REASON: &str = "Quorate-Reason";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_headers_are_frozen() {
+        let mut message = Message::new(Bytes::new());
+        (message.id, message.key) = (Some("a-1".into()), Some("k 1".into()));
+        message.headers = [("x".into(), "1&2".into()), ("y".into(), "=".into())].into();
+        let copy = copy_headers(&message, "g.1", "op");
+        for (name, value) in [
+            ("Nats-Msg-Id", "g%2E1.op"),
+            ("Quorate-Id", "a%2D1"),
+            ("Quorate-Key", "k%201"),
+            ("Quorate-Headers", "x=1%262&y=%3D"),
+            ("Quorate-Group", "g%2E1"),
+        ] {
+            assert_eq!(copy.get(name).map(|value| value.as_str()), Some(value), "{name}");
+        }
+        assert_eq!(
+            [SUBJECT, SEQUENCE, ATTEMPT, REASON],
+            ["Quorate-Subject", "Quorate-Sequence", "Quorate-Attempt", "Quorate-Reason"]
+        );
+        assert_eq!(describe(&1).unwrap(), "quorate-messaging 1 1");
+    }
+}

@@ -14,6 +14,7 @@ use super::format::{self, ATTEMPT, REASON, SEQUENCE, SUBJECT, escape};
 use super::topic::{KEY_LANES, RemoteTopic};
 use crate::broker::{Lease, Resolution, Settlement};
 use crate::error::{Error, Result, group_label};
+use crate::stored::StoredGroup;
 use crate::subject::check_name;
 use crate::{DeadLetter, GroupConfig, Order, Overflow, Retention, Start, Stats, TopicConfig};
 
@@ -65,7 +66,7 @@ impl RemoteGroup {
             Err(_) => None,
         };
         let info = info.ok_or_else(|| missing(&topic, name))?;
-        let config: GroupConfig = format::settings(&info.config.description, name)?;
+        let StoredGroup(config) = format::settings(&info.config.description, name)?;
         config.validate()?;
         Ok(Self { topic, name: name.to_owned(), config, created: info.created })
     }
@@ -190,7 +191,8 @@ impl RemoteGroup {
     }
 
     async fn create_lane(&self, lane: usize) -> Result<()> {
-        let (config, root, description) = (&self.config, &self.topic.root, format::describe(&self.config)?);
+        let (config, root, description) =
+            (&self.config, &self.topic.root, format::describe(&StoredGroup(self.config.clone()))?);
         if self.consumer(lane).await?.is_some_and(|info| info.config.description == description) {
             return Ok(());
         }

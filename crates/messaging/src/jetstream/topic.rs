@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::api::{Api, StreamState, refusal, unavailable};
 use super::format;
 use crate::error::{Error, Result, topic_label};
+use crate::stored::StoredTopic;
 use crate::{Message, Outcome, Overflow, Published, Retention, TopicConfig};
 
 /// A topic: one stream of messages, and a side stream for its groups' dead letters and counters.
@@ -64,9 +65,12 @@ impl RemoteTopic {
         let default_replicas = if self.api.client.server_info().cluster.is_some() { 3 } else { 1 };
         let replicas =
             self.api.config.replicas.or(old.as_ref().map(|old| old.num_replicas)).unwrap_or(default_replicas);
-        let (root, description) = (&self.root, format::describe(config)?);
+        let (root, description) = (&self.root, format::describe(&StoredTopic(config.clone()))?);
         if let Some(old) = &old {
-            config.check_update(&format::settings(&old.description, &self.stream)?, &self.name)?;
+            config.check_update(
+                &format::settings::<StoredTopic>(&old.description, &self.stream)?.0,
+                &self.name,
+            )?;
             if old.description == description && old.num_replicas == replicas {
                 return Ok(());
             }
@@ -117,7 +121,7 @@ impl RemoteTopic {
     pub(super) async fn load(&self) -> Result<(TopicConfig, StreamState)> {
         let info = self.api.stream(&self.stream).await?;
         let info = info.ok_or_else(|| Error::NotFound { what: topic_label(&self.name) })?;
-        Ok((format::settings(&info.config.description, &self.stream)?, info.state))
+        Ok((format::settings::<StoredTopic>(&info.config.description, &self.stream)?.0, info.state))
     }
 
     pub(super) async fn publish(&self, message: &Message, headers: &HeaderMap) -> Result<Published> {
