@@ -26,6 +26,9 @@ type Progress<'a> = &'a dyn Fn(Outcome);
 ///
 /// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error. When
 /// `--time-limit` is reached, the check goes on in another thread until the process exits.
+// This function and the two that lead to `Check::run` are inline, so the checkers for all seven models are compiled
+// in the program that calls them. Otherwise they would be over half the build time of every user of this crate.
+#[inline]
 pub fn main() -> ExitCode {
     // clap would report an invalid argument that precedes `--help`.
     if env::args_os().skip(1).any(|argument| argument == "--help" || argument == "-h") {
@@ -55,6 +58,7 @@ fn warn(message: &str) {
 }
 
 /// Runs the check in another thread, because the checkers never read a clock.
+#[inline]
 fn run_within(options: &Options, limit: Duration) -> Result<Outcome, Refusal> {
     let latest = Arc::new(Mutex::new(Outcome::new(Finding::Unknown, options.property(), None)));
     let (done, result) = mpsc::channel();
@@ -75,6 +79,7 @@ fn run_within(options: &Options, limit: Duration) -> Result<Outcome, Refusal> {
     }
 }
 
+#[inline]
 fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
     let bytes = if options.file.as_os_str() == "-" {
         let mut bytes = Vec::new();
