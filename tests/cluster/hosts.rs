@@ -1,7 +1,6 @@
 //! Nodes started by `serve` and operated by `admin`, under a load whose history is checked.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::process::Stdio;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -56,10 +55,14 @@ impl Hosts {
     }
 
     async fn serve(&mut self, id: u64, peers: &str) {
+        self.serve_with(PROGRAM, id, peers).await;
+    }
+
+    async fn serve_with(&mut self, program: &str, id: u64, peers: &str) {
         let listen = self.ports[&id].local_addr().unwrap();
         let words =
             format!("serve --id {id} --dir {id} --peers {peers} --listen {listen} --redis 127.0.0.1:0");
-        self.spawn(id, PROGRAM, &words).await;
+        self.spawn(id, program, &words).await;
     }
 
     async fn stop(&mut self, id: u64, how: &str) {
@@ -95,6 +98,7 @@ impl Hosts {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_cluster_grows_replaces_every_disk_and_shrinks() {
     let mut hosts = Hosts::new();
     hosts.serve(1, &hosts.list([1])).await;
@@ -169,12 +173,39 @@ async fn a_cluster_is_recovered_by_force_and_from_a_backup() {
     assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":2");
 }
 
+fn released_program(version: &str) -> String {
+    let directory = std::env::var("QUORATE_RELEASES").expect("`.ci/run upgrade` sets QUORATE_RELEASES");
+    format!("{directory}/cluster-{version}")
+}
+
 #[tokio::test]
-async fn the_released_cluster_is_upgraded_one_node_at_a_time() {
-    let Ok(released) = std::env::var("QUORATE_RELEASED_CLUSTER") else {
-        let line = b"skipped: rolling upgrade: QUORATE_RELEASED_CLUSTER is not set; run `.ci/run upgrade`\n";
-        return std::io::stderr().write_all(line).unwrap();
-    };
+#[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_1_loses_nothing_and_can_be_undone() {
+    let (mut hosts, released) = (Hosts::new(), released_program("0.1.1"));
+    let peers = hosts.list(1..=3);
+    for id in 1..=3 {
+        hosts.serve_with(&released, id, &peers).await;
+    }
+    hosts.load.progress().await;
+    assert_eq!(ask(hosts.load.port(1), "SET session 1 EX 1000").await, "+OK");
+    for (id, program) in [(1, PROGRAM), (2, PROGRAM), (3, PROGRAM), (1, &released)] {
+        hosts.stop(id, "TERM").await;
+        hosts.serve_with(program, id, &peers).await;
+        hosts.load.progress().await;
+        assert_eq!(ask(hosts.load.port(id), "PERSIST session").await, ":1");
+        assert_eq!(ask(hosts.load.port(id), "EXPIRE session 1000").await, ":1");
+    }
+    hosts.serve(4, &peers).await;
+    hosts.admin(2, &format!("change --add {} --remove 1", hosts.list([4]))).await;
+    hosts.stop(1, "TERM").await;
+    hosts.stop(2, "KILL").await;
+    hosts.load.check(4).await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_0_loses_nothing() {
+    let released = released_program("0.1.0");
     let old = |id| format!("node --id {id} --dir {id} --cluster 1 --nodes 3 --store raft --found");
     let (mut hosts, mut addresses) = (Hosts::new(), BTreeMap::new());
     for id in 1..=3 {

@@ -1,14 +1,7 @@
-//! Rolling upgrades from the release (the tests), and throughput beside it (the program).
+//! Replication throughput beside release 0.1.0.
 //!
 //! The program runs three nodes of each version in turn, on one thread and an in-memory network, and prints the median
 //! wall time per operation. An argument selects the rows that contain it.
-
-#[cfg(test)]
-mod leaderless;
-#[cfg(test)]
-mod multi_leader;
-#[cfg(test)]
-mod single_leader;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -108,7 +101,7 @@ macro_rules! cluster {
 }
 
 cluster!(ours, current);
-cluster!(peer, released);
+cluster!(peer, v0_1_0);
 
 /// Microseconds per operation.
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]

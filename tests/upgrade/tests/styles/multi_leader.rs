@@ -112,7 +112,7 @@ async fn sites_replicate_throughout_a_rolling_upgrade() {
             model.check(&sites).await;
         }
         stop(&mut sites, 1).await;
-        assert!(start!(released, network, data, 1).is_err(), "the release refuses format 2");
+        assert_eq!(start!(released, network, data, 1).is_ok(), crate::CAN_DOWNGRADE);
     }
 }
 

@@ -146,7 +146,7 @@ async fn a_leader_on_an_older_copy_catches_up_from_released_followers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_release_refuses_a_migrated_file() {
+async fn the_release_opens_an_upgraded_file_only_if_it_knows_the_format() {
     use released::single_leader::{Config, Replica};
     let mut group = Group::released().await;
     group.start(2, Version::Current).await;
@@ -154,5 +154,6 @@ async fn the_release_refuses_a_migrated_file() {
     group.stop(2).await;
     let (transport, storage) =
         (Arc::new(group.network.join(NodeId::new(2))), released::Redb::open(group.file(2)));
-    assert!(Replica::start(transport, storage.unwrap(), Config::new(2, 1..=3)).await.is_err());
+    let started = Replica::start(transport, storage.unwrap(), Config::new(2, 1..=3)).await;
+    assert_eq!(started.is_ok(), crate::CAN_DOWNGRADE);
 }

@@ -1,0 +1,8 @@
+//! Rolling upgrades from release 0.1.0.
+
+extern crate v0_1_0 as released;
+
+mod styles;
+
+/// Whether the release opens a file that the current version has used.
+const CAN_DOWNGRADE: bool = false;

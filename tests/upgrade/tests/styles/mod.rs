@@ -1,0 +1,3 @@
+mod leaderless;
+mod multi_leader;
+mod single_leader;
