@@ -310,6 +310,7 @@ async fn what_needs_a_dead_node_is_refused_and_not_left_open() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_tour_without_a_leader_loses_and_doubles_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&["--store", "quorum", "--tour", "--short"], dir.path());
@@ -320,6 +321,7 @@ async fn a_tour_without_a_leader_loses_and_doubles_nothing() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_soak_loses_nothing_and_converges() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&SOAK, dir.path());
@@ -333,6 +335,7 @@ async fn a_soak_loses_nothing_and_converges() {
 
 /// What is deleted behind the backs of the clients is lost, for all they know.
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_soak_finds_a_planted_loss() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&SOAK, dir.path());
@@ -362,6 +365,7 @@ async fn a_soak_finds_a_planted_loss() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn the_cap_theorem_is_observed_and_drawn() {
     let dir = tempfile::tempdir().unwrap();
     let picture = dir.path().join("cap.svg");

@@ -50,11 +50,13 @@ const EXPECTED: &[&str] = &[
 ];
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn raft_keeps_its_promises_under_faults() {
     check(REPLAY, |run, invariants| simulate(run, invariants), EXPECTED);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn raft_survives_its_operator() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     check(replay, |run, invariants| operate(run, invariants), EXPECTED);
@@ -67,12 +69,14 @@ fn raft_survives_its_operator() {
 
 /// Determinism is a promise like any other: the same seed, the same trace, twice here and on every machine.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_thousand_seeds_replay_exactly() {
     Seeds::from_env(0..1_000, REPLAY_TWICE).unwrap().check_twice(scenario);
 }
 
 /// A run from which shrinking takes tasks must not fail for want of them: whatever is left out was never asked.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn healthy_seeds_pass_whatever_is_left_out() {
     for seed in 0..6 {
         let only = Seeds::exactly(seed..seed + 1, REPLAY);

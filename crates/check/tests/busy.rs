@@ -119,6 +119,7 @@ fn token(rng: &mut Rng) -> Value {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn busy_queues_are_decided() {
     let unique: Calls =
         |rng, number| if rng.chance(500_000) { Call::Dequeue } else { Call::Enqueue(number.into()) };
@@ -131,6 +132,7 @@ fn busy_queues_are_decided() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn busy_counters_are_decided() {
     let ones: Calls = |rng, _| if rng.chance(500_000) { Call::Read } else { Call::Increment(1) };
     let more: Calls =
@@ -148,6 +150,7 @@ fn busy_counters_are_decided() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn busy_sets_are_decided() {
     let items: Calls = |rng, _| match rng.index(3) {
         0 => Call::Contains(few(rng, 50)),
@@ -172,6 +175,7 @@ fn busy_sets_are_decided() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn busy_lists_and_texts_are_decided() {
     let items: Calls = |rng, _| if rng.chance(500_000) { Call::Read } else { Call::Append(few(rng, 20)) };
     decides("list", &AppendList, Spec::List, 0, items, [3, 3]);

@@ -161,6 +161,7 @@ fn registers_that_are_read_before_they_are_written_hide_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_level_is_proved_only_where_it_holds() {
     let mut proved = [0; 6];
     for seed in 0..cases() {
@@ -219,6 +220,7 @@ fn blind(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_check_decides_what_the_dependencies_leave_open() {
     let mut searched = [0; 2];
     for seed in 0..cases() {

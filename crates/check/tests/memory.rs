@@ -11,6 +11,7 @@ fn peak_bytes() -> usize {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn hard_searches_of_several_key_groups_share_one_budget() {
     // In each group, forty concurrent writers of a repeated value, and a read that no order explains.
     let transaction = |number: i64| {

@@ -180,36 +180,43 @@ fn cas_registers_agree_with_the_oracle() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn maps_agree_with_the_oracle() {
     agrees("kv", &Kv::default(), Spec::Entry, &random::KV);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn entries_that_are_changed_blindly_agree_with_the_oracle() {
     agrees("kv", &Kv::default(), Spec::Entry, &random::BLIND_KV);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn strings_of_overlapping_pieces_agree_with_the_oracle() {
     agrees("kv", &Kv::default(), Spec::Entry, &random::PIECES_KV);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn counters_agree_with_the_oracle() {
     agrees("counter", &Counter, Spec::Counter, &random::COUNTER);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn queues_agree_with_the_oracle() {
     agrees("queue", &Queue, Spec::Queue, &random::QUEUE);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn queues_without_items_alike_agree_with_the_oracle() {
     agrees("queue", &Queue, Spec::Queue, &random::UNIQUE_QUEUE);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn sets_agree_with_the_oracle() {
     agrees("set", &Set, Spec::Set, &random::SET);
 }
@@ -220,6 +227,7 @@ fn locks_agree_with_the_oracle() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn append_lists_agree_with_the_oracle() {
     agrees("append-list", &AppendList, Spec::List, &random::APPEND_LIST);
 }

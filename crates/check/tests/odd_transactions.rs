@@ -8,11 +8,13 @@ use super::oracle::any_order;
 use super::transactions::{cases, random};
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_level_of_odd_lists_is_proved_or_refuted_wrongly() {
     agrees(Workload::ListAppend);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_level_of_odd_registers_is_proved_or_refuted_wrongly() {
     agrees(Workload::RwRegister);
 }

@@ -233,6 +233,7 @@ fn errors_name_the_line_and_the_column() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn deep_nesting_is_an_error_and_no_overflow() {
     for (open, format) in
         [("[", Format::Edn), ("{:a ", Format::Edn), ("#{", Format::Edn), ("[", Format::JsonLines)]
@@ -273,6 +274,7 @@ fn read_all(bytes: &[u8]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn damaged_files_are_read_or_refused() {
     for seed in 0..20_000 {
         let mut rng = Rng::from_seed(seed);

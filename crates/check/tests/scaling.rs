@@ -105,6 +105,7 @@ fn a_register_takes_a_constant_number_of_calls_for_each_operation() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn searches_that_give_up_are_not_repeated_at_full_length() {
     let (_, set) = explain(Set, &lossy(300, Call::Add));
     let (_, queue) = explain(Queue, &lossy(2_000, Call::Enqueue));

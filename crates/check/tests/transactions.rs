@@ -335,6 +335,7 @@ fn repeated(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn values_that_are_written_twice_accuse_nobody_and_are_decided_by_a_search() {
     for registers in [false, true] {
         let workload = if registers { Workload::RwRegister } else { Workload::ListAppend };

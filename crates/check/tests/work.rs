@@ -156,6 +156,7 @@ fn scales<M: Model<Input = Call, Output = Value>>(model: &M, object: Object, fau
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn registers_counters_and_locks_take_linear_work() {
     scales(&Register::default(), Object::Register, &[Fault::Stale, Fault::Unwritten], 0);
     scales(&Register::default(), Object::CasRegister, &[Fault::Unwritten], 0);
@@ -164,11 +165,13 @@ fn registers_counters_and_locks_take_linear_work() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn queues_take_linear_work() {
     scales(&Queue, Object::Queue, &FAULTS, 0);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn sets_take_linear_work() {
     for object in [Object::Set, Object::ShrinkingSet] {
         scales(&Set, object, &[Fault::Lost, Fault::Stale, Fault::Unwritten], 20);
@@ -176,17 +179,20 @@ fn sets_take_linear_work() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn lists_take_linear_work() {
     scales(&AppendList, Object::List, &FAULTS, 20);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn appended_strings_take_linear_work() {
     scales(&Kv::default(), Object::Text, &FAULTS, 20);
     scales(&Kv::default(), Object::OverwrittenText, &[Fault::Stale, Fault::Duplicate, Fault::Unwritten], 0);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn frequent_reads_take_work_in_proportion_to_their_size() {
     scales(&Set, Object::Set, &[Fault::Lost], 200);
     scales(&AppendList, Object::List, &[Fault::Reordered], 200);

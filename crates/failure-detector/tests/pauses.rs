@@ -124,6 +124,7 @@ fn node(at: usize) -> NodeId {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn of_two_that_talk_neither_is_suspected_more_often_than_allowed_however_long_it_pauses() {
     for pause in [1_700, 5_000].map(Duration::from_millis) {
         let (mut pair, mut rng, mut now, mut early) = (Pair::new(), Rng::from_seed(2), Time::ZERO, 0);

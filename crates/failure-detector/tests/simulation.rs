@@ -265,11 +265,13 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_crash_is_detected_in_time_and_no_suspicion_is_permanent() {
     check(Cluster::Large);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn nor_where_messages_take_the_place_of_heartbeats_whose_rhythm_is_learned() {
     let (sent, due) = check(Cluster::Acquainted);
     assert!(sent < due, "none was spared");
@@ -277,9 +279,11 @@ fn nor_where_messages_take_the_place_of_heartbeats_whose_rhythm_is_learned() {
 
 /// Runs the seeds, and gives how many heartbeats were sent beforehand of those that were due.
 fn check(cluster: Cluster) -> (u64, u64) {
-    let seeds =
-        Seeds::from_env(0..3, "cargo test -p quorate-failure-detector --test integration simulation::")
-            .expect("the environment names seeds");
+    let seeds = Seeds::from_env(
+        0..3,
+        "cargo test --release -p quorate-failure-detector --test integration simulation::",
+    )
+    .expect("the environment names seeds");
     let outcome = Mutex::default();
     let summary =
         seeds.run(|run| scenario(run, cluster, &outcome)).unwrap_or_else(|failure| panic!("{failure}"));
@@ -337,14 +341,18 @@ fn pauses(run: &mut Run) -> Result<(), Violation> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_paused_node_suspects_nobody_for_its_own_pause() {
-    let seeds =
-        Seeds::from_env(0..20, "cargo test -p quorate-failure-detector --test integration simulation::")
-            .expect("the environment names seeds");
+    let seeds = Seeds::from_env(
+        0..20,
+        "cargo test --release -p quorate-failure-detector --test integration simulation::",
+    )
+    .expect("the environment names seeds");
     seeds.run(pauses).unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_run_is_the_same_twice() {
     let run = || {
         let outcome = Mutex::default();

@@ -186,6 +186,7 @@ fn while_the_clock_catches_up_heartbeats_are_signs_of_life_and_teach_nothing() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_quality_counts_the_suspicions_that_were_told_and_no_others() {
     let interval = Duration::from_millis(100);
     let config = Config::for_mistakes_per_hour(100.0).every(interval);

@@ -211,6 +211,7 @@ fn a_recording_of_slow_heartbeats_is_calibrated_as_well() {
 
 /// A smaller run of what the bench measures over 600,000 beats: on each kind, near the best of the classical ones.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn ours_is_near_the_best_on_every_kind_and_ahead_of_each_overall() {
     let beats = std::env::var("QUORATE_BEATS").ok().and_then(|beats| beats.parse().ok()).unwrap_or(40_000);
     let mut overall = [0.0; Method::ALL.len()];
@@ -231,6 +232,7 @@ fn ours_is_near_the_best_on_every_kind_and_ahead_of_each_overall() {
 
 /// Rare, long pauses are where learning costs most and a timeout serves best; this one is even set in hindsight.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn from_a_cold_start_ours_is_near_the_timeout_that_makes_as_many_mistakes() {
     for (kind, seed) in
         [Kind::Gc, Kind::Wan].into_iter().flat_map(|kind| (0..4).map(move |seed| (kind, seed)))
@@ -275,12 +277,13 @@ fn after_one_pause_ours_does_not_wait_long_for_another() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_committed_curves_are_what_the_example_writes() {
     check_curves(5_000, "detector_curves_small.svg");
 }
 
 #[test]
-#[ignore = "takes a minute without optimisation"]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_committed_large_curves_are_what_the_example_writes() {
     check_curves(200_000, "detector_curves.svg");
 }

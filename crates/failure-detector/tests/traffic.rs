@@ -158,6 +158,7 @@ fn nothing_is_spared_for_a_peer_that_does_not_count_messages() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_peer_that_counts_only_some_messages_makes_few_mistakes_for_it() {
     let mut pair = Pair::new(&within(), [true; 2], 5);
     // Ten messages a second of which the other knows nothing, and now and then one that it counts.
@@ -303,6 +304,7 @@ proptest! {
 
     /// With losses, restarts of listening and whatever traffic: no suspicion lasts while the network works.
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn no_suspicion_lasts_whatever_is_lost_and_whoever_listens(
         seed: u64,
         steps in prop::collection::vec((50u64..3_000, any::<[bool; 2]>(), 0u64..500_000), 1..8),

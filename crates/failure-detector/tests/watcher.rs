@@ -222,6 +222,7 @@ fn heartbeats_of_strangers_are_ignored() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_short_stall_at_a_short_interval_suspects_nobody() {
     let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
     assert_eq!(config.local_pause, Duration::from_millis(50));
@@ -302,6 +303,7 @@ proptest! {
 
     /// The wheel against monitors that are asked one by one: at every moment both suspect the same.
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn the_wheel_agrees_with_monitors_that_are_asked_one_by_one(
         steps in prop::collection::vec((1u64..400, 2u64..7, any::<bool>()), 1..300),
         adaptive: bool,

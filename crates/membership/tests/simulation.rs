@@ -10,10 +10,12 @@ use quorate_sim::{Faults, NodeId, Partition, PartitionKind, Rng, Run, Seeds, Tim
 
 use self::process::{Bug, Process};
 
-const REPLAY: &str = "cargo test -p quorate-membership --test integration simulation::clusters_converge";
+const REPLAY: &str =
+    "cargo test --release -p quorate-membership --test integration simulation::clusters_converge";
 const PROBE: Duration = Duration::from_millis(100);
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn clusters_converge() {
     Seeds::from_env(0..100, REPLAY).unwrap().check(|run| scenario(run, None));
 }
@@ -24,6 +26,7 @@ fn runs_are_deterministic() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn injected_bugs_are_caught() {
     for bug in [
         Bug::KeepsOldAddresses,

@@ -81,6 +81,7 @@ mod on_disk {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn a_log_on_a_simulated_disk_keeps_the_rules() {
         for round in 0..5 {
             conformance::storage(|seed| OnSimulatedDisk::new(seed + round * 1000));

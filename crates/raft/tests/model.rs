@@ -380,6 +380,7 @@ fn a_reign_with_an_entry_is_safe_in_every_order() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn two_reigns_are_safe_in_every_order() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 0, crashes: 1, forgets: true };
@@ -397,6 +398,7 @@ fn a_disk_that_takes_its_time_is_safe_in_every_order() {
 
 /// What is taken for spent must be: with such messages kept, nodes come into no other states, and say nothing else.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn what_is_forgotten_brings_nothing_about() {
     for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
         let scope =

@@ -185,6 +185,7 @@ mod on_disk {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn redb_keeps_the_rules() {
         conformance::cases(|_| Disk::default());
         conformance::lives(0..30, |_| Disk::default());

@@ -43,6 +43,7 @@ fn read(keyspace: KeyspaceId) -> Action {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn what_an_owner_has_missed_is_brought_to_it_without_a_read() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");

@@ -386,6 +386,7 @@ async fn both_sides_of_a_partition_take_causal_writes_at_one_and_lose_none() {
 
 /// Changes of many clients through all nodes: each comes to its end, and each increment counts once.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn proposers_that_take_turns_on_a_key_all_get_their_changes_in() {
     let cluster = Cluster::of(3).await;
     for (keys, clients, turns) in [(20, 12, 100), (1, 24, 10)] {

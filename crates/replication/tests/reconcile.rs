@@ -126,6 +126,7 @@ fn equal_sides_exchange_one_message_each() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn few_differences_take_few_bytes_and_round_trips() {
     let runs: Vec<_> = (0..60)
         .map(|seed| {
@@ -173,6 +174,7 @@ fn where_nearly_all_differs_listing_is_taken() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_call_takes_many_steps_however_many_differences_there_are() {
     // Coded symbols suffice for the first, the others are listed.
     for (same, different, kept) in [(100_000, 15_000, 1024), (10_000, 300_000, 1024), (0, 10_000, 1024)] {

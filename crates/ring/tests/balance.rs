@@ -64,6 +64,7 @@ fn tables_peak_as_documented() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn hashed_choices_peak_as_chance_does() {
     // 1,000 keys a node: a deviation of 3.2 %, whose greatest among 10, 100 and 1,000 is some 5, 8 and 10 %.
     let most = [1.06, 1.10, 1.14];
@@ -136,6 +137,7 @@ fn moved(
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn movement_is_within_five_percent_of_the_ideal() {
     let near = |name: &str, ratio: f64| {
         println!("{name}: {ratio:.3} of the ideal");
@@ -162,6 +164,7 @@ fn movement_is_within_five_percent_of_the_ideal() {
 
 /// What moves when a node joins or leaves is its share, so this holds every such change of these rings to the bound.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_node_of_an_even_ring_has_its_share_within_five_percent() {
     for nodes in SIZES {
         for (node, share) in Ring::with_config(RingConfig::EVEN, 1..=nodes).unwrap().shares() {
@@ -172,6 +175,7 @@ fn every_node_of_an_even_ring_has_its_share_within_five_percent() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn rings_of_160_points_move_the_ideal_share_on_average() {
     let ring = Ring::new(1..=100).unwrap();
     let shares = (101..=160).map(|node| diff(&ring, &ring.with(node).unwrap()).share() * 101.0);
@@ -185,6 +189,7 @@ fn rings_of_160_points_move_the_ideal_share_on_average() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn rings_take_sixteen_bytes_a_point() {
     for nodes in 2..=500 {
         let ring = Ring::new(0..nodes).unwrap();

@@ -74,6 +74,7 @@ fn serde_rejects_invalid_rings() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_ring_too_large_to_read_back_is_not_serialized() {
     let ring = HashRing::with_config(RingConfig::EVEN, [("a", 700)]).unwrap();
     let error = serde_json::to_string(&ring).unwrap_err().to_string();

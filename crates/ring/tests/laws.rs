@@ -134,6 +134,7 @@ proptest! {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn changes_one_by_one_lead_where_building_leads(
         nodes in 100..140u64,
         steps in prop::collection::vec((0..160u64, 1..3u32), 1..12),
@@ -159,6 +160,7 @@ proptest! {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn weights_share_in_proportion(weights in prop::collection::vec(1..400u32, 1..12)) {
         let nodes = || (0u64..).zip(weights.iter().copied());
         let total: f64 = weights.iter().map(|weight| f64::from(*weight)).sum();
@@ -333,6 +335,7 @@ fn diffs_are_sent_in_few_bytes() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn few_bytes_make_few_points() {
     let ring = Ring::new([(1, 50_000)]).unwrap();
     let bytes = ring.encode();
@@ -489,6 +492,7 @@ fn vector_and_scalar_rendezvous_are_one() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn large_rings_update_as_they_build() {
     // As many lines as before, which are patched, and so many more or fewer that all are dealt anew.
     let mut ring = Ring::new(0..100).unwrap();

@@ -17,6 +17,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn slots_balance_exactly_and_move_least(
         nodes in nodes(),
         steps in prop::collection::vec((0..20u64, 0..5u32), 1..8),
@@ -216,6 +217,7 @@ fn an_owner_of_all_slots_leaves_the_copies_to_others() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn large_tables_and_unequal_weights_are_planned_at_once() {
     // Places that no short node can take are settled by a search, which mustn't go through all slots for each.
     for weights in [[500, 1, 1, 1, 1, 1], [40, 30, 20, 5, 4, 1], [3, 3, 3, 1, 1, 1]] {
@@ -307,6 +309,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow")]
     fn copies_stand_in_different_zones(
         zones in prop::collection::vec(0..4u32, 12),
         members in prop::collection::btree_set(0..12u64, 0..12),

@@ -92,6 +92,7 @@ fn drive(disk: &SimulatedDisk, seed: u64, rounds: usize, run: &mut Run) -> Resul
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_write_boundary_and_fate_leaves_a_synced_prefix() {
     for seed in [1, 2] {
         let whole = SimulatedDisk::new(seed);

@@ -56,6 +56,7 @@ fn open_damaged(disk: &SimulatedDisk) -> Option<Model> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_flipped_bit_in_a_closed_log_is_found_or_harmless() {
     let (disk, log, history) = filled(5, 60);
     log.close().unwrap();
@@ -75,6 +76,7 @@ fn a_flipped_bit_in_a_closed_log_is_found_or_harmless() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_flipped_bit_in_an_unclosed_log_costs_the_last_group_at_most() {
     let (disk, log, history) = filled(6, 40);
     drop(log);

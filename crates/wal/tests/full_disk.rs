@@ -165,6 +165,7 @@ fn spares_make_room_for_a_sealed_file() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn random_crashes_on_a_full_disk_keep_a_committed_prefix() {
     let mut refused = 0;
     for seed in 0..150 {

@@ -11,6 +11,7 @@ use quorate_partition::Step;
 use tokio::time::timeout;
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn nothing_is_lost_when_nodes_are_killed_in_the_middle_of_moves() -> Result<(), BoxError> {
     let (mut processes, client, _) = cluster().await?;
     let entries =
@@ -94,6 +95,7 @@ async fn the_commands_serve_requests_and_refuse_mistakes() -> Result<(), BoxErro
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_demonstration_splits_moves_scans_and_merges() {
     let output = printed(run(&["--keys", "600", "--range-bytes", "32768"]));
     for line in [

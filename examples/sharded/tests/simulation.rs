@@ -24,6 +24,7 @@ use self::faults::Coverage;
 use self::world::{Bug, Store, World};
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn no_key_is_lost_or_has_two_owners() {
     if std::env::var_os("QUORATE_SEED").is_some() {
         tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).without_time().init();
@@ -39,21 +40,25 @@ fn no_key_is_lost_or_has_two_owners() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_seed_replays() {
     Seeds::exactly(0..2, REPLAY).check_twice(|run| scenario(run, None, &Coverage::default()));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_step_without_a_fence_is_caught() {
     assert_eq!(violation_with(Bug::RepeatedFreeze), "no key is lost");
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_write_to_a_former_owner_is_caught() {
     assert_eq!(violation_with(Bug::LostWrite), "history is linearizable");
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_transfer_without_a_freeze_is_caught() {
     assert_eq!(violation_with(Bug::IgnoredFreeze), "no key has two owners");
 }

@@ -108,6 +108,7 @@ fn is_in_time(history: &[Operation], order: &[usize]) -> bool {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn registers_are_decided_as_by_search() {
     for values in [2, 4, 1_000] {
         let value = move |dice: &mut Dice, number| match values {
@@ -137,6 +138,7 @@ fn registers_are_decided_as_by_search() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn texts_are_decided_as_by_search() {
     for tokens in [2, 1_000] {
         let token = move |dice: &mut Dice, number: u64| match tokens {
@@ -200,6 +202,7 @@ fn explains<M>(
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn what_is_refuted_at_a_glance_is_explained() {
     let small = |dice: &mut Dice| Value::Int(dice.roll(4) as i64);
     explains(
@@ -275,6 +278,7 @@ where
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn what_has_an_order_is_not_refuted_from_a_later_moment_on() {
     let either = |dice: &mut Dice, first: Call, second: Call| if dice.roll(2) == 0 { first } else { second };
     is_never_refuted(&Register::default(), |dice, number| {

@@ -19,6 +19,7 @@ async fn problem(fleet: &Fleet, id: u64) -> Misconfiguration {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_wiped_node_and_a_stale_one_elect_no_leader() {
     for (seed, config) in (0..50).flat_map(|seed| [three, listed, format_1].map(|config| (seed, config))) {
         let mut fleet = Fleet::formed(seed, config).await;

@@ -13,6 +13,7 @@ fn compacting(id: u64) -> Config {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn catching_up_sends_the_data_about_once_at_any_speed() {
     use LinkQueue::{ByLane, Fifo};
     let links = [

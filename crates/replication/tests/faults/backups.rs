@@ -72,6 +72,7 @@ async fn an_old_copy_revives_no_deleted_key_and_keeps_writes_made_before_it_noti
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_tombstone_outlives_a_recent_copy_of_a_replica_that_got_it_late() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;

@@ -22,6 +22,7 @@ async fn adding_a_node_reports_no_refusal_or_mismatch() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_change_waits_until_the_new_nodes_are_configured_like_the_old() {
     type Mistake = fn(&mut Config);
     let mistakes: [(&str, Mistake); 4] = [

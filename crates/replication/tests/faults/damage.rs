@@ -57,6 +57,7 @@ fn a_file_that_cannot_be_opened_is_named_and_left_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_flipped_bit_in_any_metadata_entry_stops_the_start() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;

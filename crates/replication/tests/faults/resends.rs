@@ -74,6 +74,7 @@ impl Uplinks {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn writes_reads_and_state_transfer_send_large_values_about_once_on_slow_links() {
     for bits_per_second in [10_000_000, 1_000_000] {
         let mut cluster = Cluster::new(3, 1, plain);

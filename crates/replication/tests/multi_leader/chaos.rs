@@ -20,6 +20,7 @@ use crate::world::{Book, book};
 type View = BTreeMap<Bytes, Seen>;
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn sites_converge_whatever_happens() {
     seeds(0..200).check(|run| chaos(run, |_, _| {}));
 }
@@ -50,16 +51,19 @@ fn a_tombstone_evicted_ahead_of_a_resynchronization_still_reaches_further_sites(
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_origin_that_is_used_again_after_a_restore_is_caught() {
     caught(|_, hardware| hardware.reuses_boot = true);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_claim_to_know_what_was_not_sent_is_caught() {
     caught(|book, _| {
         book.borrow_mut().tamper = Some(|message| {

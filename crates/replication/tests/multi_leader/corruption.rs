@@ -27,6 +27,7 @@ fn pair() -> [SimulatedStorage; 2] {
 
 /// Site 2 is kept or wiped, and the bit flips before or after site 1 starts.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn each_flipped_bit_of_an_entry_is_an_error_or_is_repaired() {
     let original = pair();
     for keyspace in [RECORDS, CHANGES, REMOVED, LINKS] {

@@ -14,6 +14,7 @@ use crate::world::book;
 
 /// What can't be read isn't there for the others. They must not take it for removed, and compare notes without it.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_damaged_record_takes_no_healthy_copy_with_it() {
     for removed_max in [65_536, 0] {
         seeds(0..20).check(|run| {

@@ -17,6 +17,7 @@ use crate::world::{Book, book};
 
 /// Each change crosses each link once, and none goes round for ever.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn nothing_goes_round_in_circles() {
     for topology in [Topology::Line, Topology::Ring, Topology::Star, Topology::Mesh] {
         seeds(0..10).check(|run| {
@@ -45,6 +46,7 @@ fn nothing_goes_round_in_circles() {
 
 /// While a link is down, the lag grows; afterwards it tells how much is still to come.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_site_knows_how_far_it_is_behind() {
     seeds(0..10).check(|run| {
         let book = book();
@@ -240,6 +242,7 @@ fn a_burst_over_long_records_is_answered_in_order() {
 
 /// An answer that takes longer than the other waits is not begun anew each time that it asks.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
     seeds(0..40).check(|run| {
         let book = book();
@@ -257,6 +260,7 @@ fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
 
 /// One site has been away and compares notes, while the other goes on removing more keys than it remembers.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_comparison_ends_though_keys_are_removed_all_the_time() {
     for removed_max in [8, 0] {
         seeds(0..20).check(|run| {

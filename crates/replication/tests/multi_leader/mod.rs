@@ -202,7 +202,7 @@ fn isolate(world: &mut Sites, site: u64) -> u64 {
 }
 
 fn seeds(default: std::ops::Range<u64>) -> Seeds {
-    Seeds::from_env(default, "cargo test -p quorate-replication --test integration multi_leader::")
+    Seeds::from_env(default, "cargo test --release -p quorate-replication --test integration multi_leader::")
         .expect("readable variables")
 }
 

@@ -14,6 +14,7 @@ const YEAR: i64 = 365 * 86_400_000_000_000;
 
 /// The put is made up to three links away, and site 1 may never have had the key.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_delete_beats_an_earlier_put_that_arrives_after_many_more_deletes() {
     seeds(0..8).check(|run| {
         let (book, count) = (book(), run.swarm.number("sites", 2..5));
@@ -88,6 +89,7 @@ fn a_later_write_wins_though_its_own_clock_is_wrong() {
 
 /// Both replace the version from the future, or follow its evicted tombstone.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn writes_after_a_timestamp_from_the_future_are_ordered_by_their_own_time() {
     seeds(0..16).check(|run| {
         let (book, deletes) = (book(), run.swarm.chance("deletes", 500_000));

@@ -32,6 +32,7 @@ fn evicting(topology: Topology, count: u64, site: u64) -> Config {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_restored_site_that_writes_before_it_hears_a_peer_loses_and_revives_nothing() {
     seeds(0..8).check(|run| {
         let (book, is_raw) = (book(), run.swarm.chance("raw", 500_000));
@@ -55,6 +56,7 @@ fn a_restored_site_that_writes_before_it_hears_a_peer_loses_and_revives_nothing(
 
 /// Site 2 learns of the delete in a resynchronization, so the key is never in its change index.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_delete_reaches_a_restored_site_through_one_that_never_had_the_key() {
     seeds(0..4).check(|run| {
         let book = book();
@@ -73,6 +75,7 @@ fn a_delete_reaches_a_restored_site_through_one_that_never_had_the_key() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn sites_that_are_all_restored_from_different_times_keep_the_newest_state() {
     seeds(0..8).check(|run| {
         let (book, is_raw) = (book(), run.swarm.chance("raw", 500_000));

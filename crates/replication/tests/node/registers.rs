@@ -59,6 +59,7 @@ fn compare_and_set_compares() {
 
 /// Every increment that was told to have been applied counts once; one of unknown outcome once or not at all.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn increments_by_compare_and_set_are_exact_under_loss_and_contention() {
     for seed in Cluster::seeds(40) {
         println!("seed {seed}");

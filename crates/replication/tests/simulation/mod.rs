@@ -19,17 +19,20 @@ use self::options::{CART_SESSIONS, MODES};
 use self::scenario::simulate;
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_store_keeps_its_promises_under_faults() {
     Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn sessions_on_causal_keys_see_causes_first() {
     let replay = "cargo test --release -p quorate-replication --test integration simulation::sessions";
     Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_kind_of_mistake_is_made() {
     let made = std::sync::Mutex::new(std::collections::BTreeSet::new());
     Seeds::exactly(0..400, REPLAY).check(|run| {
@@ -41,6 +44,7 @@ fn every_kind_of_mistake_is_made() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn seeds_replay_exactly() {
     Seeds::exactly(0..20, REPLAY).check_twice(|run| simulate(run, MODES));
 }

@@ -131,12 +131,14 @@ fn chaos_among(
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn nothing_acknowledged_is_lost_in_lossless_failovers() {
     seeds(0..150).check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
 /// Any lost disk, with any number of nodes and of replicas that must have a write.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn nothing_acknowledged_is_lost_among_more_nodes() {
     seeds(0..60).check(|run| {
         let nodes = run.swarm.pick("nodes", &[4u64, 5]);
@@ -148,20 +150,25 @@ fn nothing_acknowledged_is_lost_among_more_nodes() {
 /// A node came back with a new disk, another was started again, and none of them could ever lead.
 #[test]
 fn a_leader_is_found_after_a_lost_disk() {
-    let seeds =
-        Seeds::exactly(637..638, "cargo test -p quorate-replication --test integration single_leader::");
+    let seeds = Seeds::exactly(
+        637..638,
+        "cargo test --release -p quorate-replication --test integration single_leader::",
+    );
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
 /// A node was stopped while it got what it lacked to lead, and the old leader was started again meanwhile.
 #[test]
 fn a_leader_is_found_though_both_the_old_and_the_new_one_were_stopped() {
-    let seeds =
-        Seeds::exactly(385..386, "cargo test -p quorate-replication --test integration single_leader::");
+    let seeds = Seeds::exactly(
+        385..386,
+        "cargo test --release -p quorate-replication --test integration single_leader::",
+    );
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_seed_takes_the_same_course_twice() {
     seeds(0..5).check_twice(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
@@ -174,16 +181,19 @@ fn caught(name: &str, promotion: Promotion, plant: fn(&Book<Node>)) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_acknowledgement_before_the_sync_is_caught() {
     caught("acknowledged before durable", Promotion::Lossless, |book| book.borrow_mut().lies = true);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_promotion_without_fencing_is_caught() {
     caught("no fencing", Promotion::Forced, |_| {});
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wiped_replica_that_counts_is_caught() {
     caught("a wiped replica counts", Promotion::Lossless, |book| {
         book.borrow_mut().tamper = Some(|message| {

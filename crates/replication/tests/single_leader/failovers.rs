@@ -98,6 +98,7 @@ fn fail_over(
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn what_a_failover_loses_is_what_the_mode_says() {
     let asynchronous = |config: &mut Config| config.acknowledge = Acknowledge::Asynchronous;
     let bounded =
@@ -187,6 +188,7 @@ fn who_takes_writes_back_still_hands_out_those_before() {
 
 /// Entries that take longer to read than the others wait are not read anew each time that they ask.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
     seeds(0..40).check(|run| {
         let book = book();

@@ -162,6 +162,6 @@ fn lost(world: &Cluster, node: u64, acknowledged: &BTreeMap<Bytes, Mark>) -> usi
 }
 
 fn seeds(default: std::ops::Range<u64>) -> Seeds {
-    Seeds::from_env(default, "cargo test -p quorate-replication --test integration single_leader::")
+    Seeds::from_env(default, "cargo test --release -p quorate-replication --test integration single_leader::")
         .expect("readable variables")
 }

@@ -113,6 +113,7 @@ fn an_interrupted_promotion_says_that_there_is_no_leader_and_one_comes_back() {
 
 /// At any moment of a promotion, anybody is cut off or dies, and comes back later.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn whatever_interrupts_a_promotion_there_is_a_leader_afterwards() {
     seeds(0..300).check(|run| {
         let book = book();

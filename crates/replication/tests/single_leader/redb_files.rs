@@ -47,6 +47,7 @@ fn damaged(intact: &[u8]) -> impl Iterator<Item = (String, Vec<u8>)> {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_damaged_file_fails_to_open_or_is_complete() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("records.redb");

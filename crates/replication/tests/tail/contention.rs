@@ -54,6 +54,7 @@ fn contend(setters: u64, delay: fn(&Message, &mut Rng) -> Duration, span: Durati
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn nodes_that_change_one_register_all_get_their_turn() {
     let second = Duration::from_secs(1);
     for setters in [2, 4] {

@@ -9,6 +9,7 @@ use world::{latencies, p99, second_fastest};
 const COUNT: usize = 10_000;
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_stalled_answer_does_not_stall_a_quorum_that_asks_all() {
     let limit = p99(second_fastest(100_000));
     for writes in [false, true] {
@@ -19,6 +20,7 @@ fn a_stalled_answer_does_not_stall_a_quorum_that_asks_all() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_read_that_asks_two_has_a_third_stand_in_for_a_stalled_one() {
     let took = p99(latencies(AskFirst::Enough { hedge: Hedge::LIVE }, false, COUNT));
     println!("p99 {took:.2} ms");

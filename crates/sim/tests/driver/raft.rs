@@ -138,12 +138,15 @@ async fn work(cluster: Cluster<Rafts>, recorder: Recorder, client: u64) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn rafts_driver_keeps_its_promises() {
-    let replay = "cargo test -p quorate-sim --features tokio --test integration driver::raft::rafts_driver";
+    let replay =
+        "cargo test --release -p quorate-sim --features tokio --test integration driver::raft::rafts_driver";
     Seeds::from_env(0..12, replay).unwrap().check(scenario);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn rafts_driver_replays_exactly() {
     let hashes = || Seeds::exactly(0..3, "cargo test").run(scenario).unwrap();
     assert_eq!(hashes(), hashes());

@@ -176,15 +176,17 @@ async fn work(cluster: Cluster<Registers>, recorder: Recorder, client: u64) {
 const LAST: u64 = 1 << 40;
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_register_that_replicates_first_is_linearizable() {
     let seeds = Seeds::from_env(
         0..15,
-        "cargo test -p quorate-sim --features tokio --test integration driver::register::a_register_that",
+        "cargo test --release -p quorate-sim --features tokio --test integration driver::register::a_register_that",
     );
     seeds.unwrap().check(|run| scenario(run, Acknowledges::Replicated));
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn one_that_acknowledges_too_early_is_caught() {
     let seeds = Seeds::exactly(0..40, "cargo test").with_shrink_runs(30);
     let failure = seeds.run(|run| scenario(run, Acknowledges::AtOnce)).unwrap_err();

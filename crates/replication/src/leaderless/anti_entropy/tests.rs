@@ -137,6 +137,7 @@ impl Pair {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn replicas_that_differ_in_300_000_keys_converge_in_short_turns() {
     let mut pair = Pair::new();
     pair.run_until(Pair::is_up);
