@@ -1,7 +1,7 @@
-# Runs the steps that .ci/run defines: selection, time limits and the summary.
+# Runs the steps that .ci/run defines: selection, lanes, time limits and the summary.
 
 keep_going=0
-selected=()
+full=0
 log=/dev/null
 readonly skipped_status=77
 
@@ -38,36 +38,32 @@ run() {
 # Like `run`, but counts the tests, and fails if none ran.
 run_tests() {
   local log
-  log=$(mktemp "$logs/XXXXXX")
+  log=$(mktemp "$logs/tests.XXXXXX")
   run "$@"
   grep -qE '^test result: ok\. [1-9]' "$log" || fail 'no test ran'
 }
 
-# A test that cannot run prints "skipped: ..." and returns. The test harness counts that as a pass; this does not.
+# Counts the tests of all steps, and names the skipped ones. A test is skipped if one step ignored it and none ran it,
+# or if it printed "skipped: ..." and returned, which the test harness counts as a pass.
 count_tests() {
-  find "$logs" -type f -exec cat {} + | awk '
-    /^test result: / { passed += $4; failed += $6; skipped += $8 }
-    /(^|\.\.\. )skipped: / { passed--; skipped++ }
-    END { printf "tests: %d passed, %d failed, %d skipped\n", passed, failed, skipped }'
+  find "$logs" -name 'tests.*' -exec cat {} + | awk '
+    /^test result: / { passed += $4; failed += $6 }
+    /^test .* \.\.\. / { name = $0; sub(/^test /, "", name); sub(/ \.\.\. .*/, "", name) }
+    /^test .* \.\.\. / { if (/ \.\.\. ignored/) ignored[name]; else ran[name] }
+    /(^|\.\.\. )skipped: / { passed--; skipped++; sub(/^.*\.\.\. /, ""); print }
+    END {
+      for (name in ignored) if (!(name in ran)) { skipped++; print "skipped: " name }
+      printf "tests: %d passed, %d failed, %d skipped\n", passed, failed, skipped
+    }'
 }
 
-main() {
-  local argument name started status result failed=0 summary=()
-  for argument; do
-    case $argument in
-      --keep-going) keep_going=1 ;;
-      --list) printf '%s\n' "${steps[@]}" && return ;;
-      *)
-        declare -F -- "step_$argument" >/dev/null || fail "usage: .ci/run [--keep-going] [STEP...]; steps: ${steps[*]}"
-        selected+=("$argument")
-        ;;
-    esac
-  done
-  ((${#selected[@]})) || selected=("${steps[@]}")
-  logs=$(mktemp -d)
-  trap 'rm -rf "$logs"' EXIT
+has_failed() { grep -q '^FAILED' "$logs/summary"; }
 
-  for name in "${selected[@]}"; do
+# Runs steps one after the other. Without --keep-going, no step starts after a failure in any lane.
+run_lane() {
+  local name started status result
+  for name; do
+    ((keep_going)) || ! has_failed || break
     printf '\n== %s\n' "$name"
     started=$SECONDS
     # Bash ignores `set -e` inside a subshell whose status is tested with `if` or `||`.
@@ -78,13 +74,60 @@ main() {
     case $status in
       0) result=ok ;;
       "$skipped_status") result=skipped ;;
-      *) result=FAILED failed=$((failed + 1)) ;;
+      *) result=FAILED ;;
     esac
-    summary+=("$result: $name ($((SECONDS - started)) s)")
-    printf '== %s\n' "${summary[-1]}"
-    ((failed == 0 || keep_going)) || break
+    printf '%s: %s (%d s)\n' "$result" "$name" $((SECONDS - started)) | tee -a "$logs/summary"
   done
-  printf '%s\n' '' "${summary[@]}" "${#summary[@]} of ${#selected[@]} steps ran in $SECONDS s, $failed failed"
+}
+
+# A stage is "STEP... | STEP...". The second lane uses only the CPU time that the first leaves, so it does not disturb
+# tests with deadlines. Its output follows the first's.
+run_stage() {
+  local first second pid started=$SECONDS
+  IFS='|' read -r first second <<<"$1"
+  (renice -n 19 -p "$BASHPID" >/dev/null; run_lane $second) >"$logs/lane" 2>&1 &
+  pid=$!
+  run_lane $first
+  wait "$pid"
+  cat "$logs/lane"
+  printf -- '-- %d s for the stage, %d s in all\n' $((SECONDS - started)) "$SECONDS" >>"$logs/summary"
+}
+
+main() {
+  local argument stage name selected=() omitted=()
+  for argument; do
+    case $argument in
+      --full) full=1 ;;
+      --keep-going) keep_going=1 ;;
+      --list) printf '%s\n' ${stages[*]//|/} ${release_stages[*]//|/} && return ;;
+      *)
+        declare -F -- "step_$argument" >/dev/null ||
+          fail "no step '$argument'; usage: .ci/run [--keep-going] [--full | STEP...], or .ci/run --list"
+        selected+=("$argument")
+        ;;
+    esac
+  done
+  if ((${#selected[@]})); then
+    ((full == 0)) || fail '--full runs every step; name steps or give --full, not both'
+    stages=("${selected[*]}")
+  elif ((full)); then
+    stages+=("${release_stages[@]}")
+  else
+    omitted=(${release_stages[*]//|/})
+  fi
+  logs=$(mktemp -d)
+  trap 'rm -rf "$logs"' EXIT
+  : >"$logs/summary"
+
+  for stage in "${stages[@]}"; do
+    run_stage "$stage"
+  done
+  printf '\n'
+  cat "$logs/summary"
+  for name in ${stages[*]//|/}; do
+    grep -q ": $name (" "$logs/summary" || printf 'skipped: %s (an earlier step failed)\n' "$name"
+  done
+  ((${#omitted[@]} == 0)) || printf 'skipped: %s (needs --full)\n' "${omitted[@]}"
   count_tests
-  ((failed == 0))
+  ! has_failed
 }
