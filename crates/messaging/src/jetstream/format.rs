@@ -104,7 +104,8 @@ mod tests {
             ("Quorate-Headers", "x=1%262&y=%3D"),
             ("Quorate-Group", "g%2E1"),
         ] {
-            assert_eq!(copy.get(name).map(|value| value.as_str()), Some(value), "{name}");
+            let found = copy.get(name.parse::<async_nats::HeaderName>().unwrap());
+            assert_eq!(found.map(|value| value.as_str()), Some(value), "{name}");
         }
         assert_eq!(
             [SUBJECT, SEQUENCE, ATTEMPT, REASON],
