@@ -84,17 +84,22 @@ impl Etcd {
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
         let mut attempts = FuturesUnordered::new();
-        let mut left = ATTEMPTS_MAX;
+        let (mut left, mut redials) = (ATTEMPTS_MAX, REDIALS_MAX);
         loop {
             if left > 0 {
                 left -= 1;
                 attempts.push(timeout(CALL_MAX, attempt(self.client.clone())));
             }
             tokio::select! {
-                Some(result) = attempts.next() => match result.map_err(silent).and_then(|done| done.map_err(convert)) {
-                    Err(Error::Unavailable(_)) if left > 0 || !attempts.is_empty() => {}
-                    result => return result,
-                },
+                Some(result) = attempts.next() => {
+                    if redials > 0 && matches!(&result, Ok(Err(error)) if is_connection_failure(error)) {
+                        (left, redials) = (left + 1, redials - 1);
+                    }
+                    match result.map_err(silent).and_then(|done| done.map_err(convert)) {
+                        Err(Error::Unavailable(_)) if left > 0 || !attempts.is_empty() => {}
+                        result => return result,
+                    }
+                }
                 () = sleep(HEDGE_AFTER), if left > 0 => {}
             }
         }
@@ -214,6 +219,11 @@ fn read(prefix: &str, stored: &KeyValue) -> Option<Instance> {
         .ok()
 }
 
+/// A status that a member sent has no local cause.
+fn is_connection_failure(error: &etcd_client::Error) -> bool {
+    matches!(error, etcd_client::Error::GRpcStatus(status) if std::error::Error::source(status).is_some())
+}
+
 fn convert(error: etcd_client::Error) -> Error {
     match error {
         etcd_client::Error::GRpcStatus(status) if DENIED.contains(&(status.code() as i32)) => {
@@ -236,6 +246,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 const CALL_MAX: Duration = Duration::from_secs(2);
 const HEDGE_AFTER: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: usize = 4;
+/// Further attempts after failed connections. An attempt of several requests often meets a dead member in one of them.
+const REDIALS_MAX: usize = 12;
 /// How long a watch may be silent before it is probed.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// gRPC status codes, which `etcd-client` does not re-export.

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::etcd::Etcd;
 use quorate_discovery::etcd::etcd_client::Client;
+use quorate_discovery::provider::Lease;
 use quorate_discovery::{Discovery, Error, Provider};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -159,6 +160,19 @@ impl Proxy {
 #[ignore = "needs etcd"]
 async fn conforms() {
     assert_eq!(conformance::run(&mut Cluster::start(3).await).await.unwrap(), [""; 0]);
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn one_dead_member_of_three_fails_no_call() {
+    let (cluster, dead) = (Cluster::start(1).await, Port::reserve());
+    let etcd = Etcd::connect([cluster.members[0].0, cluster.proxy.addresses[0], dead.address]).await.unwrap();
+    let register = async |client: u32| {
+        for _ in 0..80 {
+            etcd.put(&Lease::new("users", instance(&client.to_string()), TTL).unwrap()).await.unwrap();
+        }
+    };
+    futures_util::future::join_all((0..8).map(register)).await;
 }
 
 #[tokio::test]
