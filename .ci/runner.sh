@@ -16,9 +16,9 @@ skip() {
   exit "$skipped_status"
 }
 
-# run LIMIT COMMAND...: fails if the command fails, exceeds LIMIT (such as 20m) or leaves a process holding its output.
+# run LIMIT COMMAND...: fails if the command fails, exceeds LIMIT (minutes, as in 20m) or leaves a process holding its output.
 run() {
-  local limit=$1 status=0 out copy tenths
+  local limit=$1 started=$SECONDS status=0 out copy tenths
   shift
   printf '   %s\n' "$*"
   exec {out}> >(exec tee "$log")
@@ -30,7 +30,7 @@ run() {
     kill -0 "$copy" 2>/dev/null || break
     sleep 0.1
   done
-  ((status != 124 && status != 137)) || fail "did not end within $limit"
+  ((status == 0 || SECONDS - started < ${limit%m} * 60)) || fail "did not end within $limit"
   ((status == 0)) || fail "exit status $status"
   ! kill -0 "$copy" 2>/dev/null || fail 'left a process behind'
 }
@@ -83,14 +83,27 @@ run_lane() {
 # A stage is "STEP... | STEP...". The second lane uses only the CPU time that the first leaves, so it does not disturb
 # tests with deadlines. Its output follows the first's.
 run_stage() {
-  local first second pid started=$SECONDS
+  local first second first_pid second_pid started=$SECONDS
   IFS='|' read -r first second <<<"$1"
   (renice -n 19 -p "$BASHPID" >/dev/null; run_lane $second) >"$logs/lane" 2>&1 &
-  pid=$!
-  run_lane $first
-  wait "$pid"
+  second_pid=$!
+  # Bash runs a trap during `wait`, but not during a foreground command.
+  run_lane $first &
+  first_pid=$!
+  wait "$first_pid"
+  wait "$second_pid"
   cat "$logs/lane"
   printf -- '-- %d s for the stage, %d s in all\n' $((SECONDS - started)) "$SECONDS" >>"$logs/summary"
+}
+
+# Terminates the processes below a process. `timeout` starts a process group, which Ctrl-C does not reach.
+stop_children() {
+  local child
+  for child in $(pgrep -P "$1"); do
+    kill -STOP "$child" 2>/dev/null || continue
+    stop_children "$child"
+    kill -TERM "$child" 2>/dev/null && kill -CONT "$child" 2>/dev/null || true
+  done
 }
 
 main() {
@@ -117,6 +130,7 @@ main() {
   fi
   logs=$(mktemp -d)
   trap 'rm -rf "$logs"' EXIT
+  trap 'stop_children $$; fail interrupted' INT TERM HUP
   : >"$logs/summary"
 
   for stage in "${stages[@]}"; do
