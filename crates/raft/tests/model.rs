@@ -5,7 +5,7 @@
 //! and its completion, and then loses what was not durable. After each step the safety properties of Raft
 //! (figure 3) are checked. The simulation goes deeper, along fewer paths.
 //!
-//! `cargo test` goes through small scopes completely. `cargo test --release -p quorate-raft --test integration
+//! Most tests go through small scopes completely. `cargo test --release -p quorate-raft --test integration
 //! model::the_full -- --ignored --nocapture` goes through three nodes, two terms, two proposals and one crash, and
 //! prints how far it has come. There heartbeats are never delivered: what they do beside an append is to
 //! confirm a reign to its readers and to have lost appends sent again, and here nobody reads and no append is
