@@ -6,6 +6,8 @@ mod bincode;
 mod guard;
 #[cfg(feature = "postcard")]
 mod postcard;
+#[cfg(feature = "self-describing")]
+mod self_describing;
 #[cfg(feature = "bincode")]
 mod skipped;
 
@@ -18,6 +20,8 @@ use thiserror::Error;
 pub use self::bincode::Bincode;
 #[cfg(feature = "postcard")]
 pub use self::postcard::Postcard;
+#[cfg(feature = "self-describing")]
+pub use self::self_describing::SelfDescribing;
 
 /// Serializes serde values to and from message bodies.
 ///
@@ -78,6 +82,12 @@ pub enum CodecError {
     Trailing {
         /// The number of trailing bytes.
         count: usize,
+    },
+    /// The value is nested too deeply.
+    #[error("value is nested more than {max} levels deep; flatten it or raise `depth_max`")]
+    TooDeep {
+        /// The limit in levels.
+        max: usize,
     },
 }
 

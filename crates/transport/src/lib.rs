@@ -22,6 +22,7 @@
 //! |---|---|
 //! | `memory` (default) | `MemoryNetwork`, with controllable partitions and restarts |
 //! | `bincode` (default), `postcard` | The serde codecs `Bincode` and `Postcard`; `Rpc` needs the first |
+//! | `self-describing` | `SelfDescribing`, a codec for stored values whose types change |
 //! | `codec` | Only the `Codec` trait |
 //! | `channel` | `ChannelTransport`, a transport over a message broker |
 //! | `faulty` | `Faulty`, for fault injection |
@@ -69,6 +70,9 @@ pub use codec::{Codec, CodecError};
 #[cfg(feature = "postcard")]
 #[cfg_attr(docsrs, doc(cfg(feature = "postcard")))]
 pub use codec::Postcard;
+#[cfg(feature = "self-describing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
+pub use codec::SelfDescribing;
 
 #[cfg(feature = "bincode")]
 #[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::guard::{Guard, Watch};
+use super::guard::{DEPTH_MAX, Guard, Watch};
 use super::skipped::skipped_field;
 use super::{Codec, CodecError};
 
@@ -45,6 +45,24 @@ impl Bincode {
         }
     }
 
+    /// Decodes with a nesting limit that may be above the usual one.
+    pub(super) fn decode_nested<T: DeserializeOwned>(
+        self,
+        bytes: &[u8],
+        depth_max: usize,
+    ) -> Result<T, CodecError> {
+        self.check(bytes.len())?;
+        let mut watch = Watch::new(bytes.len());
+        watch.depth_max = depth_max.max(DEPTH_MAX);
+        let seed = Guard(PhantomData::<T>, &watch);
+        let (value, used) = ::bincode::serde::seed_decode_from_slice(seed, bytes, Self::config())
+            .map_err(|error| CodecError::Decode(error.to_string()))?;
+        match bytes.len() - used {
+            0 => Ok(value),
+            count => Err(CodecError::Trailing { count }),
+        }
+    }
+
     fn check(self, len: usize) -> Result<(), CodecError> {
         let max = self.limit.min(Self::LIMIT_MAX);
         if len > max { Err(CodecError::TooLarge { len, max }) } else { Ok(()) }
@@ -70,14 +88,6 @@ impl Codec for Bincode {
     }
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
-        self.check(bytes.len())?;
-        let watch = Watch::new(bytes.len());
-        let seed = Guard(PhantomData::<T>, &watch);
-        let (value, used) = ::bincode::serde::seed_decode_from_slice(seed, bytes, Self::config())
-            .map_err(|error| CodecError::Decode(error.to_string()))?;
-        match bytes.len() - used {
-            0 => Ok(value),
-            count => Err(CodecError::Trailing { count }),
-        }
+        self.decode_nested(bytes, DEPTH_MAX)
     }
 }

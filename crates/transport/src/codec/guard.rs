@@ -12,7 +12,8 @@ use serde::de::{
 pub(super) struct Watch {
     /// Counts values that consumed input. An unchanged count means that no byte was read.
     read: Cell<u64>,
-    depth: Cell<u32>,
+    depth: Cell<usize>,
+    pub(super) depth_max: usize,
     /// The input length, an upper bound on the length of any collection.
     len: usize,
     /// Set before each value is read.
@@ -33,7 +34,13 @@ pub(super) enum Mode {
 
 impl Watch {
     pub(super) fn new(len: usize) -> Self {
-        Self { read: Cell::new(0), depth: Cell::new(0), len, mode: Cell::new(Mode::Varint) }
+        Self {
+            read: Cell::new(0),
+            depth: Cell::new(0),
+            depth_max: DEPTH_MAX,
+            len,
+            mode: Cell::new(Mode::Varint),
+        }
     }
 
     fn value(&self, mode: Mode) {
@@ -43,15 +50,15 @@ impl Watch {
 
     /// Goes a level deeper for as long as the returned guard lives.
     fn deeper<E: Error>(&self) -> Result<Level<'_>, E> {
-        if self.depth.get() >= DEPTH_MAX {
-            return Err(E::custom(format_args!("more than {DEPTH_MAX} levels of nesting")));
+        if self.depth.get() >= self.depth_max {
+            return Err(E::custom(format_args!("more than {} levels of nesting", self.depth_max)));
         }
         self.depth.set(self.depth.get() + 1);
         Ok(Level(&self.depth))
     }
 }
 
-struct Level<'w>(&'w Cell<u32>);
+struct Level<'w>(&'w Cell<usize>);
 
 impl Drop for Level<'_> {
     fn drop(&mut self) {
@@ -317,4 +324,4 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Fixed<'_, A> {
 }
 
 /// Deep enough for real messages and far from a stack overflow.
-const DEPTH_MAX: u32 = 128;
+pub(super) const DEPTH_MAX: usize = 128;

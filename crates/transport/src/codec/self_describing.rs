@@ -1,0 +1,131 @@
+//! The storage encoding for users' values. `docs/design.md` gives its layout.
+
+mod decoder;
+mod digest;
+mod encoder;
+mod error;
+mod token;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::{Bincode, Codec, CodecError};
+
+/// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or `Option`. The
+/// fifth byte is the version.
+const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
+
+/// A [`Codec`] for stored values whose types change. It stores fields and variants by name.
+///
+/// A stored value still decodes after these changes to its type:
+///
+/// - A field is added with `#[serde(default)]` or as an `Option`, is removed, or is moved.
+/// - A variant is inserted or moved.
+/// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
+/// - `T` changes to `Option<T>`, unless `T` is an `Option`.
+///
+/// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
+/// another, so keep the old name as `#[serde(alias)]`. Tuple fields have no names, so keep their order.
+///
+/// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms, such as
+/// `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not canonical: compare
+/// values with [`digest`](Self::digest).
+///
+/// ```
+/// use quorate_transport::{Codec, SelfDescribing};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize)]
+/// struct Old { balance: u32 }
+/// #[derive(Deserialize)]
+/// struct New { #[serde(default)] limit: u64, balance: u64 }
+///
+/// let codec = SelfDescribing::new();
+/// let new: New = codec.decode(&codec.encode(&Old { balance: 70 })?)?;
+/// assert_eq!((new.limit, new.balance), (0, 70));
+/// # Ok::<(), quorate_transport::CodecError>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+#[doc(alias = "schema evolution")]
+pub struct SelfDescribing {
+    depth_max: usize,
+}
+
+impl SelfDescribing {
+    /// A codec that allows 512 levels of nesting.
+    pub const fn new() -> Self {
+        Self { depth_max: 512 }
+    }
+
+    /// Sets the nesting limit, which protects the stack. The default of 512 fits 2 MiB for ordinary types.
+    ///
+    /// Each struct, tuple, collection, `Some` and variant with data is one level. The fields of a tuple or struct
+    /// variant are one more. Encoding, decoding and digests count alike, so a value that encodes also decodes.
+    #[must_use]
+    pub const fn depth_max(self, levels: usize) -> Self {
+        Self { depth_max: levels }
+    }
+
+    /// Whether `bytes` start with the 8-byte prefix of this encoding.
+    pub fn has_prefix(bytes: &[u8]) -> bool {
+        bytes.starts_with(&PREFIX)
+    }
+
+    /// Decodes this encoding or, if `bytes` are not a well-formed value of it, [`Bincode`].
+    ///
+    /// Bincode is positional: it needs the type that wrote it.
+    ///
+    /// # Errors
+    ///
+    /// As for [`decode`](Codec::decode). A well-formed value that does not fit `T` is never tried as bincode.
+    pub fn decode_stored<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
+        let bincode = || Bincode { limit: Bincode::LIMIT_MAX }.decode_nested(bytes, self.depth_max);
+        if !Self::has_prefix(bytes) {
+            return bincode();
+        }
+        self.decode(bytes).or_else(|error| match self.decode::<IgnoredAny>(bytes) {
+            Ok(_) | Err(CodecError::TooDeep { .. }) => Err(error),
+            Err(_) => bincode().map_err(|_| error),
+        })
+    }
+
+    /// A hash for comparing replicas, stable across processes, platforms and releases. It is not cryptographic.
+    ///
+    /// - The order of struct fields and of map entries is ignored, as is the width of a number.
+    /// - Order counts in `Vec`, `VecDeque`, `LinkedList`, slices, arrays and tuples. It is ignored in any other
+    ///   sequence, such as a `HashSet`.
+    /// - A field with an empty value hashes as if absent, so adding one changes nothing. Empty values are zero,
+    ///   `false`, `None`, `()`, empty strings and collections, and structs, tuples and arrays of empty values.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`encode`](Codec::encode) would.
+    pub fn digest<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, CodecError> {
+        digest::digest(value, self.depth_max).map_err(|error| error.into_codec(CodecError::Encode))
+    }
+}
+
+impl Default for SelfDescribing {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Codec for SelfDescribing {
+    fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Bytes, CodecError> {
+        let bytes = encoder::encode(value, self.depth_max);
+        bytes.map(Bytes::from).map_err(|error| error.into_codec(CodecError::Encode))
+    }
+
+    fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
+        let Some(body) = bytes.strip_prefix(&PREFIX) else {
+            return Err(CodecError::Decode("the prefix of the self-describing encoding is missing".into()));
+        };
+        match decoder::decode(body, self.depth_max) {
+            Ok((value, 0)) => Ok(value),
+            Ok((_, count)) => Err(CodecError::Trailing { count }),
+            Err(error) => Err(error.into_codec(CodecError::Decode)),
+        }
+    }
+}

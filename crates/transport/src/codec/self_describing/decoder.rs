@@ -1,0 +1,415 @@
+//! Turns tokens into serde's data model.
+//!
+//! The functions that recurse hold few locals, because a debug build gives each local its own place on the stack.
+
+use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess,
+    Unexpected, VariantAccess, Visitor,
+};
+
+use super::error::{Depth, Error, Result};
+use super::token::{self, NAME_MAX, Reader, Token};
+
+/// Returns the value and the number of bytes that follow it.
+pub(super) fn decode<'de, T: Deserialize<'de>>(input: &'de [u8], depth_max: usize) -> Result<(T, usize)> {
+    let mut decoder = Decoder { reader: Reader::new(input), depth: Depth::new(depth_max), text: "" };
+    let value = T::deserialize(&mut decoder)?;
+    decoder.depth.finish()?;
+    Ok((value, decoder.reader.finish()?))
+}
+
+struct Decoder<'de> {
+    reader: Reader<'de>,
+    depth: Depth,
+    /// The last short string. Errors name it if it was a map key, as the fields of a struct with `flatten` are.
+    text: &'de str,
+}
+
+impl<'de> Decoder<'de> {
+    /// Reads a token, and enters the level that it opens. The caller leaves that level unless it fails.
+    #[inline]
+    fn token(&mut self) -> Result<Token<'de>> {
+        let token = self.reader.token()?;
+        match token {
+            Token::Some | Token::Sequence | Token::Map | Token::Variant => self.depth.enter()?,
+            Token::Text(text) if text.len() <= NAME_MAX => self.text = text,
+            _ => {}
+        }
+        Ok(token)
+    }
+
+    fn name(&mut self) -> Result<&'de str> {
+        match self.token()? {
+            Token::Text(name) => Ok(name),
+            other => Err(mismatch(other, &"the name of a field or variant")),
+        }
+    }
+
+    #[inline]
+    fn leave<T>(&mut self, result: &Result<T>) {
+        self.depth.leave(result.is_ok().into());
+    }
+
+    /// Leaves a sequence or map whose visitor has returned.
+    fn close(&mut self, ended: bool) -> Result<()> {
+        if !ended && !self.reader.skip(token::END) {
+            return Err(Error::new("the stored value has more elements than the type"));
+        }
+        self.depth.leave(1);
+        Ok(())
+    }
+
+    fn some<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        let result = visitor.visit_some(&mut *self);
+        self.leave(&result);
+        result
+    }
+
+    fn sequence<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        let mut items = Items { decoder: self, ended: false, named: false, key: "" };
+        let mut result = visitor.visit_seq(&mut items);
+        items.close(&mut result);
+        result
+    }
+
+    fn map<V: Visitor<'de>>(&mut self, named: bool, visitor: V) -> Result<V::Value> {
+        let mut items = Items { decoder: self, ended: false, named, key: "" };
+        let mut result = visitor.visit_map(&mut items);
+        items.close(&mut result);
+        result
+    }
+
+    /// Presents a variant as a map with one entry, which is the form that serde's buffered content expects.
+    fn variant_as_map<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        let name = self.name()?;
+        visitor.visit_map(VariantEntry { decoder: self, name, key_read: false })
+    }
+}
+
+#[cold]
+fn mismatch(token: Token<'_>, expected: &dyn Expected) -> Error {
+    Error::invalid_type(token.unexpected(), expected)
+}
+
+fn scalar<'de, V: Visitor<'de>>(token: Token<'de>, visitor: V) -> Result<V::Value> {
+    match token {
+        Token::Unit => visitor.visit_unit(),
+        Token::Bool(value) => visitor.visit_bool(value),
+        Token::Unsigned(number) => visitor.visit_u64(number),
+        Token::Negative(number) => visitor.visit_i64(number),
+        Token::WideUnsigned(bytes) => visitor.visit_u128(u128::from_le_bytes(bytes)),
+        Token::WideNegative(bytes) => visitor.visit_i128(i128::from_le_bytes(bytes)),
+        Token::F32(number) => visitor.visit_f32(number),
+        Token::F64(number) => visitor.visit_f64(number),
+        Token::Text(text) => visitor.visit_borrowed_str(text),
+        Token::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
+        Token::None => visitor.visit_none(),
+        Token::Some | Token::Sequence | Token::Map | Token::Variant => Err(mismatch(token, &visitor)),
+    }
+}
+
+/// Lets a `Vec<u8>` read what was stored as a byte string.
+fn bytes_as_sequence<'de, V: Visitor<'de>>(token: Token<'de>, visitor: V) -> Result<V::Value> {
+    match token {
+        Token::Bytes(bytes) => SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor),
+        other => Err(mismatch(other, &visitor)),
+    }
+}
+
+#[inline]
+fn integer<N>(token: Token<'_>, expected: &dyn Expected) -> Result<N>
+where
+    N: TryFrom<u64> + TryFrom<i64> + TryFrom<u128> + TryFrom<i128>,
+{
+    let number = match token {
+        Token::Unsigned(number) => N::try_from(number).ok(),
+        Token::Negative(number) => N::try_from(number).ok(),
+        Token::WideUnsigned(bytes) => N::try_from(u128::from_le_bytes(bytes)).ok(),
+        Token::WideNegative(bytes) => N::try_from(i128::from_le_bytes(bytes)).ok(),
+        other => return Err(mismatch(other, expected)),
+    };
+    number.ok_or_else(|| Error::invalid_value(token.unexpected(), expected))
+}
+
+// A hand-written visitor may implement only the method for the type that it asks for.
+macro_rules! integers {
+    ($($method:ident $visit:ident),*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            let number = integer(self.token()?, &visitor)?;
+            visitor.$visit(number)
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for &mut Decoder<'de> {
+    type Error = Error;
+
+    serde::forward_to_deserialize_any!(bool str bytes unit unit_struct identifier ignored_any);
+
+    integers!(deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64);
+    integers!(deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32);
+    integers!(deserialize_i64 visit_i64, deserialize_u128 visit_u128, deserialize_i128 visit_i128);
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::Some => self.some(visitor),
+            Token::Sequence => self.sequence(visitor),
+            Token::Map => self.map(false, visitor),
+            Token::Variant => self.variant_as_map(visitor),
+            other => scalar(other, visitor),
+        }
+    }
+
+    #[inline]
+    fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let byte = match self.reader.run_byte() {
+            Some(byte) => byte,
+            None => integer(self.token()?, &visitor)?,
+        };
+        visitor.visit_u8(byte)
+    }
+
+    // Serde's own visitors would round an integer or an `f64`.
+    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::F32(number) => visitor.visit_f32(number),
+            other => Err(mismatch(other, &visitor)),
+        }
+    }
+
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::F32(number) => visitor.visit_f64(number.into()),
+            Token::F64(number) => visitor.visit_f64(number),
+            other => Err(mismatch(other, &visitor)),
+        }
+    }
+
+    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let token = self.token()?;
+        match if let Token::Text(text) = token { text.parse().ok() } else { None } {
+            Some(value) => visitor.visit_char(value),
+            None => Err(mismatch(token, &visitor)),
+        }
+    }
+
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::Text(text) => visitor.visit_string(text.into()),
+            other => scalar(other, visitor),
+        }
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::Bytes(bytes) => visitor.visit_byte_buf(bytes.into()),
+            Token::Sequence => self.sequence(visitor),
+            other => scalar(other, visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.reader.skip(token::NONE) {
+            return visitor.visit_none();
+        }
+        // The tag is optional, because many `serialize_with` functions write `Some(value)` as the bare value.
+        self.reader.skip(token::SOME);
+        self.depth.enter()?;
+        self.some(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        self.depth.enter()?;
+        let result = visitor.visit_newtype_struct(&mut *self);
+        self.depth.leave(1);
+        result
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::Sequence => self.sequence(visitor),
+            other => bytes_as_sequence(other, visitor),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.token()? {
+            Token::Map => self.map(false, visitor),
+            other => Err(mismatch(other, &visitor)),
+        }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        match self.token()? {
+            Token::Map => self.map(true, visitor),
+            other => Err(mismatch(other, &visitor)),
+        }
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        let (name, has_data) = match self.token()? {
+            Token::Text(name) => (name, false),
+            Token::Variant => (self.name()?, true),
+            other => return Err(mismatch(other, &visitor)),
+        };
+        visitor.visit_enum(Variant { decoder: self, name, has_data })
+    }
+}
+
+/// An open sequence or map.
+struct Items<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    ended: bool,
+    /// Keys must be names. A derived visitor would take an integer for the position of a field.
+    named: bool,
+    key: &'de str,
+}
+
+impl Items<'_, '_> {
+    #[inline]
+    fn has_ended(&mut self) -> bool {
+        self.ended = self.ended || self.decoder.reader.skip(token::END);
+        self.ended
+    }
+
+    fn close<T>(self, result: &mut Result<T>) {
+        if result.is_ok() {
+            if let Err(error) = self.decoder.close(self.ended) {
+                *result = Err(error);
+            }
+        }
+    }
+}
+
+impl<'de> SeqAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    #[inline]
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        if self.has_ended() { Ok(None) } else { seed.deserialize(&mut *self.decoder).map(Some) }
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        self.decoder.reader.run_len()
+    }
+}
+
+impl<'de> MapAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        if self.has_ended() {
+            return Ok(None);
+        }
+        self.decoder.text = "";
+        let key = if self.named {
+            seed.deserialize(BorrowedStrDeserializer::new(self.decoder.name()?))
+        } else {
+            seed.deserialize(&mut *self.decoder)
+        };
+        self.key = self.decoder.text;
+        key.map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        seed.deserialize(&mut *self.decoder).map_err(|error| error.within(self.key))
+    }
+}
+
+struct VariantEntry<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    name: &'de str,
+    key_read: bool,
+}
+
+impl<'de> MapAccess<'de> for VariantEntry<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        if std::mem::replace(&mut self.key_read, true) {
+            return Ok(None);
+        }
+        seed.deserialize(BorrowedStrDeserializer::new(self.name)).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        let variant = Variant { decoder: self.decoder, name: self.name, has_data: true };
+        variant.newtype_variant_seed(seed)
+    }
+}
+
+struct Variant<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    name: &'de str,
+    has_data: bool,
+}
+
+impl<'de> Variant<'_, 'de> {
+    fn data<T>(self, read: impl FnOnce(&mut Decoder<'de>) -> Result<T>) -> Result<T> {
+        if !self.has_data {
+            return Err(
+                Error::invalid_type(Unexpected::UnitVariant, &"a variant with data").within(self.name)
+            );
+        }
+        let result = read(self.decoder);
+        self.decoder.leave(&result);
+        result.map_err(|error| error.within(self.name))
+    }
+}
+
+impl<'de> EnumAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self)> {
+        Ok((seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?, self))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<()> {
+        if self.has_data { self.data(|decoder| <()>::deserialize(decoder)) } else { Ok(()) }
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+        self.data(|decoder| seed.deserialize(decoder))
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.data(|decoder| decoder.deserialize_seq(visitor))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.data(|decoder| decoder.deserialize_struct("", fields, visitor))
+    }
+}

@@ -1,0 +1,260 @@
+//! Turns serde's data model into tokens.
+
+use serde::ser::{self, Serialize, Serializer};
+
+use super::error::{Depth, Error, Result};
+use super::token::{self, Writer};
+
+/// A shorter tuple does not repay the header of a run.
+const RUN_TUPLE_MIN: usize = 3;
+
+pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
+    let mut encoder = Encoder { writer: Writer::new(), depth: Depth::new(depth_max) };
+    value.serialize(&mut encoder)?;
+    encoder.depth.finish()?;
+    Ok(encoder.writer.finish())
+}
+
+struct Encoder {
+    writer: Writer,
+    depth: Depth,
+}
+
+impl Encoder {
+    #[inline]
+    fn tag(&mut self, tag: u8) -> Result<()> {
+        self.writer.tag(tag);
+        Ok(())
+    }
+
+    fn nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.depth.enter()?;
+        value.serialize(&mut *self)?;
+        self.depth.leave(1);
+        Ok(())
+    }
+
+    fn variant(&mut self, name: &'static str) {
+        self.writer.tag(token::VARIANT);
+        self.writer.name(name);
+    }
+
+    #[inline]
+    fn open(&mut self, tag: u8, levels: usize, runs: bool) -> Result<Compound<'_>> {
+        for _ in 0..levels {
+            self.depth.enter()?;
+        }
+        self.writer.tag(tag);
+        Ok(Compound { encoder: self, levels, runs })
+    }
+}
+
+macro_rules! integers {
+    ($run:ident, $write:ident: $($method:ident $type:ty),*) => {$(
+        #[inline]
+        fn $method(self, number: $type) -> Result<()> {
+            if !self.writer.run(token::$run + size_of::<$type>().ilog2() as u8, number.to_le_bytes()) {
+                self.writer.$write(number.into());
+            }
+            Ok(())
+        }
+    )*};
+}
+
+impl<'a> Serializer for &'a mut Encoder {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Compound<'a>;
+    type SerializeTuple = Compound<'a>;
+    type SerializeTupleStruct = Compound<'a>;
+    type SerializeTupleVariant = Compound<'a>;
+    type SerializeMap = Compound<'a>;
+    type SerializeStruct = Compound<'a>;
+    type SerializeStructVariant = Compound<'a>;
+
+    integers!(RUN_UNSIGNED, unsigned:
+        serialize_u8 u8, serialize_u16 u16, serialize_u32 u32, serialize_u64 u64, serialize_u128 u128);
+    integers!(RUN_SIGNED, signed:
+        serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64, serialize_i128 i128);
+
+    fn serialize_f32(self, number: f32) -> Result<()> {
+        if !self.writer.run(token::RUN_F32, number.to_le_bytes()) {
+            self.writer.tagged(token::F32, &number.to_le_bytes());
+        }
+        Ok(())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<()> {
+        if !self.writer.run(token::RUN_F64, number.to_le_bytes()) {
+            self.writer.tagged(token::F64, &number.to_le_bytes());
+        }
+        Ok(())
+    }
+
+    fn serialize_bool(self, value: bool) -> Result<()> {
+        self.tag(if value { token::TRUE } else { token::FALSE })
+    }
+
+    fn serialize_char(self, value: char) -> Result<()> {
+        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+    }
+
+    #[inline]
+    fn serialize_str(self, text: &str) -> Result<()> {
+        self.writer.text(text);
+        Ok(())
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Result<()> {
+        self.writer.bytes(bytes);
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result<()> {
+        self.tag(token::NONE)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
+        self.writer.tag(token::SOME);
+        self.nested(value)
+    }
+
+    fn serialize_unit(self) -> Result<()> {
+        self.tag(token::UNIT)
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result<()> {
+        self.tag(token::UNIT)
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Result<()> {
+        self.writer.name(name);
+        Ok(())
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<()> {
+        self.nested(value)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        name: &'static str,
+        value: &T,
+    ) -> Result<()> {
+        self.variant(name);
+        self.nested(value).map_err(|error| error.within(name))
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Compound<'a>> {
+        self.open(token::SEQUENCE, 1, true)
+    }
+
+    fn serialize_tuple(self, len: usize) -> Result<Compound<'a>> {
+        self.open(token::SEQUENCE, 1, len >= RUN_TUPLE_MIN)
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Compound<'a>> {
+        self.open(token::SEQUENCE, 1, false)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        name: &'static str,
+        _: usize,
+    ) -> Result<Compound<'a>> {
+        self.variant(name);
+        self.open(token::SEQUENCE, 2, false)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Compound<'a>> {
+        self.open(token::MAP, 1, false)
+    }
+
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Compound<'a>> {
+        self.open(token::MAP, 1, false)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        name: &'static str,
+        _: usize,
+    ) -> Result<Compound<'a>> {
+        self.variant(name);
+        self.open(token::MAP, 2, false)
+    }
+}
+
+/// An open sequence or map.
+struct Compound<'a> {
+    encoder: &'a mut Encoder,
+    levels: usize,
+    runs: bool,
+}
+
+impl Compound<'_> {
+    #[inline]
+    fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        if self.runs {
+            self.encoder.writer.allow_run();
+        }
+        value.serialize(&mut *self.encoder)
+    }
+
+    #[inline]
+    fn close(self) -> Result<()> {
+        self.encoder.depth.leave(self.levels);
+        self.encoder.tag(token::END)
+    }
+}
+
+macro_rules! unnamed {
+    ($($trait:ident: $($method:ident)*;)*) => {$(
+        impl ser::$trait for Compound<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            $(#[inline]
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+                self.item(value)
+            })*
+
+            fn end(self) -> Result<()> {
+                self.close()
+            }
+        }
+    )*};
+}
+
+unnamed! {
+    SerializeSeq: serialize_element;
+    SerializeTuple: serialize_element;
+    SerializeTupleStruct: serialize_field;
+    SerializeTupleVariant: serialize_field;
+    SerializeMap: serialize_key serialize_value;
+}
+
+macro_rules! named {
+    ($($trait:ident)*) => {$(
+        impl ser::$trait for Compound<'_> {
+            type Ok = ();
+            type Error = Error;
+
+            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
+                self.encoder.writer.name(name);
+                value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
+            }
+
+            fn end(self) -> Result<()> {
+                self.close()
+            }
+        }
+    )*};
+}
+
+named!(SerializeStruct SerializeStructVariant);

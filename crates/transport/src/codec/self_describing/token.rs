@@ -1,0 +1,373 @@
+//! The frozen byte layout: a value is a stream of tokens, each of which starts with a tag byte.
+
+use serde::de::Unexpected;
+
+use super::PREFIX;
+use super::error::{Error, Result};
+
+// Each of these starts a range of tags. The offset in the range is a number, a length or an index.
+const SMALL: u8 = 0x00;
+const SHORT_TEXT: u8 = 0x40;
+const UNSIGNED: u8 = 0x60;
+const NEGATIVE: u8 = 0x70;
+const SHORT_REFERENCE: u8 = 0x80;
+
+pub(super) const UNIT: u8 = 0xE0;
+pub(super) const FALSE: u8 = 0xE1;
+pub(super) const TRUE: u8 = 0xE2;
+pub(super) const NONE: u8 = 0xE3;
+pub(super) const SOME: u8 = 0xE4;
+pub(super) const F32: u8 = 0xE5;
+pub(super) const F64: u8 = 0xE6;
+const TEXT: u8 = 0xE7;
+const BYTES: u8 = 0xE8;
+const NAME: u8 = 0xE9;
+const REFERENCE: u8 = 0xEA;
+pub(super) const SEQUENCE: u8 = 0xEB;
+pub(super) const MAP: u8 = 0xEC;
+pub(super) const VARIANT: u8 = 0xED;
+pub(super) const END: u8 = 0xEE;
+
+// Runs of numbers of one type. An integer run's offset is the base-2 logarithm of the width in bytes.
+pub(super) const RUN_UNSIGNED: u8 = 0xF0;
+pub(super) const RUN_SIGNED: u8 = 0xF5;
+pub(super) const RUN_F32: u8 = 0xFA;
+pub(super) const RUN_F64: u8 = 0xFB;
+
+/// Longer names are not interned, which bounds the text that one byte of input can stand for.
+pub(super) const NAME_MAX: usize = 64;
+
+#[derive(Clone, Copy)]
+pub(super) enum Token<'a> {
+    Unit,
+    Bool(bool),
+    Unsigned(u64),
+    Negative(i64),
+    /// An integer beyond 64 bits, in little-endian bytes so that tokens need no 16-byte alignment.
+    WideUnsigned([u8; 16]),
+    WideNegative([u8; 16]),
+    F32(f32),
+    F64(f64),
+    Text(&'a str),
+    Bytes(&'a [u8]),
+    None,
+    Some,
+    Sequence,
+    Map,
+    Variant,
+}
+
+impl<'a> Token<'a> {
+    #[inline]
+    fn unsigned(number: u128) -> Self {
+        u64::try_from(number).map_or(Self::WideUnsigned(number.to_le_bytes()), Self::Unsigned)
+    }
+
+    #[inline]
+    fn signed(number: i128) -> Self {
+        match u128::try_from(number) {
+            Ok(number) => Self::unsigned(number),
+            Err(_) => i64::try_from(number).map_or(Self::WideNegative(number.to_le_bytes()), Self::Negative),
+        }
+    }
+
+    pub(super) fn unexpected(self) -> Unexpected<'a> {
+        match self {
+            Self::Unit => Unexpected::Unit,
+            Self::Bool(value) => Unexpected::Bool(value),
+            Self::Unsigned(number) => Unexpected::Unsigned(number),
+            Self::Negative(number) => Unexpected::Signed(number),
+            Self::WideUnsigned(_) | Self::WideNegative(_) => Unexpected::Other("128-bit integer"),
+            Self::F32(number) => Unexpected::Float(number.into()),
+            Self::F64(number) => Unexpected::Float(number),
+            Self::Text(text) => Unexpected::Str(text),
+            Self::Bytes(bytes) => Unexpected::Bytes(bytes),
+            Self::None | Self::Some => Unexpected::Option,
+            Self::Sequence => Unexpected::Other("sequence or tuple"),
+            Self::Map => Unexpected::Other("struct or map"),
+            Self::Variant => Unexpected::Enum,
+        }
+    }
+}
+
+/// The last run that was written.
+#[derive(Default)]
+struct Run {
+    tag: u8,
+    count: u16,
+    count_at: usize,
+    end: usize,
+}
+
+pub(super) struct Writer {
+    out: Vec<u8>,
+    names: Vec<&'static str>,
+    /// Where the search for a name starts. Fields repeat in order, so the first try usually hits.
+    next_name: usize,
+    /// A number that is written at this offset goes into a run.
+    run_allowed_at: usize,
+    run: Run,
+}
+
+impl Writer {
+    pub(super) fn new() -> Self {
+        let mut out = Vec::with_capacity(128);
+        out.extend_from_slice(&PREFIX);
+        Self { out, names: Vec::new(), next_name: 0, run_allowed_at: 0, run: Run::default() }
+    }
+
+    pub(super) fn finish(self) -> Vec<u8> {
+        self.out
+    }
+
+    #[inline]
+    pub(super) fn tag(&mut self, tag: u8) {
+        self.out.push(tag);
+    }
+
+    #[inline]
+    pub(super) fn tagged(&mut self, tag: u8, bytes: &[u8]) {
+        self.out.push(tag);
+        self.out.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    pub(super) fn unsigned(&mut self, number: u128) {
+        if number < u128::from(SHORT_TEXT) {
+            self.tag(SMALL + number as u8)
+        } else {
+            self.trimmed(UNSIGNED, number)
+        }
+    }
+
+    #[inline]
+    pub(super) fn signed(&mut self, number: i128) {
+        if number < 0 { self.trimmed(NEGATIVE, !number as u128) } else { self.unsigned(number as u128) }
+    }
+
+    fn trimmed(&mut self, range: u8, number: u128) {
+        let len = (16 - number.leading_zeros() as usize / 8).max(1);
+        self.tagged(range + (len - 1) as u8, &number.to_le_bytes()[..len]);
+    }
+
+    fn counted(&mut self, tag: u8, bytes: &[u8]) {
+        self.tag(tag);
+        self.unsigned(bytes.len() as u128);
+        self.out.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    pub(super) fn text(&mut self, text: &str) {
+        if text.len() < usize::from(UNSIGNED - SHORT_TEXT) {
+            self.tagged(SHORT_TEXT + text.len() as u8, text.as_bytes());
+        } else {
+            self.counted(TEXT, text.as_bytes());
+        }
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.counted(BYTES, bytes);
+    }
+
+    pub(super) fn name(&mut self, name: &'static str) {
+        if name.len() > NAME_MAX {
+            return self.text(name);
+        }
+        let mut order = (self.next_name..self.names.len()).chain(0..self.next_name);
+        let known = order.find(|&index| std::ptr::eq(self.names[index], name) || self.names[index] == name);
+        match known {
+            Some(index) if index < usize::from(UNIT - SHORT_REFERENCE) => {
+                self.tag(SHORT_REFERENCE + index as u8)
+            }
+            Some(index) => {
+                self.tag(REFERENCE);
+                self.unsigned(index as u128);
+            }
+            None => {
+                self.names.push(name);
+                self.counted(NAME, name.as_bytes());
+            }
+        }
+        self.next_name = known.map_or(0, |index| index + 1);
+    }
+
+    /// Lets the next token go into a run, if it is a number.
+    #[inline]
+    pub(super) fn allow_run(&mut self) {
+        self.run_allowed_at = self.out.len();
+    }
+
+    /// Adds a number to a run of kind `tag`. Returns false, and writes nothing, if no run is allowed here.
+    #[inline]
+    pub(super) fn run<const N: usize>(&mut self, tag: u8, number: [u8; N]) -> bool {
+        let at = self.out.len();
+        if at != self.run_allowed_at {
+            return false;
+        }
+        if self.run.end != at || self.run.tag != tag || self.run.count == u16::MAX {
+            self.tagged(tag, &[0; 2]);
+            self.run = Run { tag, count: 0, count_at: at + 1, end: 0 };
+        }
+        self.out.extend_from_slice(&number);
+        self.run.count += 1;
+        self.run.end = self.out.len();
+        self.out[self.run.count_at..][..2].copy_from_slice(&self.run.count.to_le_bytes());
+        true
+    }
+}
+
+pub(super) struct Reader<'a> {
+    input: &'a [u8],
+    names: Vec<&'a str>,
+    run_tag: u8,
+    run_left: u16,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(input: &'a [u8]) -> Self {
+        Self { input, names: Vec::new(), run_tag: 0, run_left: 0 }
+    }
+
+    /// The number of unread bytes.
+    pub(super) fn finish(&self) -> Result<usize> {
+        if self.run_left == 0 { Ok(self.input.len()) } else { Err(malformed("a run outlasts the value")) }
+    }
+
+    /// Consumes a token that is only a tag, if it is next.
+    #[inline]
+    pub(super) fn skip(&mut self, tag: u8) -> bool {
+        match self.input {
+            [next, rest @ ..] if *next == tag && self.run_left == 0 => {
+                self.input = rest;
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The length of the run that starts here, if the input can hold it.
+    #[inline]
+    pub(super) fn run_len(&self) -> Option<usize> {
+        match *self.input {
+            [RUN_UNSIGNED..=RUN_F64, low, high, ..] if self.run_left == 0 => {
+                Some(usize::from(u16::from_le_bytes([low, high])).min(self.input.len()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Consumes the next number of a run of `u8`. This is the fast path for byte vectors.
+    #[inline]
+    pub(super) fn run_byte(&mut self) -> Option<u8> {
+        if self.run_left == 0 || self.run_tag != RUN_UNSIGNED {
+            return None;
+        }
+        let (&byte, rest) = self.input.split_first()?;
+        (self.input, self.run_left) = (rest, self.run_left - 1);
+        Some(byte)
+    }
+
+    pub(super) fn token(&mut self) -> Result<Token<'a>> {
+        if self.run_left > 0 {
+            return self.run_number();
+        }
+        let [tag] = self.array()?;
+        Ok(match tag {
+            SMALL..SHORT_TEXT => Token::Unsigned(tag.into()),
+            SHORT_TEXT..UNSIGNED => Token::Text(self.text((tag - SHORT_TEXT).into())?),
+            UNSIGNED..NEGATIVE => Token::unsigned(self.integer(tag - UNSIGNED + 1)?),
+            NEGATIVE..SHORT_REFERENCE => match i128::try_from(self.integer(tag - NEGATIVE + 1)?) {
+                Ok(complement) => Token::signed(!complement),
+                Err(_) => return Err(malformed("an integer is out of range")),
+            },
+            SHORT_REFERENCE..UNIT => self.reference((tag - SHORT_REFERENCE).into())?,
+            UNIT => Token::Unit,
+            FALSE | TRUE => Token::Bool(tag == TRUE),
+            NONE => Token::None,
+            SOME => Token::Some,
+            F32 => Token::F32(f32::from_le_bytes(self.array()?)),
+            F64 => Token::F64(f64::from_le_bytes(self.array()?)),
+            TEXT => Token::Text(self.length().and_then(|len| self.text(len))?),
+            BYTES => Token::Bytes(self.length().and_then(|len| self.take(len))?),
+            NAME => self.name()?,
+            REFERENCE => self.length().and_then(|index| self.reference(index))?,
+            SEQUENCE => Token::Sequence,
+            MAP => Token::Map,
+            VARIANT => Token::Variant,
+            RUN_UNSIGNED..=RUN_F64 => {
+                (self.run_tag, self.run_left) = (tag, u16::from_le_bytes(self.array()?));
+                self.run_number()?
+            }
+            _ => return Err(malformed("a tag is unknown or out of place")),
+        })
+    }
+
+    fn run_number(&mut self) -> Result<Token<'a>> {
+        self.run_left = self.run_left.checked_sub(1).ok_or_else(|| malformed("a run is empty"))?;
+        Ok(match self.run_tag {
+            RUN_F32 => Token::F32(f32::from_le_bytes(self.array()?)),
+            RUN_F64 => Token::F64(f64::from_le_bytes(self.array()?)),
+            tag @ RUN_SIGNED.. => {
+                let width = 1 << (tag - RUN_SIGNED);
+                let unused_bits = 128 - 8 * u32::from(width);
+                Token::signed((self.integer(width)? << unused_bits) as i128 >> unused_bits)
+            }
+            tag => Token::unsigned(self.integer(1 << (tag - RUN_UNSIGNED))?),
+        })
+    }
+
+    fn name(&mut self) -> Result<Token<'a>> {
+        let len = self.length()?;
+        if len > NAME_MAX {
+            return Err(malformed("a name is too long"));
+        }
+        let name = self.text(len)?;
+        self.names.push(name);
+        Ok(Token::Text(name))
+    }
+
+    fn reference(&self, index: usize) -> Result<Token<'a>> {
+        self.names.get(index).map(|name| Token::Text(name)).ok_or_else(|| malformed("a name is undefined"))
+    }
+
+    fn length(&mut self) -> Result<usize> {
+        let length = match self.array()? {
+            [tag @ SMALL..SHORT_TEXT] => Some(tag.into()),
+            [tag @ UNSIGNED..NEGATIVE] => self.integer(tag - UNSIGNED + 1)?.try_into().ok(),
+            _ => None,
+        };
+        length.ok_or_else(|| malformed("a length is invalid"))
+    }
+
+    fn integer(&mut self, len: u8) -> Result<u128> {
+        let mut bytes = [0; 16];
+        bytes[..len.into()].copy_from_slice(self.take(len.into())?);
+        Ok(u128::from_le_bytes(bytes))
+    }
+
+    fn text(&mut self, len: usize) -> Result<&'a str> {
+        std::str::from_utf8(self.take(len)?).map_err(|_| malformed("a string is not UTF-8"))
+    }
+
+    #[inline]
+    fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
+        let (array, rest) = self.input.split_first_chunk().ok_or_else(truncated)?;
+        self.input = rest;
+        Ok(*array)
+    }
+
+    #[inline]
+    fn take(&mut self, len: usize) -> Result<&'a [u8]> {
+        let (bytes, rest) = self.input.split_at_checked(len).ok_or_else(truncated)?;
+        self.input = rest;
+        Ok(bytes)
+    }
+}
+
+fn truncated() -> Error {
+    malformed("it ends inside a value")
+}
+
+fn malformed(reason: &str) -> Error {
+    Error::new(format_args!("malformed input: {reason}"))
+}
