@@ -136,6 +136,21 @@ fn is_refused<T: for<'de> Deserialize<'de> + std::fmt::Debug>(codec: &impl Codec
     assert!(taken <= 1024 + 16 * len as u64, "{taken} bytes of memory for an input of {len}");
 }
 
+#[cfg(feature = "self-describing")]
+#[test]
+fn the_self_describing_codec_allocates_in_proportion() {
+    let codec = quorate_transport::SelfDescribing::new();
+    // A run of 65,535 numbers, and a string and a byte string of 4 GiB.
+    for claim in [&b"\xEB\xF3\xFF\xFF"[..], b"\xE7\x63\xFF\xFF\xFF\xFF", b"\xE8\x63\xFF\xFF\xFF\xFF"] {
+        let bytes = [b"\xFFQSD\x01\xFE\xFD\xFF", claim].concat();
+        is_refused::<Vec<u64>>(&codec, &bytes);
+        is_refused::<Bytes>(&codec, &bytes);
+        is_refused::<String>(&codec, &bytes);
+    }
+    let value = vec![BTreeMap::from([("key", vec![1u8, 2])]); 100];
+    assert_eq!(allocation_counter::measure(|| assert!(codec.digest(&value).is_ok())).count_total, 0);
+}
+
 #[test]
 fn a_claimed_length_is_not_believed() {
     fn is_refused_by(codec: &impl Codec, claim: &[u8]) {

@@ -20,3 +20,5 @@ mod memory;
 mod observed;
 #[cfg(all(feature = "bincode", feature = "memory"))]
 mod rpc;
+#[cfg(feature = "self-describing")]
+mod self_describing;

@@ -1,0 +1,100 @@
+use super::*;
+
+#[derive(Serialize)]
+struct Account {
+    id: u32,
+    balance: i16,
+    history: Tree,
+}
+
+fn account() -> Account {
+    Account { id: 300, balance: -70, history: Tree::List(vec![Tree::Unsigned(1, 2, 3, 4, u128::MAX)]) }
+}
+
+#[derive(Serialize)]
+enum Command {
+    Close,
+    Withdraw(u64),
+    Transfer { amount: u64 },
+}
+
+#[track_caller]
+fn refused<T: DeserializeOwned + Debug>(value: &impl Serialize, words: &str) {
+    let error = convert::<T>(value).unwrap_err().to_string();
+    assert!(error.contains(words), "{error}");
+}
+
+#[test]
+fn fields_are_added_removed_moved_and_widened() {
+    #[derive(PartialEq, Debug, Deserialize)]
+    struct New {
+        #[serde(default)]
+        limit: u64,
+        note: Option<String>,
+        balance: i128,
+        #[serde(alias = "id")]
+        number: Option<u64>,
+    }
+    assert_eq!(convert(&account()), Ok(New { limit: 0, note: None, balance: -70, number: Some(300) }));
+    assert_eq!(convert(&vec![1u8, 255]), Ok(vec![1i64, 255]));
+    assert_eq!(convert(&0.5f32), Ok(0.5f64));
+    assert_eq!(convert(&vec![1u8, 255]), Ok(Bytes::from_static(&[1, 255])));
+    assert_eq!(convert(&Bytes::from_static(&[1, 255])), Ok(vec![1u8, 255]));
+}
+
+#[test]
+fn variants_are_inserted() {
+    #[derive(PartialEq, Debug, Deserialize)]
+    enum New {
+        Refund(u64),
+        Withdraw(u64),
+        Close,
+    }
+    assert_eq!(convert(&[Command::Withdraw(30), Command::Close]), Ok([New::Withdraw(30), New::Close]));
+    refused::<New>(&Command::Transfer { amount: 1 }, "unknown variant `Transfer`");
+}
+
+#[test]
+fn other_changes_are_errors_that_name_the_place() {
+    #[derive(PartialEq, Debug, Deserialize)]
+    struct Narrow {
+        id: u8,
+    }
+    #[derive(PartialEq, Debug, Deserialize)]
+    enum Reshaped {
+        Close(u64),
+        Withdraw,
+        Transfer(u64, u64),
+    }
+    #[derive(PartialEq, Debug, Deserialize)]
+    enum Retyped {
+        Transfer { amount: String },
+    }
+    refused::<Narrow>(&account(), "in `id`: invalid value: integer `300`");
+    refused::<Narrow>(&BTreeMap::from([("other", 1)]), "missing field `id`");
+    refused::<Reshaped>(&Command::Close, "in `Close`");
+    refused::<Reshaped>(&Command::Withdraw(1), "in `Withdraw`");
+    refused::<Reshaped>(&Command::Transfer { amount: 1 }, "in `Transfer`");
+    refused::<Retyped>(&Command::Transfer { amount: 1 }, "in `Transfer.amount`");
+    refused::<f32>(&0.1f64, "expected f32");
+    refused::<f64>(&u64::MAX, "expected f64");
+    refused::<(u8, u8)>(&(1u8, 2u8, 3u8), "more elements");
+
+    // Nothing is matched by position.
+    refused::<Narrow>(&(1u8,), "expected struct Narrow");
+    refused::<Narrow>(&BTreeMap::from([(0, 1)]), "the name of a field");
+    refused::<(u32, i16, Tree)>(&account(), "expected a tuple");
+    refused::<Reshaped>(&1u32, "expected enum Reshaped");
+}
+
+#[test]
+fn an_ignored_error_does_not_shift_the_values_that_follow() {
+    #[derive(Debug)]
+    struct Lenient;
+    impl<'de> Deserialize<'de> for Lenient {
+        fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            Ok(u64::deserialize(deserializer).map_or(Self, |_| Self))
+        }
+    }
+    refused::<(Lenient, u64)>(&(Some(7),), "ignored an error");
+}
