@@ -42,11 +42,16 @@ pub struct Config {
     /// Whether the leader gives the vote back to a voter on a new disk once it has caught up. On by default.
     /// When off, promote it with [`Change::add_voter`](crate::Change::add_voter).
     pub promote_replaced_disks: bool,
-    /// The longest a membership change waits for new voters to catch up. Default 60 s.
+    /// The longest a membership change waits for new voters to catch up, and `Node::snapshot` for its snapshot.
+    /// Default 60 s.
     pub change_timeout: Duration,
     /// The newest disk and wire format to move to: 1 or 2. Default 2. While any member sets 1, a format 1
     /// cluster can go back to release 0.1.0, but cannot change members or transfer leadership.
     pub format_version: u8,
+    /// The newest revision of format 2 to move to: 0 or 1. Default 1, which is format 2.1. It has the self-describing
+    /// encoding, application versions, divergence checks and clock bounds. While any member sets 0, the cluster can
+    /// go back to release 0.1.1.
+    pub format_revision: u8,
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
 
@@ -147,6 +152,14 @@ pub struct Config {
     /// For simulations: the wall clock at the node's start, from which Tokio's clock then counts. The default, `None`,
     /// reads the system's clock.
     pub start_time: Option<SystemTime>,
+    /// How far the leader's wall clock may be ahead of a majority of the voters' clocks. Beyond that, it stamps
+    /// commands with the majority's time. Default 5 s.
+    pub clock_skew_max: Duration,
+    /// The shortest time between the leader's comparisons of the replicas'
+    /// [digests](crate::StateMachine::state_digest). It makes none while the state is unchanged, and waits at least 200
+    /// times as long as a digest takes. `None` turns them off. Default 2 s.
+    #[doc(alias("corruption check", "consistency check"))]
+    pub divergence_check_interval: Option<Duration>,
     /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
     /// with many groups; set it on all of them. It needs format 2. Default `None`.
     ///
@@ -176,6 +189,7 @@ impl Config {
             promote_replaced_disks: true,
             change_timeout: Duration::from_secs(60),
             format_version: 2,
+            format_revision: 1,
             configuration_bytes_max: 15 << 10,
             election_timeout_min: Duration::from_millis(300),
             election_timeout_max: Duration::from_millis(600),
@@ -206,6 +220,8 @@ impl Config {
             apply_on_thread: false,
             snapshot_on_thread: true,
             start_time: None,
+            clock_skew_max: Duration::from_secs(5),
+            divergence_check_interval: Some(Duration::from_secs(2)),
             sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,
@@ -313,6 +329,8 @@ impl Config {
         }
         let version = self.format_version;
         check(matches!(version, 1 | 2), "format_version", "must be 1 or 2", format_args!("{version}"))?;
+        let revision = self.format_revision;
+        check(revision <= 1, "format_revision", "must be 0 or 1", format_args!("{revision}"))?;
         let nonzero = |ok, field| check(ok, field, "must not be zero", format_args!("0"));
         nonzero(!self.change_timeout.is_zero(), "change_timeout")?;
         nonzero(!self.heartbeat_interval.is_zero(), "heartbeat_interval")?;
@@ -355,6 +373,8 @@ impl Config {
         for (limit, field) in limits {
             nonzero(limit > 0, field)?;
         }
+        nonzero(!self.clock_skew_max.is_zero(), "clock_skew_max")?;
+        nonzero(self.divergence_check_interval != Some(Duration::ZERO), "divergence_check_interval")?;
         nonzero(!self.session_timeout.is_zero(), "session_timeout")?;
         nonzero(self.after_entries() > 0, "snapshot_after_entries")?;
         nonzero(self.snapshot_after_bytes > 0, "snapshot_after_bytes")

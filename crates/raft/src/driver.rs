@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use quorate_core::Time;
+use quorate_core::{Core, Time};
 use quorate_driver::{Builder, Context, Driver, Host};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -75,6 +75,8 @@ pub(crate) fn start<S: StateMachine>(
     links: Arc<dyn Links>,
 ) -> Result<Running<S>, StartError> {
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
+    // The first hellos carry the clock.
+    core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
     links.configure(config);
@@ -128,7 +130,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals.increment(1);
                 let id = ProposalId(self.proposals.insert(reply));
-                cx.handle(Input::Propose { id, command }.into());
+                cx.handle(EngineInput::Propose { id, command });
             }
             Request::Read(level, job) => {
                 let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
@@ -167,6 +169,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
             EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
             EngineOutput::SyncStateMachine => self.ask(Job::Sync),
+            EngineOutput::Digest => self.ask(Job::Digest),
         }
     }
 

@@ -4,9 +4,12 @@ mod admin;
 mod admission;
 mod applier;
 mod bootstrap;
+mod clocks;
+mod command;
 mod commit;
 mod compaction;
 mod contacts;
+mod conversion;
 mod dispatch;
 mod download;
 mod election;
@@ -28,6 +31,8 @@ mod sleep;
 mod snapshots;
 pub(crate) mod status;
 pub(crate) mod tasks;
+mod verification;
+mod versions;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -35,6 +40,7 @@ use std::time::Duration;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
 
 pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
+pub use self::command::EncodedCommand;
 pub(crate) use self::event::Event;
 pub use self::extended::Proposal;
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
@@ -45,9 +51,11 @@ pub use crate::envelope::Envelope;
 pub use crate::storage::streams::{SnapshotReader, Snapshots};
 
 use self::admin::AdminCalls;
+use self::clocks::Clocks;
 use self::commit::Applying;
 use self::compaction::Compaction;
 use self::contacts::{Contacts, Problems};
+use self::conversion::Conversion;
 use self::download::Incoming;
 use self::election::{Leader, Role};
 use self::log::LogView;
@@ -55,8 +63,10 @@ use self::outbox::Outbox;
 use self::proposals::Proposals;
 use self::reads::Reads;
 use self::sleep::Sleep;
+use self::verification::Verification;
+use self::versions::Versions;
 use crate::config::Config;
-use crate::entry::{Entry, EntryId, Index, Term};
+use crate::entry::{Entry, EntryId, EntryPayload, Index, Term};
 use crate::error::{ConfigError, Misconfiguration, StartError};
 use crate::identity::Identity;
 use crate::membership::{Configuration, Members};
@@ -74,7 +84,7 @@ use crate::storage::{HardState, Recovered, Standing};
 /// The engine never waits for the storage or the state machine.
 ///
 /// For sessions, time, streamed snapshots and on-disk state machines, call [`attach`](Engine::attach), encode
-/// proposals with [`Proposal`], and carry out these outputs as `Node` does:
+/// proposals with [`EncodedCommand`], and carry out these outputs as `Node` does:
 ///
 /// | Output | In order with the writes | In order with the applies | On any thread |
 /// |---|---|---|---|
@@ -83,6 +93,7 @@ use crate::storage::{HardState, Recovered, Standing};
 /// | [`Output::Restore`] | [`Snapshots::open`] | [`Applier::restore`] | |
 /// | [`EngineOutput::Snapshot`] | [`Snapshots::run`] | | |
 /// | [`EngineOutput::SyncStateMachine`] | | [`Applier::sync`] | |
+/// | [`EngineOutput::Digest`] | | [`Applier::digest`] | |
 ///
 /// A single voter elects itself. This loop simulates five seconds and carries out only the writes. A real
 /// driver carries out each output.
@@ -117,8 +128,7 @@ pub struct Engine {
     stopped: bool,
     started: Time,
     now: Time,
-    /// The wall clock at time zero, in nanoseconds since the Unix epoch.
-    wall_offset: u64,
+    clocks: Clocks,
     rng: Rng,
     hard: HardState,
     role: Role,
@@ -146,6 +156,9 @@ pub struct Engine {
     commit: Index,
     applying: Applying,
     compaction: Compaction,
+    conversion: Conversion,
+    verification: Verification,
+    versions: Versions,
     proposals: Proposals,
     reads: Reads,
     incoming: Option<Box<Incoming>>,
@@ -228,7 +241,7 @@ impl Engine {
             stopped: false,
             started: now,
             now,
-            wall_offset: 0,
+            clocks: Clocks::default(),
             rng: Rng::from_seed(seed),
             hard: recovered.hard_state,
             role: Role::Follower,
@@ -249,6 +262,9 @@ impl Engine {
             commit: snapshot.last.index,
             applying: Applying::from(&snapshot),
             compaction: Compaction::default(),
+            conversion: Conversion::default(),
+            verification: Verification::default(),
+            versions: Versions::default(),
             proposals: Proposals::new(),
             reads: Reads::new(),
             incoming: None,
@@ -290,6 +306,9 @@ impl Engine {
             snapshot: self.applying.snapshot,
             voter: self.has_vote_in(committed) && committed.is_full_voter(self.config.node, self.store()),
             format_version: if self.identity.instance.is_some() { 2 } else { 1 },
+            format_revision: committed.revision.is_some().into(),
+            application_version: committed.application_version(),
+            has_bincode_data: self.has_bincode_data(),
         }
     }
 
@@ -324,6 +343,9 @@ impl Engine {
     }
 
     fn append_entries(&mut self, entries: Vec<Entry>) {
+        if entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Command(_))) {
+            self.clocks.command_appended(self.now);
+        }
         self.log.extend(&entries);
         self.outbox.extend(entries);
     }
@@ -366,7 +388,9 @@ impl Engine {
         match input {
             Input::Message { from, message } => self.receive(from, message.into()),
             Input::Deadline => self.check_deadlines(),
-            Input::Propose { id, command } => self.propose(id, command),
+            Input::Propose { id, command } => {
+                self.propose(id, EncodedCommand { bytes: command, conditions: None })
+            }
             Input::Read { id } => self.read(id, ReadLevel::Linearizable),
             Input::Persisted(id) => {
                 if self.outbox.persisted(id) {
@@ -391,6 +415,10 @@ impl Engine {
     /// Gathers what was handled into outputs: one write, one broadcast, however many inputs came before.
     #[inline(never)]
     fn flush(&mut self) {
+        self.stop_if_too_old();
+        if self.stopped {
+            return;
+        }
         self.announce_configuration();
         self.poll_admin();
         self.reconfigure();
@@ -398,8 +426,11 @@ impl Engine {
         self.flush_proposals();
         self.flush_reads();
         self.seal_write();
+        self.advance_verification();
         self.flush_appends();
         self.flush_applies();
+        self.remove_bincode_data();
+        self.serve_snapshot_requests();
         self.log.evict();
     }
 
@@ -425,6 +456,7 @@ impl Core for Engine {
         self.now = self.now.max(now);
         self.dirty = true;
         if let EngineInput::Raft(Input::Propose { .. } | Input::Read { .. })
+        | EngineInput::Propose { .. }
         | EngineInput::Read { .. }
         | EngineInput::Admin { .. } = input
         {
@@ -436,6 +468,7 @@ impl Core for Engine {
             EngineInput::Received { from, envelope } => self.receive(from, envelope),
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
+            EngineInput::Propose { id, command } => self.propose(id, command),
             EngineInput::Read { id, level } => self.read(id, level),
             EngineInput::WallClock(time) => self.set_wall_clock(time),
             EngineInput::Snapshot(done) => self.snapshot_done(done),
@@ -445,7 +478,7 @@ impl Core for Engine {
 
     #[inline]
     fn poll(&mut self) -> Option<EngineOutput> {
-        if self.dirty && !self.stopped {
+        while self.dirty && !self.stopped {
             self.dirty = false;
             self.flush();
         }

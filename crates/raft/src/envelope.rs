@@ -24,6 +24,12 @@ impl Envelope {
         }
     }
 
+    /// Whether it answers a hello or a request for a digest.
+    pub(crate) fn is_control_reply(&self) -> bool {
+        let Contents::Control(_, message) = &self.0 else { return false };
+        matches!(message.control, Control::Hello(Hello { is_reply: true, .. }) | Control::Digest(..))
+    }
+
     pub(crate) fn pulse(&self) -> Pulse {
         match &self.0 {
             Contents::Raft(Some(header), _) => header.pulse,
@@ -119,13 +125,19 @@ pub(crate) enum Control {
         boot: BootId,
         sequence: u64,
     },
+    /// Asks for the digest of the state at this index.
+    Verify(Index),
+    /// The reply: the sender's application version and digest, if it could compute one.
+    Digest(Index, Option<(u32, u64)>),
+    /// Announces that this node's digest differed.
+    Diverged(Index, NodeId),
 }
 
 /// Introduces a node to a peer that it has no working contact with.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) is_reply: bool,
-    /// The highest format that the sender is ready to use.
+    /// The highest format that the sender is ready to use: 2, or [`Hello::FORMAT_2_1`].
     pub(crate) format: u8,
     /// The version of the sender's configuration.
     pub(crate) version: Index,
@@ -137,4 +149,18 @@ pub(crate) struct Hello {
     pub(crate) joining: bool,
     pub(crate) has_leader: bool,
     pub(crate) predecessors: Vec<Instance>,
+    /// Sent only to a peer that is known to read format 2.1.
+    pub(crate) profile: Option<Profile>,
+}
+
+impl Hello {
+    pub(crate) const FORMAT_2_1: u8 = 3;
+}
+
+/// What format 2.1 adds to a hello.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Profile {
+    pub(crate) application: u32,
+    /// The sender's wall clock in nanoseconds since the Unix epoch, if its driver reports one.
+    pub(crate) wall: Option<u64>,
 }

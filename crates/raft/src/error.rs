@@ -89,6 +89,18 @@ pub enum ProposeError {
         "the command took effect, but its response was not kept; check the state machine's response codec"
     )]
     ResponseLost,
+    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.
+    #[error(
+        "not committed: the command needs application version {required}, but the cluster has {current}; upgrade or \
+         remove the older members"
+    )]
+    #[non_exhaustive]
+    VersionRequired {
+        /// The version that the command needs.
+        required: u32,
+        /// The version that the cluster has committed.
+        current: u32,
+    },
 }
 
 impl ProposeError {
@@ -102,6 +114,7 @@ impl ProposeError {
             | Self::LeaderChanged
             | Self::Misconfigured(_)
             | Self::Unsupported(_)
+            | Self::VersionRequired { .. }
             | Self::NotRunning => Outcome::NotDone,
             Self::TimedOut
             | Self::LeaderLost

@@ -8,7 +8,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
@@ -19,12 +18,12 @@ pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
-use crate::engine::{Answer, Applier, Engine, Proposal, Status};
+use crate::engine::{Answer, Applier, EncodedCommand, Engine, Proposal, Status};
 use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
-use crate::state_machine::{Command, CommandError, StateMachine};
+use crate::state_machine::StateMachine;
 use crate::storage::{Recovered, Storage, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
@@ -83,6 +82,7 @@ struct Shared<S: StateMachine> {
     events: Weak<driver::Events>,
     command_bytes_max: usize,
     proposal_timeout: Duration,
+    change_timeout: Duration,
     uses_time: bool,
     sessions: Sessions,
     proposals_max: usize,
@@ -182,6 +182,7 @@ impl<S: StateMachine> Node<S> {
             events,
             command_bytes_max: config.command_bytes_max,
             proposal_timeout: config.proposal_timeout,
+            change_timeout: config.change_timeout,
             uses_time,
             sessions: Sessions {
                 has_codec,
@@ -213,29 +214,23 @@ impl<S: StateMachine> Node<S> {
     /// unknown. A [`session`](Node::session) makes all retries safe.
     #[doc(alias("write", "client_write"))]
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = Self::encode(command.into())?;
-        let proposal = if self.0.uses_time { Proposal::Stamped(command) } else { Proposal::Command(command) };
-        self.submit(proposal).await?.ok_or(ProposeError::ResponseLost)
+        let proposal = if self.0.uses_time { Proposal::Stamped } else { Proposal::Command };
+        let command = self.encode(command.into())?.wrap(proposal);
+        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
     }
 
-    fn encode(command: S::Command) -> Result<Bytes, ProposeError> {
-        let command = command.encode()?;
-        // A committed command that cannot be decoded would stop every node, also after a restart.
-        S::Command::decode(command.clone()).map_err(|CommandError(cause)| {
-            CommandError(format!(
-                "it does not decode from its own encoding ({cause}); with `Typed`, avoid serde's \
-                 skip_serializing_if, flatten, tag and untagged"
-            ))
-        })?;
-        Ok(command)
+    fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
+        EncodedCommand::new::<S>(&command, &self.status())
     }
 
-    async fn submit(&self, proposal: Proposal) -> Answer<S::Response> {
-        self.enqueue(proposal)?.await.unwrap_or(Err(ProposeError::Stopped))
+    async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
+        self.enqueue(command.into())?.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    fn enqueue(&self, proposal: Proposal) -> Result<oneshot::Receiver<Answer<S::Response>>, ProposeError> {
-        let command = proposal.encode();
+    fn enqueue(
+        &self,
+        command: EncodedCommand,
+    ) -> Result<oneshot::Receiver<Answer<S::Response>>, ProposeError> {
         let (len, max) = (command.len(), self.0.command_bytes_max);
         if len > max {
             return Err(ProposeError::TooLarge { len, max });

@@ -10,7 +10,7 @@ pub use self::backup::Backup;
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
-use crate::membership::{Configuration, MemberRecord};
+use crate::membership::{Configuration, MemberRecord, Revision};
 use crate::storage::{HardState, Storage, StorageError, Write};
 
 /// Makes a stopped node the only voter of a new cluster, after the permanent loss of a majority. Returns the
@@ -51,7 +51,7 @@ pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Resu
     let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
     let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
     let address = old.members.get(&node).map(|member| member.address.clone()).unwrap_or_default();
-    let (hard, membership) = new_cluster(node, address, recovered.store, id, lineage)?;
+    let (hard, membership) = new_cluster(node, address, recovered.store, id, lineage, old.revision)?;
     let entries = vec![Entry { id, payload: EntryPayload::Membership(membership) }];
     storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
     storage.sync()?;
@@ -65,6 +65,7 @@ fn new_cluster(
     disk: StoreId,
     at: EntryId,
     mut predecessors: Vec<Instance>,
+    revision: Option<Revision>,
 ) -> Result<(HardState, Membership), RecoveryError> {
     let random = || getrandom::u64().map_err(|error| RecoveryError::Random(error.to_string()));
     let instance = Some(Instance::fresh(random()?));
@@ -83,6 +84,7 @@ fn new_cluster(
         members: [(node, MemberRecord { address, ..MemberRecord::default() })].into(),
         voters: [(node, Some(identity.store(disk)))].into(),
         predecessors,
+        revision,
         ..Configuration::default()
     };
     Ok((hard, configuration.to_membership()))

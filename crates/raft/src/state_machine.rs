@@ -6,6 +6,7 @@ mod simple;
 mod writer;
 
 use std::io;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -16,6 +17,7 @@ pub use self::on_disk::{DiskStateMachine, OnDisk};
 #[cfg(feature = "typed")]
 pub use self::simple::SerdeStateMachine;
 pub use self::writer::SnapshotWriter;
+pub(crate) use self::writer::Unencodable;
 
 /// The replicated state machine: application state that changes only through committed commands.
 ///
@@ -110,6 +112,43 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
+    /// The version of this program's commands and state. The cluster commits the lowest of its members' versions, which
+    /// `apply` reads as [`ApplyContext::application_version`]. The default is 0. Called once.
+    ///
+    /// `docs/changing-the-state-machine.md` explains how to use it.
+    fn application_version(&self) -> u32 {
+        0
+    }
+
+    /// The lowest [`application_version`](StateMachine::application_version) that can apply `command`. A proposal is
+    /// refused until the cluster has that version. The default is 0.
+    fn required_version(command: &Self::Command) -> u32
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        0
+    }
+
+    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same log
+    /// entry, so it must be deterministic. A new cluster rises from version 0. The default does nothing.
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
+        let _ = (versions, context);
+    }
+
+    /// A hash of the state, by which the leader finds replicas that differ. Equal states must have equal digests in all
+    /// processes. Applies wait for it. The default, `None`, turns the check off.
+    fn state_digest(&self) -> Option<u64> {
+        None
+    }
+
+    /// Replaces [`snapshot_writer`](StateMachine::snapshot_writer) in format 2.1. Overridden for `SerdeStateMachine`
+    /// only.
+    #[doc(hidden)]
+    fn self_describing_snapshot(&self) -> SnapshotWriter {
+        self.snapshot_writer()
+    }
+
     /// Overridden by [`OnDisk`] only.
     #[doc(hidden)]
     fn as_disk(
@@ -138,6 +177,16 @@ pub trait Command: Send + Sized + 'static {
     ///
     /// Return [`CommandError`] for invalid bytes.
     fn decode(bytes: Bytes) -> Result<Self, CommandError>;
+
+    /// Replaces [`encode`](Command::encode) in format 2.1. Overridden by `Typed` only.
+    #[doc(hidden)]
+    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
+        None
+    }
+
+    /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.
+    #[doc(hidden)]
+    const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
 }
 
 impl Command for Bytes {

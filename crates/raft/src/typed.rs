@@ -1,17 +1,19 @@
 use bytes::Bytes;
-use quorate_transport::{Bincode, Codec};
+use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::state_machine::{Command, CommandError};
+use crate::state_machine::{Command, CommandError, ResponseCodec};
 
-/// A [`Command`] for a serde type, encoded with bincode.
+/// A [`Command`] for a serde type.
 ///
-/// The format has no field names, so adding or moving a field makes older logs unreadable. Add variants at
-/// the end of an enum instead, or implement [`Command`] with a version prefix.
+/// A node stores it with the names of its fields and variants, so the type may gain both later; see
+/// `docs/changing-the-state-machine.md`. `Node::propose` refuses a value that does not decode from its own encoding,
+/// or that is nested more than 512 levels deep.
 ///
-/// Avoid serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`. `Node::propose` refuses a value that
-/// skips a named field, or that does not decode from its own encoding.
+/// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is bincode. That
+/// has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`.
+/// [`decode`](Command::decode) reads both encodings.
 ///
 /// ```
 /// use quorate_raft::{Command, Typed};
@@ -30,16 +32,60 @@ pub struct Typed<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {
-        Bincode::default().encode_complete(&self.0).map_err(|error| CommandError(error.to_string()))
+        Bincode::default().encode_complete(&self.0).map_err(invalid)
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {
-        Bincode::default().decode(&bytes).map(Self).map_err(|error| CommandError(error.to_string()))
+        decode(bytes).map(Self)
+    }
+
+    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
+        Some(encode(&self.0))
+    }
+
+    const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> ResponseCodec<Typed<T>> {
+    /// The codec that stores a response as a [`Typed`] command is stored.
+    pub fn typed() -> Self {
+        Self {
+            encode: Command::encode,
+            encode_self_describing: Some(|response| encode(&response.0)),
+            decode: Command::decode,
+        }
     }
 }
 
 impl<T> From<T> for Typed<T> {
     fn from(command: T) -> Self {
         Self(command)
+    }
+}
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, CommandError> {
+    SelfDescribing::new().encode(value).map_err(invalid)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, CommandError> {
+    SelfDescribing::new().decode_stored(&bytes).map_err(|error| CommandError(explain(&error, &bytes)))
+}
+
+pub(crate) fn invalid(error: CodecError) -> CommandError {
+    CommandError(error.to_string())
+}
+
+/// Says why stored bytes do not decode, and which program can read them.
+pub(crate) fn explain(error: &CodecError, bytes: &[u8]) -> String {
+    let cause = match error {
+        CodecError::Decode(cause) => cause.clone(),
+        error => error.to_string(),
+    };
+    if SelfDescribing::has_prefix(bytes) {
+        format!("{cause} (the stored value does not fit this program's type)")
+    } else {
+        format!(
+            "{cause} (the value is bincode, so the type must not change while `Status::has_bincode_data` is set)"
+        )
     }
 }

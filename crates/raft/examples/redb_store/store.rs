@@ -3,9 +3,7 @@
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use quorate_raft::{
-    ApplyContext, Checkpoint, Command, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed,
-};
+use quorate_raft::{ApplyContext, Checkpoint, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
 const DATA: TableDefinition<&[u8], &[u8]> = TableDefinition::new("data");
@@ -98,7 +96,7 @@ impl DiskStateMachine for Store {
     }
 
     fn response_codec(&self) -> Option<ResponseCodec<Typed<bool>>> {
-        Some(ResponseCodec::new(Command::encode, Command::decode))
+        Some(ResponseCodec::typed())
     }
 }
 

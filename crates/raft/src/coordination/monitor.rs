@@ -42,6 +42,7 @@ async fn follow_problems(node: &Node<LockTable>, published: &watch::Sender<Progr
 
 async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress>) {
     let progress = |status: &Status| (status.applied, status.role == RoleKind::Leader);
+    let mut ticked_term = 0;
     loop {
         let seen @ (_, is_leader) = progress(&node.status());
         let (count, until_expiry) = match node.local(|table| (table.handovers(), table.until_expiry())).await
@@ -56,6 +57,10 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
         published.send_if_modified(|it| replace(&mut it.handovers, count) != count);
         let changed = node.wait(|status| progress(status) != seen);
         let changed = match until_expiry.filter(|_| is_leader) {
+            // A new leader ticks at once, because it may not last until the next tick.
+            Some(_) if replace(&mut ticked_term, node.status().term) != ticked_term => {
+                timeout(Duration::ZERO, changed).await
+            }
             Some(pause) => timeout(pause.min(TICK_INTERVAL_MAX), changed).await,
             None => Ok(changed.await),
         };
@@ -68,7 +73,7 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
     }
 }
 
-/// The clock advances only between two commands of one term. Regular ticks limit what a change of leader loses.
+/// Regular ticks limit the time that is lost when a leader restarts or, before format 2.1, changes.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long a node has no leader before it looks for the reason.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

@@ -161,7 +161,7 @@ impl SerdeStateMachine for LockTable {
         }
         // A restore from a backup takes the counter back. The wall clock carries it past the forgotten tokens.
         self.last_token = self.last_token.max(unix_time.as_micros() as u64);
-        self.now = context.elapsed();
+        self.now = context.lease_clock();
         if self.next_expiry <= self.now {
             self.expire();
         }

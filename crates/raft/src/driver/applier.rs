@@ -112,6 +112,11 @@ impl<S: StateMachine> Worker<S> {
                 inbox.complete(synced);
                 applier
             }
+            Job::Digest => {
+                let (applier, digest) = self.aside(applier, none, Applier::digest).await?;
+                inbox.complete(digest);
+                applier
+            }
             Job::TakeSnapshot => {
                 let (applier, view) = self.aside(applier, none, Applier::view).await?;
                 let snapshots = self.snapshots.clone();

@@ -6,11 +6,14 @@ use crate::config::Config;
 use crate::engine::{Event, Status};
 
 pub(super) struct Metrics {
+    labels: [(&'static str, String); 2],
     status: [Gauge; STATUS.len()],
     voters: Gauge,
     unavailable_voters: Gauge,
     leader_changes: Counter,
     snapshots_installed: Counter,
+    snapshots_failed: Counter,
+    divergences: Counter,
     misconfigurations: Counter,
     pub(super) proposals: Counter,
     pub(super) proposals_failed: Counter,
@@ -25,9 +28,12 @@ impl Metrics {
             unavailable_voters: gauge!("quorate_raft_unavailable_voters", &labels),
             leader_changes: counter!("quorate_raft_leader_changes_total", &labels),
             snapshots_installed: counter!("quorate_raft_snapshots_installed_total", &labels),
+            snapshots_failed: counter!("quorate_raft_snapshots_failed_total", &labels),
+            divergences: counter!("quorate_raft_divergences_total", &labels),
             misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
             proposals: counter!("quorate_raft_proposals_total", &labels),
             proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
+            labels,
         }
     }
 
@@ -47,6 +53,12 @@ impl Metrics {
             Event::MembersChanged(members) => self.voters.set(members.voters().count() as f64),
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
+            Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
+            Event::Diverged { node, index } => {
+                self.divergences.increment(1);
+                let labels = [&self.labels[..], &[("replica", node.to_string())]].concat();
+                gauge!("quorate_raft_diverged_index", &labels).set(*index as f64);
+            }
             _ => {}
         }
     }
@@ -61,7 +73,7 @@ impl Drop for Metrics {
 
 type Reading = fn(&Status) -> u64;
 
-const STATUS: [(&str, Reading); 7] = [
+const STATUS: [(&str, Reading); 9] = [
     ("quorate_raft_term", |status| status.term),
     ("quorate_raft_has_leader", |status| status.leader.is_some().into()),
     ("quorate_raft_is_leader", |status| (status.leader == Some(status.node)).into()),
@@ -69,4 +81,6 @@ const STATUS: [(&str, Reading); 7] = [
     ("quorate_raft_last_index", |status| status.last.index),
     ("quorate_raft_commit_index", |status| status.commit),
     ("quorate_raft_applied_index", |status| status.applied),
+    ("quorate_raft_application_version", |status| status.application_version.into()),
+    ("quorate_raft_has_bincode_data", |status| status.has_bincode_data.into()),
 ];

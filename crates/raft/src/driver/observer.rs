@@ -96,6 +96,16 @@ impl Observer {
             }
             Event::MembersChanged(members) => self.log_members(members),
             Event::Misconfigured(problem) => error!(%node, "{problem}"),
+            Event::Diverged { node: replica, index } => error!(
+                %node, %replica, index,
+                "a replica's state differs from the others'; make `apply` deterministic, and start that replica empty"
+            ),
+            Event::SnapshotFailed { reason } => {
+                error!(%node, %reason, "no snapshot was taken, so the log keeps growing")
+            }
+            Event::ClockAhead { by } => {
+                warn!(%node, ?by, "this leader's clock is ahead of a majority's; stamping the majority's time");
+            }
             event => debug!(%node, ?event),
         }
     }

@@ -1,12 +1,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bytes::Bytes;
 use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use crate::engine::io::Committed;
-use crate::engine::{AdminRequest, Answer, ReadLevel, SnapshotReader};
+use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader};
 use crate::error::{AdminError, ReadError};
 use crate::identity::Instance;
 use crate::membership::Members;
@@ -39,7 +38,7 @@ pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
 pub(crate) enum Request<S: StateMachine> {
     /// Replicate a command.
     Propose {
-        command: Bytes,
+        command: EncodedCommand,
         reply: Reply<S::Response>,
     },
     /// A read that the engine releases.
@@ -63,6 +62,7 @@ pub(crate) enum Job<S: StateMachine> {
     Read(ReadJob<S>, Time),
     TakeSnapshot,
     Sync,
+    Digest,
     Backup(Vec<Instance>, oneshot::Sender<Backup>, Permit),
     Restore(oneshot::Receiver<SnapshotReader>),
 }

@@ -50,7 +50,7 @@ impl Call {
     fn step(&self, report: &Report, leader: NodeId, bytes_max: usize) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
-            AdminRequest::StepDown => Ok(Step::Wait),
+            AdminRequest::StepDown | AdminRequest::Snapshot => Ok(Step::Wait),
             AdminRequest::TransferLeadership(target) if target == leader => Ok(Step::Done),
             AdminRequest::TransferLeadership(target) => {
                 if self.sent.is_some() || report.is_healthy_voter(target) {
@@ -95,6 +95,9 @@ fn may_have_dropped_token(committed: &Configuration, sent: &Configuration) -> bo
 
 impl Engine {
     pub(super) fn admin_requested(&mut self, id: u64, request: AdminRequest) {
+        if let AdminRequest::Snapshot = request {
+            return self.snapshot_requested(id);
+        }
         if self.admin.calls.len() >= CALLS_MAX {
             return self.answer_admin(id, Err(AdminError::Overloaded));
         }
@@ -196,4 +199,4 @@ impl Engine {
     }
 }
 
-const CALLS_MAX: usize = 256;
+pub(super) const CALLS_MAX: usize = 256;

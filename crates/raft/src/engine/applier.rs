@@ -3,14 +3,18 @@
 mod checkpoint;
 mod framing;
 mod ledger;
+mod session_file;
 
 use std::fmt;
 use std::io::Read;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::StoreId;
 
 pub use self::checkpoint::Checkpoint;
+use self::session_file::SessionFile;
 use super::extended::{Proposal, is_stamped};
 use super::io::Committed;
 use super::tasks::{Completion, SnapshotDone};
@@ -23,15 +27,18 @@ use crate::session::SessionId;
 use crate::state_machine::{
     ApplyContext, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, nanos,
 };
-use crate::storage::StorageError;
+use crate::storage::{SnapshotFiles, StorageError};
 
 /// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for the
-/// state machine, and does no I/O of its own.
+/// state machine. It does no I/O of its own, except to store the sessions of a state machine on disk.
 pub struct Applier<S: StateMachine> {
     machine: S,
     checkpoint: Checkpoint,
     codec: Option<ResponseCodec<S::Response>>,
+    session_file: SessionFile,
     pub(super) on_disk: bool,
+    pub(super) has_digest: bool,
+    pub(super) application_version: u32,
 }
 
 /// The answer to a proposal: a response, or `None` for opening and closing a session.
@@ -77,7 +84,15 @@ impl<S: StateMachine> Applier<S> {
         let stored =
             machine.as_disk().map(|disk| disk.checkpoint()).transpose().map_err(ApplyError::machine)?;
         let (on_disk, codec) = (stored.is_some(), machine.response_codec());
-        Ok(Self { machine, checkpoint: stored.flatten().unwrap_or_default(), codec, on_disk })
+        Ok(Self {
+            has_digest: digest(&mut machine)?.is_some(),
+            application_version: machine.application_version(),
+            machine,
+            checkpoint: stored.flatten().unwrap_or_default(),
+            codec,
+            session_file: SessionFile::default(),
+            on_disk,
+        })
     }
 
     /// The state machine, for reads.
@@ -99,6 +114,10 @@ impl<S: StateMachine> Applier<S> {
         self.checkpoint.instance
     }
 
+    pub(super) fn keep_sessions_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
+        self.session_file.files = files.filter(|_| self.on_disk).map(AssertUnwindSafe);
+    }
+
     /// Binds a database in format 1 to a log's storage. Returns false if it belongs to another.
     pub(super) fn bind(&mut self, store: StoreId) -> bool {
         self.checkpoint.bind(store)
@@ -111,6 +130,7 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// [`ApplyError::StateMachine`] if a command does not decode or the state machine fails.
     pub fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Answer<S::Response>>, ApplyError> {
+        self.session_file.load(&mut self.checkpoint.ledger)?;
         let count = batch.len();
         let mut pending = Pending {
             commands: Vec::with_capacity(count),
@@ -124,7 +144,10 @@ impl<S: StateMachine> Applier<S> {
                     self.stamped(id, bytes, &mut pending)?;
                 }
                 EntryPayload::Command(bytes) => self.collect(id, &bytes, &mut pending)?,
-                EntryPayload::Membership(membership) => self.checkpoint.instance = instance(&membership)?,
+                EntryPayload::Membership(membership) => {
+                    self.run(&mut pending)?;
+                    self.configure(id, &configuration(&membership)?)?;
+                }
                 EntryPayload::Blank => {}
             }
             self.checkpoint.applied = id;
@@ -134,10 +157,42 @@ impl<S: StateMachine> Applier<S> {
         Ok(pending.answers)
     }
 
+    /// Adopts a configuration's format and application version, and converts the state to them.
+    fn configure(&mut self, id: EntryId, configuration: &Configuration) -> Result<(), ApplyError> {
+        self.checkpoint.instance = configuration.instance;
+        let (Some(revision), ledger) = (configuration.revision, &mut self.checkpoint.ledger) else {
+            return Ok(());
+        };
+        if let (None, Some(ResponseCodec { encode_self_describing: Some(encode), decode, .. })) =
+            (ledger.application, &self.codec)
+        {
+            ledger.convert_responses(|bytes| decode(bytes).and_then(|response| encode(&response)).ok());
+        }
+        // A state from a backup can be ahead of its new cluster.
+        let (from, to) = (ledger.application.unwrap_or(0), revision.application);
+        ledger.application = Some(from.max(to));
+        self.check_version()?;
+        if from >= to {
+            return Ok(());
+        }
+        let context = self.checkpoint.ledger.context(id.index);
+        match self.machine.as_disk() {
+            Some(disk) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::machine)?,
+            None => self.machine.migrate(from + 1..=to, &context),
+        }
+        Ok(())
+    }
+
+    fn check_version(&self) -> Result<(), Misconfiguration> {
+        let (own, cluster) = (self.application_version, self.checkpoint.ledger.application.unwrap_or(0));
+        if own < cluster { Err(Misconfiguration::ApplicationTooOld { own, cluster }) } else { Ok(()) }
+    }
+
     fn stamped(&mut self, id: EntryId, bytes: Bytes, pending: &mut Pending<S>) -> Result<(), ApplyError> {
         let (stamp, proposal) = Proposal::decode(bytes).map_err(|error| at(id, error))?;
         let ledger = &mut self.checkpoint.ledger;
         ledger.advance(id.term, stamp);
+        self.session_file.requests += usize::from(!matches!(proposal, Proposal::Stamped(_)));
         let retried = match proposal {
             Proposal::Command(command) | Proposal::Stamped(command) => {
                 return self.collect(id, &command, pending);
@@ -156,6 +211,7 @@ impl<S: StateMachine> Applier<S> {
                 ledger.close(session);
                 Ok(None)
             }
+            Proposal::ResetTime => ledger.reset_time(stamp).map(|()| None),
         };
         // The answers stay in order, and a retry may need the response of a collected command.
         self.run(pending)?;
@@ -193,8 +249,13 @@ impl<S: StateMachine> Applier<S> {
                 "apply returned {responses} responses for {count} commands"
             )));
         }
+        let is_revised = self.checkpoint.ledger.application.is_some();
+        let encode = self
+            .codec
+            .as_ref()
+            .map(|codec| codec.encode_self_describing.filter(|_| is_revised).unwrap_or(codec.encode));
         for (position, session, sequence) in pending.once.drain(..) {
-            let encoded = self.codec.as_ref().and_then(|codec| (codec.encode)(&responses[position]).ok());
+            let encoded = encode.and_then(|encode| encode(&responses[position]).ok());
             self.checkpoint.ledger.record(session, sequence, encoded);
         }
         pending.contexts.clear();
@@ -204,7 +265,14 @@ impl<S: StateMachine> Applier<S> {
 
     fn commit(&mut self, sync: bool) -> Result<(), ApplyError> {
         let Some(disk) = self.machine.as_disk() else { return Ok(()) };
-        disk.commit(&self.checkpoint, sync).map_err(ApplyError::machine)
+        let (index, ledger) = (self.checkpoint.applied.index, &mut self.checkpoint.ledger);
+        self.session_file.load(ledger)?;
+        let is_stored = self.session_file.store_if_due(ledger, index)?;
+        disk.commit(&self.checkpoint, sync || is_stored).map_err(ApplyError::machine)?;
+        if is_stored {
+            self.session_file.remove_others(index)?;
+        }
+        Ok(())
     }
 
     /// Carries out [`EngineOutput::SyncStateMachine`](super::EngineOutput::SyncStateMachine), and returns the input
@@ -218,6 +286,16 @@ impl<S: StateMachine> Applier<S> {
         Ok(EngineInput::Snapshot(SnapshotDone(Completion::Synced(self.applied()))))
     }
 
+    /// Carries out [`EngineOutput::Digest`](super::EngineOutput::Digest), and returns the input that reports it.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError::StateMachine`] if the state machine fails.
+    pub fn digest(&mut self) -> Result<EngineInput, ApplyError> {
+        let digest = digest(&mut self.machine)?;
+        Ok(EngineInput::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, digest))))
+    }
+
     /// Starts [`Output::TakeSnapshot`](crate::Output::TakeSnapshot). Pass the view to
     /// [`Snapshots::write`](super::Snapshots::write), on any thread.
     ///
@@ -225,8 +303,11 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// [`ApplyError::StateMachine`] if the state machine fails.
     pub fn view(&mut self) -> Result<SnapshotView, ApplyError> {
+        self.session_file.load(&mut self.checkpoint.ledger)?;
+        let is_revised = self.checkpoint.ledger.application.is_some();
         let state = match self.machine.as_disk() {
             Some(disk) => disk.snapshot().map_err(ApplyError::machine)?,
+            None if is_revised => self.machine.self_describing_snapshot(),
             None => self.machine.snapshot_writer(),
         };
         let format_2 = self.instance().is_some();
@@ -242,25 +323,35 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError`] if the snapshot cannot be read or the state machine fails.
     pub fn restore(&mut self, mut snapshot: SnapshotReader) -> Result<(), ApplyError> {
         self.checkpoint = Checkpoint { log: self.checkpoint.log, ..Checkpoint::default() };
-        (self.checkpoint.applied, self.checkpoint.instance) =
-            (snapshot.meta.last, instance(&snapshot.meta.membership)?);
-        let restored = self.read(&mut snapshot);
+        let configuration = configuration(&snapshot.meta.membership)?;
+        (self.checkpoint.applied, self.checkpoint.instance) = (snapshot.meta.last, configuration.instance);
+        let restored = self.read(&mut snapshot, &configuration);
         // A storage failure is the cause of the state machine's error, and must not pass if that ignored it.
         snapshot.finish()?;
-        restored.map_err(ApplyError::machine)?;
+        restored?;
         self.commit(true)
     }
 
-    fn read(&mut self, snapshot: &mut SnapshotReader) -> Result<(), RestoreError> {
-        let mut first = Vec::new();
-        if self.instance().is_some() {
-            (self.checkpoint.ledger, first) = framing::read_header(snapshot)?;
+    fn read(
+        &mut self,
+        snapshot: &mut SnapshotReader,
+        configuration: &Configuration,
+    ) -> Result<(), ApplyError> {
+        let (ledger, mut first) = (&mut self.checkpoint.ledger, Vec::new());
+        if configuration.instance.is_some() {
+            let header = framing::read_header(snapshot).map_err(RestoreError::from);
+            (*ledger, first) = header.map_err(ApplyError::machine)?;
         }
+        // A snapshot may have no header.
+        ledger.application =
+            ledger.application.max(configuration.revision.map(|revision| revision.application));
+        self.check_version()?;
         let mut state = first.as_slice().chain(snapshot);
-        match self.machine.as_disk() {
-            Some(disk) => Ok(disk.restore(&mut state)?),
+        let restored = match self.machine.as_disk() {
+            Some(disk) => disk.restore(&mut state).map_err(RestoreError::from),
             None => self.machine.restore_from(&mut state),
-        }
+        };
+        restored.map_err(ApplyError::machine)
     }
 }
 
@@ -278,9 +369,16 @@ pub struct SnapshotView {
     pub(crate) writer: SnapshotWriter,
 }
 
-fn instance(membership: &Membership) -> Result<Option<Instance>, ApplyError> {
-    let configuration = Configuration::from_membership(membership);
-    Ok(configuration.map_err(|error| StorageError::Damaged(format!("a configuration: {error}")))?.instance)
+fn configuration(membership: &Membership) -> Result<Configuration, StorageError> {
+    Configuration::from_membership(membership)
+        .map_err(|error| StorageError::Damaged(format!("a configuration: {error}")))
+}
+
+fn digest(machine: &mut impl StateMachine) -> Result<Option<u64>, ApplyError> {
+    match machine.as_disk() {
+        Some(disk) => disk.state_digest().map_err(ApplyError::machine),
+        None => Ok(machine.state_digest()),
+    }
 }
 
 fn at(id: EntryId, error: impl fmt::Display) -> ApplyError {

@@ -65,7 +65,8 @@ impl Engine {
     pub(super) fn form_cluster(&mut self, votes: &BTreeMap<NodeId, StoreId>) {
         let Some(first) = self.config.bootstrap.as_ref().map(Configuration::of_voters) else { return };
         let instance = Instance::fresh(self.unique());
-        self.append_first_configuration(first, instance, votes);
+        let revision = self.first_revision(votes.keys().copied());
+        self.append_first_configuration(Configuration { revision, ..first }, instance, votes);
     }
 
     /// Moves a format 1 cluster to format 2 once every member has said that it is ready.

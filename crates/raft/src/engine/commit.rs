@@ -106,6 +106,7 @@ impl Engine {
     pub(super) fn flush_applies(&mut self) {
         // A database must not get ahead of the log, so that one that is can be refused as foreign.
         let end = if self.compaction.on_disk { self.commit.min(self.log.stable()) } else { self.commit };
+        let end = self.verification.target.map_or(end, |target| end.min(target));
         loop {
             let applying = &self.applying;
             let busy = applying.restoring.is_some() || applying.loading || applying.batches.len() >= 2;
@@ -127,6 +128,7 @@ impl Engine {
                 }
             }
         }
+        self.request_digest_if_due();
         if self.compaction.on_disk {
             self.take_snapshot_if_due();
         }
@@ -148,6 +150,7 @@ impl Engine {
         self.applying.dispatched = last.index;
         self.applying.batches.push_back(last.index);
         self.resolve_proposals(&mut entries);
+        self.conversion.note(&entries);
         self.outbox.push(Output::Apply(entries));
         self.take_snapshot_if_due();
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_core::NodeId;
 
+use super::admin::CALLS_MAX;
 use super::event::Event;
 use super::io::Output;
 use super::progress::Pace;
@@ -12,6 +13,7 @@ use super::tasks::Task;
 use super::{Engine, EngineOutput, Role};
 use crate::config::Config;
 use crate::entry::{EntryId, Index};
+use crate::error::AdminError;
 use crate::storage::{Snapshot, SnapshotMeta};
 
 #[derive(Clone, Debug, Default)]
@@ -34,6 +36,8 @@ pub(super) struct Compaction {
     samples: VecDeque<(Index, u64)>,
     /// Followers that have installed the current snapshot.
     pub(super) catching_up: BTreeSet<NodeId>,
+    /// The calls that wait for a snapshot, each with the index that it must cover.
+    requests: Vec<(u64, Index)>,
 }
 
 impl Compaction {
@@ -88,21 +92,31 @@ impl Engine {
             bytes >= config.snapshot_after_bytes.saturating_mul(factor)
                 || entries >= config.after_entries().saturating_mul(factor)
         };
-        if !(state.wants_data || exceeds(1)) || state.taking.is_some() || !self.is_restored() {
+        if !(state.wants_data || exceeds(1)) {
             return;
         }
-        let Some(last) = self.entry_id(self.applying.dispatched) else { return };
         let size = state.snapshot_bytes.unwrap_or(0);
-        let in_database =
-            state.on_disk && !state.wants_data && !self.configuration_at(last.index).is_format_1();
         // A state that is larger than the entries since is not worth writing again yet.
-        let is_worthwhile = in_database || bytes >= size;
+        let is_worthwhile = self.database_stands_in() || bytes >= size;
         // A transfer would have to begin again with a new snapshot, so it is waited for, up to a limit.
         let is_overdue = exceeds(TRANSFER_PATIENCE) && bytes >= size.saturating_mul(TRANSFER_PATIENCE);
-        if !(state.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring()))) {
-            return;
+        if state.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring())) {
+            self.start_snapshot();
         }
-        self.compaction.taking = Some(state.discard_through(config, last.index));
+    }
+
+    /// Whether a sync of the state machine's database can serve as the snapshot.
+    fn database_stands_in(&self) -> bool {
+        let state = &self.compaction;
+        state.on_disk && !state.wants_data && !self.configuration_at(self.applying.dispatched).is_format_1()
+    }
+
+    /// Returns false if a snapshot or a restore is in progress.
+    pub(super) fn start_snapshot(&mut self) -> bool {
+        let is_idle = self.compaction.taking.is_none() && self.is_restored();
+        let Some(last) = self.entry_id(self.applying.dispatched).filter(|_| is_idle) else { return false };
+        let in_database = self.database_stands_in();
+        self.compaction.taking = Some(self.compaction.discard_through(&self.config, last.index));
         self.compaction.since = (0, 0);
         self.compaction.catching_up.clear();
         // Frees the files of a snapshot that a crash interrupted.
@@ -112,6 +126,39 @@ impl Engine {
         } else {
             Output::TakeSnapshot { last }.into()
         });
+        true
+    }
+
+    pub(super) fn snapshot_requested(&mut self, id: u64) {
+        if self.compaction.requests.len() >= CALLS_MAX {
+            return self.outbox.push(EngineOutput::AdminDone { id, result: Err(AdminError::Overloaded) });
+        }
+        self.compaction.requests.push((id, self.commit));
+    }
+
+    /// Answers the calls that the newest snapshot satisfies, and starts one for the others.
+    pub(super) fn serve_snapshot_requests(&mut self) {
+        while let Some(&(id, index)) = self.compaction.requests.first() {
+            if index > self.applying.snapshot.index {
+                if index <= self.applying.dispatched {
+                    self.start_snapshot();
+                }
+                return;
+            }
+            self.compaction.requests.remove(0);
+            self.outbox.promise(EngineOutput::AdminDone { id, result: Ok(self.members()) });
+        }
+    }
+
+    pub(super) fn snapshot_failed(&mut self, reason: String) {
+        (self.compaction.taking, self.compaction.wants_data) = (None, false);
+        for (id, _) in std::mem::take(&mut self.compaction.requests) {
+            self.outbox.push(EngineOutput::AdminDone {
+                id,
+                result: Err(AdminError::SnapshotFailed(reason.clone())),
+            });
+        }
+        self.event(Event::SnapshotFailed { reason });
     }
 
     /// Whether a reachable peer is receiving a snapshot, or the entries that were appended meanwhile.
@@ -137,14 +184,19 @@ impl Engine {
         self.compaction.snapshot_bytes = bytes;
         self.compaction.wants_data &= !adds_data;
         self.outbox.snapshot(Snapshot { meta: self.snapshot_meta(), data }, through + 1);
-        self.log.discard(through);
-        let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
-        self.configurations.drain(..replaced);
         if self.compaction.attached {
             // Tasks that read the new snapshot must follow its write.
             self.seal_write();
             self.sweep_snapshots();
         }
+        self.discard_log(through);
+    }
+
+    /// Forgets the entries that a staged write discards.
+    pub(super) fn discard_log(&mut self, through: Index) {
+        self.log.discard(through);
+        let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
+        self.configurations.drain(..replaced);
         self.event(Event::Compacted { first: self.log.first() });
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, StoreId, Time};
 
 use crate::entry::Index;
-use crate::envelope::Hello;
+use crate::envelope::{Hello, Profile};
 use crate::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,8 @@ pub(super) struct Contact {
     /// Its latest message used wire format 1.
     pub(super) format_1: bool,
     pub(super) hello: Option<(Time, Hello)>,
+    /// From the latest hello that had one.
+    pub(super) profile: Option<(Time, Profile)>,
 }
 
 impl Contacts {
@@ -34,7 +36,7 @@ impl Contacts {
     pub(super) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
         let contact = bounded_entry(&mut self.peers, node);
         if contact.store != store {
-            contact.hello = None;
+            (contact.hello, contact.profile) = (None, None);
         }
         (contact.store, contact.format_1) = (store, format_1);
         contact

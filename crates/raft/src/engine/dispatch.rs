@@ -58,8 +58,8 @@ impl Engine {
                 }
             }
             Contents::Control(header, message) => match *message {
-                ControlMessage { store, control: Control::Hello(hello), .. } => {
-                    self.hello_received(from, store, &header, hello)
+                ControlMessage { term, store, control: Control::Hello(hello) } => {
+                    self.hello_received(from, term, store, &header, hello)
                 }
                 ControlMessage { term, store, control } => {
                     if term == self.hard.term && self.shares_origin(from, store, &header) {
@@ -100,6 +100,9 @@ impl Engine {
             Control::Drained => self.drained(from),
             Control::TimeoutNow(last) if from_leader => self.take_over(last),
             Control::LeaseRead { boot, sequence } => self.lease_read_requested(from, boot, sequence),
+            Control::Verify(index) if from_leader => self.digest_requested(index),
+            Control::Digest(index, digest) => self.digest_received(from, index, digest),
+            Control::Diverged(index, node) if from_leader => self.event(Event::Diverged { node, index }),
             _ => {}
         }
     }

@@ -151,6 +151,7 @@ impl Engine {
         self.publish_addresses();
         self.commit = last.index;
         self.applying.restore(last);
+        self.clocks.command_appended(self.now);
         self.compaction.installed(download.total);
         self.proposals_overtaken(last.index);
         self.outbox.withdraw_restores();

@@ -247,6 +247,7 @@ impl Engine {
 
     pub(super) fn set_leader(&mut self, leader: Option<NodeId>) {
         if self.leader != leader {
+            self.clocks.leader_changes(self.leader.is_some(), self.now);
             self.leader = leader;
             self.admin.poll_at(self.now);
             self.reads.leader_changed();
@@ -307,6 +308,7 @@ impl Engine {
                 self.outbox.hard_state(&self.hard);
             }
             self.reset_election_deadline();
+            self.send_profile(from);
         }
         self.promise_term(from, Payload::VoteReply { granted });
     }
@@ -364,6 +366,7 @@ impl Engine {
             asked: BTreeMap::new(),
         })));
         self.set_leader(Some(self.config.node));
+        self.start_stamping();
         let id = EntryId::new(self.hard.term, first);
         self.append_entry(Entry { id, payload: EntryPayload::Blank });
         self.date_round();

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use quorate_core::{NodeId, StoreId};
 
 use crate::entry::{EntryId, Index, Term};
@@ -83,6 +85,29 @@ pub enum Event {
     },
     /// A problem needs an operator. Repeated every 30 s while it lasts.
     Misconfigured(Misconfiguration),
+    /// A replica's state differs from the others' after the same commands, so `apply` is not deterministic. All
+    /// reachable members emit it, at most every 30 s while the state changes.
+    #[doc(alias("corruption", "inconsistency"))]
+    #[non_exhaustive]
+    Diverged {
+        /// The replica that differs from the most common state or, in a tie, from the leader's.
+        node: NodeId,
+        /// The last applied entry when the states were compared.
+        index: Index,
+    },
+    /// The state has no encoding, so the node took no snapshot. Its log grows until a later attempt succeeds.
+    #[non_exhaustive]
+    SnapshotFailed {
+        /// The encoder's error.
+        reason: String,
+    },
+    /// On the leader: its wall clock is ahead of a majority's by more than
+    /// [`clock_skew_max`](crate::Config::clock_skew_max), so it stamps commands with the majority's time.
+    #[non_exhaustive]
+    ClockAhead {
+        /// The difference.
+        by: Duration,
+    },
 }
 
 /// A node's Raft role (Raft, figure 4; Ongaro's thesis, section 9.6).

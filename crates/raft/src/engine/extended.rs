@@ -4,14 +4,13 @@
 //! nanoseconds (u64 each), and a kind (u8). A user's command that starts with the prefix is always stamped, so the
 //! two cannot be confused.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::Time;
 
 use super::Engine;
 use crate::session::SessionId;
-use crate::state_machine::{nanos, unix_nanos};
+use crate::state_machine::nanos;
 use crate::wire::WireError;
 use crate::wire::reader::Reader;
 
@@ -43,12 +42,17 @@ pub enum Proposal {
     },
     /// Closes a session.
     CloseSession(SessionId),
+    /// Sets the replicated wall clock to the leader's, even if that is earlier. It needs format 2.1, so propose it as an
+    /// [`EncodedCommand`](super::EncodedCommand).
+    ResetTime,
 }
 
 /// The leader's clocks, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp {
+    /// Zero if the leader could not check its clock.
     pub(super) wall: u64,
+    /// In format 2.1, zero is no earlier than the last stamp of an earlier term.
     pub(super) monotonic: u64,
 }
 
@@ -64,6 +68,7 @@ impl Proposal {
             }
             Self::Once { session, sequence, command } => (2, Some(session), &[sequence], command),
             Self::CloseSession(session) => (3, Some(session), &[], Bytes::new()),
+            Self::ResetTime => (4, None, &[], Bytes::new()),
         };
         let mut bytes = BytesMut::with_capacity(KIND_AT + 33 + command.len());
         bytes.put_slice(MAGIC);
@@ -93,6 +98,7 @@ impl Proposal {
                 Self::Once { session: reader.u128()?.into(), sequence: reader.u64()?, command: reader.rest() }
             }
             3 => Self::CloseSession(reader.u128()?.into()),
+            4 => Self::ResetTime,
             _ => return Err(WireError::Field("entry kind")),
         };
         reader.finish()?;
@@ -105,19 +111,15 @@ pub(super) fn is_stamped(command: &[u8]) -> bool {
 }
 
 impl Engine {
-    pub(super) fn set_wall_clock(&mut self, time: SystemTime) {
-        self.wall_offset = unix_nanos(time).wrapping_sub(nanos(self.now.since(Time::ZERO)));
-    }
-
     /// On a leader: fills in the clocks of a stamped command.
     pub(super) fn stamp(&self, command: Bytes) -> Bytes {
         if !is_stamped(&command) || self.configuration().is_format_1() {
             return command;
         }
-        let monotonic = nanos(self.now.since(Time::ZERO));
+        let Stamp { wall, monotonic } = self.read_clocks();
         let mut command = BytesMut::from(command);
         let mut clocks = &mut command[MAGIC.len()..KIND_AT];
-        clocks.put_u64_le(monotonic.wrapping_add(self.wall_offset));
+        clocks.put_u64_le(wall);
         clocks.put_u64_le(monotonic);
         command.freeze()
     }

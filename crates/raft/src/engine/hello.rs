@@ -1,10 +1,10 @@
-//! The hello exchange: addresses, supported formats and fencing. A healthy format 2 cluster sends none.
+//! The hello exchange: addresses, supported versions, clocks and fencing. A settled cluster sends none.
 
 use quorate_core::{NodeId, StoreId};
 
 use super::{Engine, EngineOutput, Role};
-use crate::entry::Index;
-use crate::envelope::{Control, Header, Hello, LogState};
+use crate::entry::{Index, Term};
+use crate::envelope::{Control, Header, Hello, LogState, Profile};
 use crate::error::Misconfiguration;
 
 impl Engine {
@@ -13,7 +13,7 @@ impl Engine {
     }
 
     pub(super) fn check_hellos(&mut self) {
-        if !self.sends_hellos() || self.hello_deadline > self.now {
+        if !self.sends_hellos() || self.hello_deadline > self.now || self.is_asleep() {
             return;
         }
         let forming = self.log.last() == 0 && !self.identity.joining;
@@ -22,7 +22,8 @@ impl Engine {
         let mut peers = self.peers();
         match (&self.role, self.leader) {
             (Role::Leader(leader), _) => {
-                peers.retain(|node| !leader.peers.get(node).is_some_and(|peer| self.is_reachable(peer)));
+                let is_silent = |node| !leader.peers.get(&node).is_some_and(|peer| self.is_reachable(peer));
+                peers.retain(|node| is_silent(*node) || self.needs_profile(*node));
             }
             (_, Some(leader)) => peers.retain(|node| *node == leader && self.configuration().is_format_1()),
             (_, None) => {}
@@ -32,18 +33,40 @@ impl Engine {
         }
     }
 
+    /// Whether a leader wants a peer's application version or clock.
+    fn needs_profile(&self, node: NodeId) -> bool {
+        let is_missing = self.configuration().revision.is_some() && self.reported_version(node).is_none();
+        is_missing || self.is_ahead_of_cluster() || self.clocks.is_in_doubt()
+    }
+
+    /// Tells a candidate this node's clock, which it needs for its first stamp.
+    pub(super) fn send_profile(&mut self, to: NodeId) {
+        if self.managed && (self.configuration().revision.is_some() || self.reads_format_2_1(to)) {
+            self.send_control(to, Control::Hello(self.hello(to, true, true)));
+        }
+    }
+
     pub(super) fn send_hello(&mut self, to: NodeId, is_reply: bool) {
+        self.send_hello_in(self.configuration().revision.is_some(), to, is_reply);
+    }
+
+    fn send_hello_in(&mut self, format_2_1: bool, to: NodeId, is_reply: bool) {
         if let Some(address) = self.contacts.alternate_address(to, self.config.addresses.get(&to)) {
             self.outbox.push(EngineOutput::SetAddress { node: to, address });
         }
-        let (node, configuration) = (self.config.node, self.configuration());
+        self.send_control(to, Control::Hello(self.hello(to, is_reply, format_2_1)));
+    }
+
+    fn hello(&self, to: NodeId, is_reply: bool, format_2_1: bool) -> Hello {
+        let (node, configuration, format) = (self.config.node, self.configuration(), self.ready_format());
+        let profile = Profile { application: self.versions.own.unwrap_or(0), wall: self.wall_clock() };
         // A peer could not take back an address from an entry that is later overwritten.
         let previous = self.configuration_at(configuration.version.saturating_sub(1).max(self.commit));
         let records = configuration.members.get(&node).zip(previous.members.get(&node));
         let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
-        let hello = Hello {
+        Hello {
             is_reply,
-            format: 2,
+            format,
             version: configuration.version,
             address: if is_moving { String::new() } else { self.contacts.address(node).to_owned() },
             receiver_is_member: configuration.members.contains_key(&to),
@@ -52,11 +75,18 @@ impl Engine {
             joining: self.identity.joining,
             has_leader: self.leader.is_some(),
             predecessors: configuration.predecessors.clone(),
-        };
-        self.send_control(to, Control::Hello(hello));
+            profile: (format_2_1 && format >= Hello::FORMAT_2_1).then_some(profile),
+        }
     }
 
-    pub(super) fn hello_received(&mut self, from: NodeId, store: StoreId, header: &Header, hello: Hello) {
+    pub(super) fn hello_received(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        store: StoreId,
+        header: &Header,
+        hello: Hello,
+    ) {
         if !self.sends_hellos() {
             return;
         }
@@ -72,7 +102,7 @@ impl Engine {
         if hello.is_reply {
             self.contacts.address_works(from);
         } else {
-            self.send_hello(from, true);
+            self.send_hello_in(hello.format >= Hello::FORMAT_2_1, from, true);
         }
         if !related {
             return self.foreign_hello(from, header, &hello);
@@ -82,7 +112,17 @@ impl Engine {
         if is_informed && !hello.receiver_is_member && self.leader.is_none() {
             self.report_problem(Misconfiguration::NotMember { node: self.config.node });
         }
-        self.contacts.heard(from, store, false).hello = Some((self.now, hello));
+        if self.leader == Some(from) && term == self.hard.term {
+            self.versions.of_leader = Some((term, hello.version));
+        }
+        if !hello.is_reply {
+            self.verification.peer_restarted();
+        }
+        let contact = self.contacts.heard(from, store, false);
+        let kept = contact.profile.filter(|_| hello.format >= Hello::FORMAT_2_1);
+        contact.profile = hello.profile.map(|profile| (self.now, profile)).or(kept);
+        contact.hello = Some((self.now, hello));
+        self.clock_received();
         self.check_for_lost_majority();
     }
 

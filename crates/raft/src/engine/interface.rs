@@ -4,7 +4,8 @@ use std::time::SystemTime;
 
 use quorate_core::NodeId;
 
-use super::io::{Input, Output, ReadId};
+use super::EncodedCommand;
+use super::io::{Input, Output, ProposalId, ReadId};
 use super::tasks::{SnapshotDone, SnapshotTask};
 use crate::envelope::Envelope;
 use crate::error::{AdminError, Misconfiguration};
@@ -36,7 +37,7 @@ pub enum EngineInput {
     },
     /// The wall clock, for the leader's stamps. Report it at the start, and now and then to follow its corrections.
     WallClock(SystemTime),
-    /// A result from [`Snapshots`](super::Snapshots) or [`Applier::sync`](super::Applier::sync).
+    /// A result from [`Snapshots`](super::Snapshots) or from the [`Applier`](super::Applier).
     Snapshot(SnapshotDone),
     /// A peer's process has gone silent or is back. Optional: it lets a sleeping group replace its leader before the
     /// next call, and lets a group sleep while that peer lags.
@@ -52,6 +53,13 @@ pub enum EngineInput {
         id: ReadId,
         /// How recent the state must be.
         level: ReadLevel,
+    },
+    /// A proposal that depends on the cluster's format or application version, answered like [`Input::Propose`].
+    Propose {
+        /// Chosen by the driver, and unique within the process incarnation.
+        id: ProposalId,
+        /// The command.
+        command: EncodedCommand,
     },
 }
 
@@ -80,6 +88,8 @@ pub enum AdminRequest {
     TransferLeadership(NodeId),
     /// If this node leads, hand over to the most up-to-date voter. Answered within `election_timeout_max`.
     StepDown,
+    /// Take a snapshot of all that this node knows to be committed. Answered once it is durable.
+    Snapshot,
 }
 
 /// An action for the driver. Carry them out in order.
@@ -115,6 +125,9 @@ pub enum EngineOutput {
     Snapshot(SnapshotTask),
     /// Call [`Applier::sync`](super::Applier::sync), after the preceding applies.
     SyncStateMachine,
+    /// Call [`Applier::digest`](super::Applier::digest), after the preceding applies. Ignoring it turns divergence
+    /// checks off.
+    Digest,
 }
 
 impl From<Input> for EngineInput {

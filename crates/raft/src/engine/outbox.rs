@@ -86,6 +86,11 @@ impl Outbox {
         self.staged.discard_before = Some(discard_before);
     }
 
+    pub(super) fn discard(&mut self, before: Index) {
+        self.seal_before_reshaping();
+        self.staged.discard_before = Some(before);
+    }
+
     pub(super) fn restart(&mut self, snapshot: Option<Snapshot>, after: EntryId) {
         self.seal_before_reshaping();
         self.truncation += 1;
@@ -99,7 +104,7 @@ impl Outbox {
         let staged = &self.staged;
         let reshaped =
             staged.snapshot.is_some() || staged.restart_after.is_some() || staged.truncate_from.is_some();
-        if reshaped || !staged.entries.is_empty() {
+        if reshaped || staged.discard_before.is_some() || !staged.entries.is_empty() {
             self.seal();
         }
         self.is_staged = true;
@@ -136,6 +141,10 @@ impl Outbox {
     /// True while something staged or written is not yet durable.
     pub(super) fn has_unpersisted(&self) -> bool {
         self.sequence() > self.persisted
+    }
+
+    pub(super) fn is_persisted(&self, sequence: u64) -> bool {
+        sequence <= self.persisted
     }
 
     fn promise_after(&mut self, sequence: u64, output: EngineOutput) {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 
+use super::command::{Conditions, EncodedCommand};
 use super::extended::{is_stamped, unstamp};
 use super::io::{Committed, Output, ProposalId};
 use super::{Engine, Leader, Role};
@@ -22,6 +23,8 @@ use crate::message::Payload;
 pub(super) struct Proposals {
     /// Not handed over: no leader is known yet.
     waiting: VecDeque<Waiting>,
+    /// The conditions of waiting proposals. None is handed over before these are decided.
+    undecided: BTreeMap<ProposalId, Box<Conditions>>,
     /// Sent to the leader of a term; where they stand in the log is not known.
     forwarded: BTreeMap<u64, Forwarded>,
     /// In the log, sorted by where.
@@ -61,6 +64,7 @@ impl Proposals {
     pub(super) fn new() -> Self {
         Self {
             waiting: VecDeque::new(),
+            undecided: BTreeMap::new(),
             forwarded: BTreeMap::new(),
             appended: VecDeque::new(),
             waiting_bytes: 0,
@@ -79,6 +83,11 @@ impl Proposals {
     /// Holds proposals back for a leadership transfer.
     pub(super) fn drain(&mut self, until: Time) {
         (self.paused, self.draining) = (Some(until), true);
+    }
+
+    fn requeue(&mut self, waiting: Waiting) {
+        self.waiting_bytes += waiting.command.len();
+        self.waiting.push_back(waiting);
     }
 
     /// Records where a proposal is in the log. Returns the one that was recorded there before.
@@ -102,10 +111,11 @@ impl Proposals {
 }
 
 impl Engine {
-    pub(super) fn propose(&mut self, id: ProposalId, command: Bytes) {
-        let max = self.config.command_bytes_max;
-        if command.len() > max {
-            let error = ProposeError::TooLarge { len: command.len(), max };
+    pub(super) fn propose(&mut self, id: ProposalId, command: EncodedCommand) {
+        let (len, max) = (command.len(), self.config.command_bytes_max);
+        let EncodedCommand { bytes: command, conditions } = command;
+        if len > max {
+            let error = ProposeError::TooLarge { len, max };
             return self.outbox.push(Output::ProposalFailed { id, error });
         }
         if self.proposals.count >= self.config.proposals_max {
@@ -120,6 +130,7 @@ impl Engine {
         self.proposals.waiting_bytes = waiting_bytes;
         let deadline = self.now + self.config.proposal_timeout;
         self.proposals.count += 1;
+        self.proposals.undecided.extend(conditions.map(|conditions| (id, conditions)));
         self.proposals.waiting.push_back(Waiting { ticket: Ticket { id, deadline }, command });
         // Deadlines are kept to a sixteenth: one timer for all, however many there are.
         self.proposals.sweep.get_or_insert_with(|| self.now + self.config.proposal_timeout / 16);
@@ -131,19 +142,46 @@ impl Engine {
         if self.proposals.waiting.is_empty() && !self.proposals.draining {
             return;
         }
-        self.unstamp_for_format_1();
+        let is_decided = self.proposals.undecided.is_empty() || self.decide_conditions();
+        if is_decided {
+            self.unstamp_for_format_1();
+        }
         if let Role::Leader(leader) = &self.role {
-            if leader.handover.is_none() {
+            if is_decided && leader.handover.is_none() {
                 self.append_waiting();
             }
         } else if let Some(leader) = self.leader {
-            if self.log.last() == 0 || self.configuration().members.contains_key(&self.config.node) {
+            let is_member =
+                self.log.last() == 0 || self.configuration().members.contains_key(&self.config.node);
+            if is_decided && is_member {
                 self.forward_waiting(leader);
             }
             if self.proposals.forwarded.is_empty() && std::mem::take(&mut self.proposals.draining) {
                 self.send_control(leader, Control::Drained);
             }
         }
+    }
+
+    /// Gives each conditional proposal its encoding, or fails it. Returns false if the cluster's format and version are
+    /// not known yet.
+    fn decide_conditions(&mut self) -> bool {
+        let ((revision, is_current), max) = (self.known_revision(), self.config.command_bytes_max);
+        if !is_current && !self.proposals.undecided.values().all(|conditions| conditions.are_met(revision)) {
+            self.ask_for_revision();
+            return false;
+        }
+        for _ in 0..self.proposals.waiting.len() {
+            let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
+            let conditions = self.proposals.undecided.remove(&ticket.id);
+            match conditions.map(|conditions| conditions.choose(&command, revision)).unwrap_or(Ok(command)) {
+                Ok(command) if command.len() > max => {
+                    self.fail(ticket.id, ProposeError::TooLarge { len: command.len(), max });
+                }
+                Ok(command) => self.proposals.requeue(Waiting { ticket, command }),
+                Err(error) => self.fail(ticket.id, error),
+            }
+        }
+        true
     }
 
     /// Format 1 has no stamped entries. Commands go without their stamp, and session requests fail.
@@ -155,10 +193,7 @@ impl Engine {
         for _ in 0..waiting.len() {
             let Some(Waiting { ticket, command }) = self.next_waiting() else { break };
             match if is_stamped(&command) { unstamp(command) } else { Some(command) } {
-                Some(command) => {
-                    self.proposals.waiting_bytes += command.len();
-                    self.proposals.waiting.push_back(Waiting { ticket, command });
-                }
+                Some(command) => self.proposals.requeue(Waiting { ticket, command }),
                 None => {
                     self.fail(ticket.id, ProposeError::Unsupported("it needs format 2; upgrade all nodes"))
                 }
@@ -391,6 +426,7 @@ impl Engine {
 
     fn fail(&mut self, id: ProposalId, error: ProposeError) {
         self.proposals.count -= 1;
+        self.proposals.undecided.remove(&id);
         self.outbox.push(Output::ProposalFailed { id, error });
     }
 }

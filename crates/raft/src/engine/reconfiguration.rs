@@ -50,6 +50,8 @@ impl Engine {
             if let Some(successor) = self.successor() {
                 self.begin_handover(successor);
             }
+        } else if let Some(next) = self.raised_configuration() {
+            self.append_configuration(next);
         } else if self.has_membership_work() {
             if let Some(next) = self.report().next_configuration(self.may_promote_disks()) {
                 self.append_configuration(next);
@@ -122,7 +124,7 @@ impl Engine {
         {
             member.address = self.config.addresses.get(node).cloned().unwrap_or_default();
         }
-        let own = Replica { store: self.store(), lag: None, caught_up: true };
+        let own = Replica { store: self.store(), lag: None, caught_up: true, application: self.versions.own };
         let mut replicas = BTreeMap::from([(self.config.node, own)]);
         let Role::Leader(leader) = &self.role else {
             return Report { configuration, replicas };
@@ -130,8 +132,8 @@ impl Engine {
         replicas.insert(self.config.node, Replica { lag: Some(0), ..own });
         for (node, peer) in leader.peers.iter().filter(|(_, peer)| peer.counts) {
             let lag = self.is_reachable(peer).then(|| self.commit.saturating_sub(peer.matched));
-            let caught_up = self.is_caught_up(peer);
-            replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up })));
+            let (caught_up, application) = (self.is_caught_up(peer), self.reported_version(*node));
+            replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up, application })));
         }
         Report { configuration, replicas }
     }

@@ -68,8 +68,8 @@ impl Engine {
         let (pulse, term) = (envelope.pulse(), self.hard.term);
         let payload =
             envelope.message().filter(|message| message.term == term).map(|message| &message.payload);
-        let is_reply =
-            matches!(payload, Some(Payload::HeartbeatReply { .. } | Payload::AppendAccepted { .. }));
+        let is_reply = (envelope.is_control_reply() && matches!(self.role, Role::Leader(_)))
+            || matches!(payload, Some(Payload::HeartbeatReply { .. } | Payload::AppendAccepted { .. }));
         let is_last = pulse == Pulse::Last && payload.is_some();
         if !is_reply {
             self.wake(self.leader != Some(from));

@@ -31,4 +31,12 @@ pub struct Status {
     pub voter: bool,
     /// The format of this node's stored state: 2 once it has joined a format 2 cluster, otherwise 1.
     pub format_version: u8,
+    /// The revision of format 2 that the node knows to be committed: 1 for format 2.1, otherwise 0.
+    pub format_revision: u8,
+    /// The [application version](crate::StateMachine::application_version) that the node knows to be committed. All
+    /// members have at least this one.
+    pub application_version: u32,
+    /// Whether the node may hold serde values in bincode, in its log, snapshot or sessions. Their types must not change
+    /// until this is false on all members.
+    pub has_bincode_data: bool,
 }

@@ -6,7 +6,7 @@ use quorate_core::NodeId;
 use super::{Applier, Engine, Snapshots};
 use crate::entry::{EntryId, Index, Term};
 use crate::error::Misconfiguration;
-use crate::state_machine::StateMachine;
+use crate::state_machine::{Command, StateMachine};
 use crate::storage::{SnapshotMeta, Storage};
 
 /// Work for [`Snapshots::run`].
@@ -41,6 +41,10 @@ pub(crate) enum Completion {
     Stored(Download, u64),
     /// There are more files to remove.
     Garbage,
+    /// The state has no encoding, for this reason.
+    Failed(String),
+    /// The state's digest at this index.
+    Digest(Index, Option<u64>),
 }
 
 /// Identifies a leader's snapshot. Two leaders may serialize the same state differently.
@@ -60,13 +64,16 @@ impl Engine {
     ///
     /// # Errors
     ///
-    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster.
+    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state machine's
+    /// application version is older than the log's.
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &mut Applier<S>,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
         let (applied, files) = (applier.applied(), storage.snapshot_files());
+        self.versions.own = Some(applier.application_version);
+        self.check_application_version()?;
         let is_from_backup = self.is_newly_recovered() && self.applying.snapshot.index == self.log.last();
         if is_from_backup && applied.index > 0 && applier.instance() != self.identity.instance {
             return Err(Misconfiguration::RestoreOverStateMachine);
@@ -85,6 +92,9 @@ impl Engine {
             self.compaction.resume(&self.config);
         }
         self.compaction.attach(files.is_some(), applier.on_disk);
+        (self.conversion.is_bincode, self.verification.is_enabled) =
+            (S::Command::IS_BINCODE, applier.has_digest);
+        applier.keep_sessions_in(files.clone());
         Ok(Snapshots::new(files, self.boot, self.config.snapshot_part_bytes))
     }
 
@@ -95,6 +105,8 @@ impl Engine {
             Completion::NoData => self.compaction.want_data(),
             Completion::Stored(download, bytes) => self.part_stored(download, bytes),
             Completion::Garbage => self.outbox.push(Task::Remove),
+            Completion::Failed(reason) => self.snapshot_failed(reason),
+            Completion::Digest(index, digest) => self.digest_computed(index, digest),
         }
     }
 }

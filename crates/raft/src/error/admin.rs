@@ -87,6 +87,9 @@ pub enum AdminError {
     /// The node stopped during the call.
     #[error("outcome unknown: the node stopped during the call; check the member list on another member")]
     Stopped,
+    /// The state has no encoding, so the node took no snapshot and kept its log.
+    #[error("no snapshot was taken: {0}")]
+    SnapshotFailed(String),
 }
 
 impl AdminError {

@@ -113,6 +113,18 @@ pub enum Misconfiguration {
         "this log was restored from a backup, but the state machine's database has data; start with a new one"
     )]
     RestoreOverStateMachine,
+    /// The cluster has committed a newer [application version](crate::StateMachine::application_version) than this
+    /// program's.
+    #[error(
+        "this program has application version {own}, but the cluster needs {cluster}; run the newer program"
+    )]
+    #[non_exhaustive]
+    ApplicationTooOld {
+        /// This program's version.
+        own: u32,
+        /// The cluster's version.
+        cluster: u32,
+    },
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {

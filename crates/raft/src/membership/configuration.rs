@@ -23,6 +23,17 @@ pub(crate) struct Configuration {
     pub(crate) changes: Vec<u64>,
     /// The instances that a restore or forced recovery replaced.
     pub(crate) predecessors: Vec<Instance>,
+    /// `None` before format 2.1.
+    pub(crate) revision: Option<Revision>,
+}
+
+/// What format 2.1 adds to a configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Revision {
+    /// The entry that moved the cluster to format 2.1, or zero if it began there.
+    pub(crate) since: Index,
+    /// The application version that all members have reached.
+    pub(crate) application: u32,
 }
 
 /// Each voter with the only store that may vote for it. A voter without a store counts as down.
@@ -62,6 +73,10 @@ impl Configuration {
 
     pub(crate) fn is_format_1(&self) -> bool {
         self.instance.is_none()
+    }
+
+    pub(crate) fn application_version(&self) -> u32 {
+        self.revision.map_or(0, |revision| revision.application)
     }
 
     pub(crate) fn is_joint(&self) -> bool {

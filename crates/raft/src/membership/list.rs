@@ -51,6 +51,8 @@ pub struct Members {
     pub leader: Option<NodeId>,
     /// The members in order of ID.
     pub nodes: Vec<Member>,
+    /// The cluster's [application version](crate::StateMachine::application_version).
+    pub application_version: u32,
 }
 
 /// One member of the cluster.
@@ -68,6 +70,9 @@ pub struct Member {
     pub lag: Option<u64>,
     /// Whether it is waiting for a promotion, demotion or removal.
     pub changing: bool,
+    /// The application version that it last reported to the leader. `None` before format 2.1, if it has reported none,
+    /// or if the list did not come from the leader.
+    pub application_version: Option<u32>,
 }
 
 /// Whether a member votes.
@@ -97,7 +102,7 @@ impl Members {
 impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "version={}", self.version)?;
-        for Member { id, address, role, lag, changing } in &self.nodes {
+        for Member { id, address, role, lag, changing, .. } in &self.nodes {
             let lag = lag.map_or("unknown".to_owned(), |lag| lag.to_string());
             let leader = self.leader == Some(*id);
             write!(
@@ -132,6 +137,7 @@ pub(crate) struct Replica {
     pub(crate) lag: Option<u64>,
     /// Reachable, and close enough to vote or lead without delaying commits.
     pub(crate) caught_up: bool,
+    pub(crate) application: Option<u32>,
 }
 
 impl Report {
@@ -157,8 +163,13 @@ impl Report {
                 role: if votes || leaving { MemberRole::Voter } else { MemberRole::Learner },
                 lag: self.replicas.get(&id).and_then(|replica| replica.lag),
                 changing: record.pending.is_some() || leaving || votes != (record.goal == Goal::Voter),
+                application_version: configuration
+                    .revision
+                    .and(self.replicas.get(&id))
+                    .and_then(|it| it.application),
             }
         });
-        Members { version: configuration.version, leader, nodes: nodes.collect() }
+        let application_version = configuration.application_version();
+        Members { version: configuration.version, leader, nodes: nodes.collect(), application_version }
     }
 }

@@ -6,8 +6,9 @@ use tokio::sync::{broadcast, oneshot};
 
 use super::Node;
 use crate::driver::Request;
-use crate::engine::{AdminRequest, Event};
-use crate::error::{AdminError, ReadError};
+use crate::engine::{AdminRequest, Event, Proposal};
+use crate::entry::EntryId;
+use crate::error::{AdminError, ProposeError, ReadError};
 use crate::membership::{Change, Members};
 use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
@@ -97,6 +98,37 @@ impl<S: StateMachine> Node<S> {
             AdminError::Overloaded => ReadError::Overloaded,
             _ => ReadError::Stopped,
         })
+    }
+
+    /// Takes a snapshot of all that this node knows to be committed, and compacts its log. Returns the last entry that
+    /// the snapshot covers, once it is durable. It needs no leader, and affects no other node.
+    ///
+    /// # Cancel safety
+    ///
+    /// The snapshot continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::SnapshotFailed`] if a serde state has no encoding, and [`AdminError::TimedOut`] after
+    /// `change_timeout`.
+    #[doc(alias("compact", "trigger snapshot"))]
+    pub async fn snapshot(&self) -> Result<EntryId, AdminError> {
+        let taken = tokio::time::timeout(self.0.change_timeout, self.admin(AdminRequest::Snapshot)).await;
+        taken.unwrap_or(Err(AdminError::TimedOut)).map(|_| self.status().snapshot)
+    }
+
+    /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is earlier. Call
+    /// it on any member, after correcting clocks that had moved the time into the future.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the time may still be reset.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] before format 2.1.
+    pub async fn reset_time(&self) -> Result<(), ProposeError> {
+        self.submit(Proposal::ResetTime).await.map(drop)
     }
 
     /// Subscribes to this node's events from now on, except [`Event::Committed`].

@@ -4,12 +4,11 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::Outcome;
 use tokio::time::{Instant, sleep};
 
 use super::Node;
-use crate::engine::Proposal;
+use crate::engine::{EncodedCommand, Proposal};
 use crate::error::ProposeError;
 use crate::session::SessionId;
 use crate::state_machine::StateMachine;
@@ -83,8 +82,9 @@ impl<S: StateMachine> Node<S> {
         sequence: u64,
         command: impl Into<S::Command>,
     ) -> Result<S::Response, ProposeError> {
-        let command = Self::encode(command.into())?;
-        self.submit(Proposal::Once { session, sequence, command }).await?.ok_or(ProposeError::ResponseLost)
+        let command =
+            self.encode(command.into())?.wrap(|command| Proposal::Once { session, sequence, command });
+        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
     }
 
     /// Closes a session before it expires, which frees its place. Closing an unknown session succeeds.
@@ -149,7 +149,7 @@ pub struct Session<S: StateMachine> {
     /// When the cluster last confirmed the session.
     renewed: Instant,
     /// The latest command, while its outcome is unknown.
-    unanswered: Option<Bytes>,
+    unanswered: Option<EncodedCommand>,
 }
 
 impl<S: StateMachine> Session<S> {
@@ -166,7 +166,7 @@ impl<S: StateMachine> Session<S> {
     /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
     /// command.
     pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = Node::<S>::encode(command.into())?;
+        let command = self.node.encode(command.into())?;
         self.sequence += 1;
         self.send(command, None).await
     }
@@ -190,7 +190,7 @@ impl<S: StateMachine> Session<S> {
     /// `doubt` is the error of an earlier attempt that may have taken effect.
     async fn send(
         &mut self,
-        command: Bytes,
+        command: EncodedCommand,
         mut doubt: Option<ProposeError>,
     ) -> Result<S::Response, ProposeError> {
         let (mut retries, mut is_reopened) = (Retries::new(self.node.0.proposal_timeout), false);
@@ -206,7 +206,8 @@ impl<S: StateMachine> Session<S> {
                     Err(_) => break Err(ProposeError::NoLeader),
                 }
             }
-            let once = Proposal::Once { session: self.id, sequence: self.sequence, command: command.clone() };
+            let (session, sequence) = (self.id, self.sequence);
+            let once = command.clone().wrap(|command| Proposal::Once { session, sequence, command });
             let error = match self.node.submit(once).await {
                 Ok(response) => {
                     self.renewed = Instant::now();
@@ -240,7 +241,7 @@ impl<S: StateMachine> Session<S> {
 impl<S: StateMachine> Drop for Session<S> {
     fn drop(&mut self) {
         // If this fails, the session expires.
-        let _ = self.node.enqueue(Proposal::CloseSession(self.id));
+        let _ = self.node.enqueue(Proposal::CloseSession(self.id).into());
     }
 }
 

@@ -106,7 +106,7 @@ impl Backup {
         Identity::check_owner(&recovered, node)?;
         let last = self.last;
         let (hard, membership) =
-            new_cluster(node, String::new(), recovered.store, last, self.lineage.clone())?;
+            new_cluster(node, String::new(), recovered.store, last, self.lineage.clone(), None)?;
         let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data: self.data.clone() });
         storage.write(&Write {
             hard_state: Some(hard),

@@ -6,20 +6,23 @@ use super::CommandError;
 
 /// The encoding in which a session keeps its last response, for retries.
 pub struct ResponseCodec<R> {
-    pub(crate) encode: fn(&R) -> Result<Bytes, CommandError>,
+    pub(crate) encode: Encode<R>,
+    /// Replaces `encode` in format 2.1.
+    pub(crate) encode_self_describing: Option<Encode<R>>,
     pub(crate) decode: fn(Bytes) -> Result<R, CommandError>,
 }
 
+type Encode<R> = fn(&R) -> Result<Bytes, CommandError>;
+
 impl<R> ResponseCodec<R> {
-    /// Creates a codec from two functions. For a response that implements [`Command`](super::Command), pass
-    /// `Command::encode` and `Command::decode`.
+    /// Creates a codec from two functions. For a `Typed` response, use `ResponseCodec::typed`.
     ///
     /// If either fails, a retry gets [`ProposeError::ResponseLost`](crate::ProposeError::ResponseLost).
     pub fn new(
         encode: fn(&R) -> Result<Bytes, CommandError>,
         decode: fn(Bytes) -> Result<R, CommandError>,
     ) -> Self {
-        Self { encode, decode }
+        Self { encode, encode_self_describing: None, decode }
     }
 }
 

@@ -1,5 +1,5 @@
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, RangeInclusive};
 
 use bytes::{Buf, Bytes};
 
@@ -54,6 +54,31 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     fn response_codec(&self) -> Option<ResponseCodec<Self::Response>> {
         None
     }
+
+    /// As [`StateMachine::application_version`].
+    fn application_version(&self) -> u32 {
+        0
+    }
+
+    /// As [`StateMachine::required_version`].
+    fn required_version(command: &Self::Command) -> u32
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        0
+    }
+
+    /// As [`StateMachine::migrate`], in the open transaction.
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) -> io::Result<()> {
+        let _ = (versions, context);
+        Ok(())
+    }
+
+    /// As [`StateMachine::state_digest`]. It is also called at the start, so keep a running hash of a large state.
+    fn state_digest(&self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
 }
 
 /// Makes a [`DiskStateMachine`] usable as a node's [`StateMachine`]. Reads reach it through `Deref`.
@@ -101,6 +126,14 @@ impl<T: DiskStateMachine> StateMachine for OnDisk<T> {
 
     fn response_codec(&self) -> Option<ResponseCodec<T::Response>> {
         self.0.response_codec()
+    }
+
+    fn application_version(&self) -> u32 {
+        self.0.application_version()
+    }
+
+    fn required_version(command: &T::Command) -> u32 {
+        T::required_version(command)
     }
 
     fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = T::Command, Response = T::Response>> {

@@ -1,17 +1,21 @@
+use std::ops::RangeInclusive;
+use std::{io, panic, thread};
+
 use bytes::Bytes;
-use quorate_transport::{Bincode, Codec};
+use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{ApplyContext, CommandError, ResponseCodec, RestoreError, SnapshotWriter, StateMachine};
-use crate::typed::Typed;
+use super::{ApplyContext, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, Unencodable};
+use crate::typed::{self, Typed};
 
-/// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions and time.
+/// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions, time and divergence
+/// checks.
 ///
-/// The state, commands and responses are encoded with bincode, so the limits of [`Typed`] apply to all three. To
-/// change the state's fields later, start with an enum of versions. A state that does not decode from its own snapshot
-/// stops the node before the log is compacted. Applies wait while the state is encoded, so this suits states of up to
-/// some tens of megabytes. One that encodes to more than 256 MiB stops the node.
+/// The state, commands and responses are stored with the names of their fields and variants, so the types may gain
+/// fields and variants later; see `docs/changing-the-state-machine.md`. Applies wait while the state is encoded, so
+/// this suits states of up to some tens of megabytes. If the state does not decode from its own snapshot, the node
+/// keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
 ///
 /// ```
 /// use quorate_raft::{ApplyContext, SerdeStateMachine};
@@ -41,6 +45,23 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
 
     /// Applies a committed command. It must be deterministic, so take the time from `context`.
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Self::Response;
+
+    /// The version of this program's commands and state. Raise it with each new command and each change of `apply`.
+    /// The cluster commits the lowest of its members' versions, which `apply` reads from its context.
+    const APPLICATION_VERSION: u32 = 0;
+
+    /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. A proposal is refused
+    /// until the cluster has that version.
+    fn required_version(command: &Self::Command) -> u32 {
+        let _ = command;
+        0
+    }
+
+    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same log
+    /// entry, so it must be deterministic. A new cluster rises from version 0.
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
+        let _ = (versions, context);
+    }
 }
 
 impl<T: SerdeStateMachine> StateMachine for T {
@@ -62,20 +83,17 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn snapshot_writer(&self) -> SnapshotWriter {
-        let encoded = encode(self);
-        SnapshotWriter::new(move |out| {
-            let checked = encoded.and_then(|bytes| decode::<T>(bytes.clone()).map(|_| bytes));
-            out.write_all(&checked.map_err(|CommandError(cause)| {
-                std::io::Error::other(format!(
-                    "the state does not decode from its own snapshot ({cause}); avoid serde's \
-                     skip_serializing_if, flatten, tag and untagged"
-                ))
-            })?)
-        })
+        let hint = "; before format 2.1, avoid deep nesting and serde's skip_serializing_if, flatten, tag and untagged";
+        checked::<T>(BINCODE.encode_complete(self), hint)
+    }
+
+    fn self_describing_snapshot(&self) -> SnapshotWriter {
+        checked::<T>(at_any_depth(|codec| codec.encode(self)), "")
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
-        *self = decode(snapshot).map_err(|CommandError(cause)| RestoreError(cause))?;
+        *self = at_any_depth(|codec| codec.decode_stored(&snapshot))
+            .map_err(|error| RestoreError(typed::explain(&error, &snapshot)))?;
         Ok(())
     }
 
@@ -84,16 +102,58 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn response_codec(&self) -> Option<ResponseCodec<T::Response>> {
-        Some(ResponseCodec::new(encode, decode))
+        Some(ResponseCodec {
+            encode: |response| BINCODE.encode_complete(response).map_err(typed::invalid),
+            encode_self_describing: Some(typed::encode),
+            decode: typed::decode,
+        })
+    }
+
+    fn application_version(&self) -> u32 {
+        T::APPLICATION_VERSION
+    }
+
+    fn required_version(Typed(command): &Self::Command) -> u32 {
+        <T as SerdeStateMachine>::required_version(command)
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
+        SerdeStateMachine::migrate(self, versions, context);
+    }
+
+    fn state_digest(&self) -> Option<u64> {
+        at_any_depth(|codec| codec.digest(self)).ok()
     }
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Bytes, CommandError> {
-    BINCODE.encode_complete(value).map_err(|error| CommandError(error.to_string()))
+/// Writes an encoded state only if it decodes, because the log is compacted afterwards.
+fn checked<T: DeserializeOwned>(encoded: Result<Bytes, CodecError>, hint: &'static str) -> SnapshotWriter {
+    SnapshotWriter::new(move |out| {
+        let unencodable =
+            |what, error| io::Error::other(Unencodable(format!("the state {what} ({error}){hint}")));
+        let bytes = encoded.map_err(|error| unencodable("does not encode", error))?;
+        at_any_depth(|codec| codec.decode_stored::<T>(&bytes).map(drop))
+            .map_err(|error| unencodable("does not decode from its own snapshot", error))?;
+        out.write_all(&bytes)
+    })
 }
 
-fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, CommandError> {
-    BINCODE.decode(&bytes).map_err(|error| CommandError(error.to_string()))
+/// Repeats `work` on a large stack if the state is too deep for an ordinary one. Commands can build a state that is
+/// much deeper than any of them.
+fn at_any_depth<R: Send>(
+    work: impl Fn(SelfDescribing) -> Result<R, CodecError> + Sync,
+) -> Result<R, CodecError> {
+    match work(SelfDescribing::new()) {
+        Err(too_deep @ CodecError::TooDeep { .. }) => thread::scope(|scope| {
+            let deep = || work(SelfDescribing::new().depth_max(DEPTH_MAX));
+            let thread = thread::Builder::new().stack_size(DEEP_STACK_BYTES).spawn_scoped(scope, deep);
+            thread.map_err(|_| too_deep)?.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
+        }),
+        result => result,
+    }
 }
 
 const BINCODE: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
+const DEPTH_MAX: usize = 32_768;
+/// Only the pages in use take memory.
+const DEEP_STACK_BYTES: usize = 256 << 20;

@@ -75,3 +75,9 @@ impl fmt::Debug for SnapshotWriter {
         f.write_str("SnapshotWriter")
     }
 }
+
+/// The error of a writer whose state is intact but has no encoding. The node keeps its log and runs on.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
+pub(crate) struct Unencodable(pub(crate) String);

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId};
 
-pub(crate) use self::files::Manifest;
 pub use self::files::SnapshotFiles;
+pub(crate) use self::files::{Manifest, SESSIONS_PREFIX};
 pub use self::io::SnapshotReader;
 use self::io::{PartWriter, Parts};
 use super::{Snapshot, SnapshotMeta, Storage, StorageError};
@@ -22,6 +22,7 @@ use crate::engine::{ApplyError, EngineInput, Input, SnapshotDone, SnapshotTask, 
 use crate::entry::{EntryId, Index};
 use crate::error::Misconfiguration;
 use crate::membership::Configuration;
+use crate::state_machine::Unencodable;
 
 /// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
 /// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
@@ -84,13 +85,15 @@ impl Snapshots {
         let SnapshotView { last, writer, .. } = view;
         let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
         let Some(files) = files else {
-            return writer.into_bytes().map(inline).map_err(ApplyError::machine);
+            return writer.into_bytes().map(inline).or_else(writer_failed);
         };
         let parts = Parts::new(files, Manifest::new(format!("w{:x}.{:x}", self.boot.get(), last.index)));
         let mut out = PartWriter { parts, part_bytes: self.part_bytes, buffer: Vec::new(), failure: None };
         let written = writer.write_to(&mut out);
         out.failure.take().map_or(Ok(()), Err)?;
-        written.map_err(ApplyError::machine)?;
+        if let Err(error) = written {
+            return writer_failed(error);
+        }
         if out.parts.manifest.len() == 0 {
             return Ok(inline(out.buffer.into()));
         }
@@ -259,6 +262,13 @@ fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
         files.store.remove(&name)?;
     }
     Ok((!files.lock().garbage.is_empty()).then(|| done(Completion::Garbage)))
+}
+
+fn writer_failed(error: std::io::Error) -> Result<EngineInput, ApplyError> {
+    match error.downcast::<Unencodable>() {
+        Ok(Unencodable(reason)) => Ok(done(Completion::Failed(reason))),
+        Err(error) => Err(ApplyError::machine(error)),
+    }
 }
 
 fn done(completion: Completion) -> EngineInput {

@@ -7,7 +7,7 @@ use super::WireError;
 use super::reader::{Reader, ReaderExt};
 use crate::entry::Membership;
 use crate::identity::Instance;
-use crate::membership::{Configuration, Goal, MemberRecord, Voters};
+use crate::membership::{Configuration, Goal, MemberRecord, Revision, Voters};
 
 impl Configuration {
     /// The stored form. The keys are the voters, and the first voter's opaque value holds the rest.
@@ -37,13 +37,14 @@ impl Configuration {
     /// An upper bound on the stored size of every step from here, joint configurations included.
     pub(crate) fn stored_bytes_max(&self) -> usize {
         let member = |member: &MemberRecord| 96 + member.address.len() + 2 * member.metadata.len();
-        64 + 25 * self.format_1_stores.len()
+        64 + self.revision.map_or(0, |_| 12)
+            + 25 * self.format_1_stores.len()
             + 8 * (self.changes.len() + self.predecessors.len())
             + self.members.values().map(member).sum::<usize>()
     }
 
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(VERSION);
+        out.put_u8(if self.revision.is_some() { REVISED } else { VERSION });
         out.put_u64_le(Instance::encode(self.instance));
         out.put_u64_le(self.version);
         put_list(out, &self.members, |out, (node, member)| {
@@ -62,13 +63,18 @@ impl Configuration {
         }
         put_list(out, &self.changes, |out, token| out.put_u64_le(*token));
         put_instances(out, &self.predecessors);
+        if let Some(revision) = self.revision {
+            out.put_u64_le(revision.since);
+            out.put_u32_le(revision.application);
+        }
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        match reader.u8()? {
-            VERSION => {}
+        let is_revised = match reader.u8()? {
+            VERSION => false,
+            REVISED => true,
             other => return Err(WireError::Version(other)),
-        }
+        };
         let voters = |reader: &mut Reader| -> Result<Voters, WireError> {
             reader.list(|reader| Ok((reader.node()?, reader.store()?)))
         };
@@ -81,6 +87,10 @@ impl Configuration {
             format_1_stores: voters(reader)?,
             changes: reader.list(Reader::u64)?,
             predecessors: reader.instances()?,
+            revision: match is_revised {
+                true => Some(Revision { since: reader.u64()?, application: reader.u32()? }),
+                false => None,
+            },
         };
         let Self { members, voters, outgoing, .. } = &configuration;
         if voters.is_empty() || voters.keys().chain(outgoing.keys()).any(|node| !members.contains_key(node)) {
@@ -134,3 +144,5 @@ pub(crate) fn put_instances(out: &mut BytesMut, instances: &[Instance]) {
 
 const MAGIC: &[u8] = b"\0\xffquorate-config";
 const VERSION: u8 = 2;
+/// The layout of format 2.1, which ends with the [`Revision`].
+const REVISED: u8 = 3;

@@ -7,7 +7,7 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse};
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
 use crate::message::{Message, Payload};
@@ -95,7 +95,11 @@ fn put_header(out: &mut BytesMut, header: &Header, kind: Kind) {
 fn put_control(out: &mut BytesMut, control: &Control) {
     match control {
         Control::Hello(hello) => {
-            out.put_slice(&[1, hello.is_reply.into(), hello.format]);
+            out.put_slice(&[
+                if hello.profile.is_some() { 11 } else { 1 },
+                hello.is_reply.into(),
+                hello.format,
+            ]);
             out.put_u64_le(hello.version);
             put_bytes(out, hello.address.as_bytes());
             out.put_u8(hello.receiver_is_member.into());
@@ -103,6 +107,10 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             put_optional(out, hello.awaits.map(NodeId::get));
             out.put_slice(&[hello.joining.into(), hello.has_leader.into()]);
             put_instances(out, &hello.predecessors);
+            if let Some(profile) = hello.profile {
+                out.put_u32_le(profile.application);
+                put_optional(out, profile.wall);
+            }
         }
         Control::Query { boot, sequence } => {
             out.put_u8(2);
@@ -119,6 +127,9 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 out.put_u128_le(replica.store.get());
                 put_optional(out, replica.lag);
                 out.put_u8(replica.caught_up.into());
+                if report.configuration.revision.is_some() {
+                    put_optional(out, replica.application.map(u64::from));
+                }
             });
         }
         Control::Configure(configuration) => {
@@ -136,6 +147,24 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(8);
             out.put_u64_le(*last);
         }
+        Control::Verify(index) => {
+            out.put_u8(12);
+            out.put_u64_le(*index);
+        }
+        Control::Digest(index, digest) => {
+            out.put_u8(13);
+            out.put_u64_le(*index);
+            out.put_u8(digest.is_some().into());
+            if let Some((application, digest)) = digest {
+                out.put_u32_le(*application);
+                out.put_u64_le(*digest);
+            }
+        }
+        Control::Diverged(index, node) => {
+            out.put_u8(14);
+            out.put_u64_le(*index);
+            out.put_u64_le(node.get());
+        }
         Control::LeaseRead { boot, sequence } => {
             out.put_u8(9);
             out.put_u64_le(boot.get());
@@ -146,7 +175,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
 
 fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
     Ok(match reader.u8()? {
-        1 => Control::Hello(Hello {
+        kind @ (1 | 11) => Control::Hello(Hello {
             is_reply: reader.flag("reply flag")?,
             format: reader.u8()?,
             version: reader.u64()?,
@@ -157,6 +186,10 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             joining: reader.flag("joining flag")?,
             has_leader: reader.flag("leader flag")?,
             predecessors: reader.instances()?,
+            profile: match kind {
+                1 => None,
+                _ => Some(Profile { application: reader.u32()?, wall: reader.optional_u64("wall clock")? }),
+            },
         }),
         2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
         3 => {
@@ -165,7 +198,11 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
             let replicas = reader.list(|reader| {
                 let (node, store) = (reader.node()?, StoreId::new(reader.u128()?));
                 let (lag, caught_up) = (reader.optional_u64("lag")?, reader.flag("catch-up flag")?);
-                Ok((node, Replica { store, lag, caught_up }))
+                let reported =
+                    configuration.revision.map_or(Ok(None), |_| reader.optional_u64(APPLICATION))?;
+                let application =
+                    reported.map(u32::try_from).transpose().or(Err(WireError::Field(APPLICATION)))?;
+                Ok((node, Replica { store, lag, caught_up, application }))
             })?;
             Control::Report { boot, sequence, report: Report { configuration, replicas } }
         }
@@ -176,8 +213,12 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         8 => Control::TimeoutNow(reader.u64()?),
         9 => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
         10 => Control::Wake,
+        12 => Control::Verify(reader.u64()?),
+        13 => Control::Digest(reader.u64()?, reader.optional(|reader| Ok((reader.u32()?, reader.u64()?)))?),
+        14 => Control::Diverged(reader.u64()?, reader.node()?),
         _ => return Err(WireError::Field("kind")),
     })
 }
 
 const VERSION: u8 = 2;
+const APPLICATION: &str = "application version";

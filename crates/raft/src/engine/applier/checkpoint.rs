@@ -13,7 +13,8 @@ use crate::wire::reader::{Reader, ReaderExt};
 /// What a [`DiskStateMachine`](crate::DiskStateMachine) stores with its state: the last applied entry, the cluster's
 /// identity, the clocks and the client sessions.
 ///
-/// It has 65 bytes, plus about 50 bytes and the last response for each open session.
+/// It has under 100 bytes, plus about 60 bytes and the last response for each session in use. Idle sessions move to a
+/// file beside the log. That needs format 2.1 and a storage with [`SnapshotFiles`](crate::SnapshotFiles), such as `Log`.
 #[doc(alias("applied index"))]
 #[derive(Clone, Default)]
 pub struct Checkpoint {
@@ -38,7 +39,7 @@ impl Checkpoint {
         for number in [self.applied.term, self.applied.index, origin] {
             out.put_u64_le(number);
         }
-        self.ledger.encode(&mut out);
+        self.ledger.encode_changes(&mut out);
         out.put_u32_le(crc32c::crc32c(&out));
         out.freeze()
     }

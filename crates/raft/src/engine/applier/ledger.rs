@@ -1,4 +1,4 @@
-//! The replicated state beside the user's: the clocks and the client sessions.
+//! The replicated state beside the user's: the clocks, the application version and the client sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,21 @@ pub(super) struct Ledger {
     stamped: (Term, u64),
     sessions: BTreeMap<SessionId, Session>,
     deadlines: BTreeSet<(u64, SessionId)>,
+    /// The application version. `None` before format 2.1.
+    pub(super) application: Option<u32>,
+    /// The time from each term's last stamp to the next term's first, as far as a leader was known.
+    between_terms: u64,
+    pub(super) delta: Option<Delta>,
+}
+
+/// How the sessions differ from a table that is stored outside the checkpoint.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Delta {
+    /// The index at which the table was stored.
+    pub(super) base: Index,
+    changed: BTreeSet<SessionId>,
+    /// Whether the unchanged sessions have yet to be loaded.
+    pub(super) is_partial: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -33,21 +48,43 @@ struct Session {
 
 impl Ledger {
     pub(super) fn is_empty(&self) -> bool {
-        self.stamped.0 == 0
+        self.stamped.0 == 0 && self.application.unwrap_or(0) == 0
     }
 
     pub(super) fn context(&self, index: Index) -> ApplyContext {
-        ApplyContext { index, unix_nanos: self.wall, elapsed_nanos: self.elapsed }
+        ApplyContext {
+            index,
+            unix_nanos: self.wall,
+            elapsed_nanos: self.elapsed,
+            lease_nanos: self.elapsed.saturating_add(self.between_terms),
+            application_version: self.application.unwrap_or(0),
+        }
     }
 
     /// Advances the clocks and expires sessions. Monotonic stamps of different terms cannot be compared.
     pub(super) fn advance(&mut self, term: Term, stamp: Stamp) {
         if self.stamped.0 == term {
             self.elapsed = self.elapsed.saturating_add(stamp.monotonic.saturating_sub(self.stamped.1));
+        } else if self.application.is_some() {
+            self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
         }
         (self.stamped, self.wall) = ((term, stamp.monotonic), self.wall.max(stamp.wall));
         while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline, _)| *deadline < self.elapsed) {
             self.close(id);
+        }
+    }
+
+    pub(super) fn reset_time(&mut self, stamp: Stamp) -> Result<(), ProposeError> {
+        if stamp.wall == 0 {
+            return Err(ProposeError::NoLeader);
+        }
+        self.wall = stamp.wall;
+        Ok(())
+    }
+
+    fn note_change(&mut self, id: SessionId) {
+        if let Some(delta) = &mut self.delta {
+            delta.changed.insert(id);
         }
     }
 
@@ -62,6 +99,7 @@ impl Ledger {
         }
         let deadline = self.elapsed.saturating_add(timeout);
         self.insert(id, Session { timeout, deadline, sequence: None, response: None });
+        self.note_change(id);
         Ok(())
     }
 
@@ -73,6 +111,7 @@ impl Ledger {
     pub(super) fn close(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.remove(&id) {
             self.deadlines.remove(&(session.deadline, id));
+            self.note_change(id);
         }
     }
 
@@ -82,6 +121,9 @@ impl Ledger {
         self.deadlines.remove(&(session.deadline, id));
         session.deadline = self.elapsed.saturating_add(session.timeout);
         self.deadlines.insert((session.deadline, id));
+        if let Some(delta) = &mut self.delta {
+            delta.changed.insert(id);
+        }
         match session.sequence {
             Some(latest) if latest > sequence => Err(ProposeError::Superseded { sequence, latest }),
             Some(latest) if latest == sequence => Ok(false),
@@ -103,13 +145,73 @@ impl Ledger {
         }
     }
 
+    /// Converts the stored responses to another encoding.
+    pub(super) fn convert_responses(&mut self, convert: impl Fn(Bytes) -> Option<Bytes>) {
+        for session in self.sessions.values_mut() {
+            session.response = session.response.take().and_then(&convert);
+        }
+    }
+
+    /// The number of sessions that a checkpoint holds, closed ones included, and about how many bytes they take.
+    pub(super) fn checkpoint_size(&self) -> (usize, usize) {
+        let bytes = |session: Option<&Session>| {
+            42 + session.and_then(|it| it.response.as_ref()).map_or(0, Bytes::len)
+        };
+        match &self.delta {
+            Some(Delta { changed, .. }) => {
+                (changed.len(), changed.iter().map(|id| bytes(self.sessions.get(id))).sum())
+            }
+            None => (self.sessions.len(), self.sessions.values().map(Some).map(bytes).sum()),
+        }
+    }
+
+    /// Notes that all sessions were stored at this index.
+    pub(super) fn rebase(&mut self, base: Index) {
+        self.delta = Some(Delta { base, ..Delta::default() });
+    }
+
+    /// Adds the sessions that have not changed since `base` was stored.
+    pub(super) fn complete(&mut self, mut base: Self) {
+        let Some(delta) = &mut self.delta else { return };
+        delta.is_partial = false;
+        base.sessions.retain(|id, _| !delta.changed.contains(id));
+        base.sessions.into_iter().for_each(|(id, session)| self.insert(id, session));
+    }
+
+    /// Encodes the ledger with all sessions.
     pub(super) fn encode(&self, out: &mut BytesMut) {
-        out.put_u8(VERSION);
+        self.encode_head(if self.application.is_some() { REVISED } else { VERSION }, out);
+        Self::encode_sessions(self.sessions.iter(), out);
+    }
+
+    /// Encodes the ledger without the sessions that are stored elsewhere.
+    pub(super) fn encode_changes(&self, out: &mut BytesMut) {
+        let Some(Delta { base, changed, .. }) = &self.delta else { return self.encode(out) };
+        self.encode_head(DELTA, out);
+        out.put_u64_le(*base);
+        out.put_u32_le(changed.len() as u32);
+        changed.iter().for_each(|id| out.put_u128_le((*id).into()));
+        let open: Vec<_> = changed.iter().filter_map(|id| self.sessions.get_key_value(id)).collect();
+        Self::encode_sessions(open.into_iter(), out);
+    }
+
+    fn encode_head(&self, version: u8, out: &mut BytesMut) {
+        out.put_u8(version);
         for number in [self.wall, self.elapsed, self.stamped.0, self.stamped.1] {
             out.put_u64_le(number);
         }
-        out.put_u32_le(self.sessions.len() as u32);
-        for (id, session) in &self.sessions {
+        if let Some(application) = self.application {
+            out.put_u32_le(application);
+            out.put_u64_le(self.between_terms);
+        }
+    }
+
+    fn encode_sessions<'a>(
+        sessions: impl ExactSizeIterator<Item = (&'a SessionId, &'a Session)>,
+        out: &mut BytesMut,
+    ) {
+        out.put_u32_le(sessions.len() as u32);
+        for (id, session) in sessions {
             out.put_u128_le((*id).into());
             out.put_u64_le(session.timeout);
             out.put_u64_le(session.deadline);
@@ -124,11 +226,19 @@ impl Ledger {
     }
 
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        if reader.u8()? != VERSION {
+        let version = reader.u8()?;
+        if !(VERSION..=DELTA).contains(&version) {
             return Err(WireError::Field("version of the session table"));
         }
         let (wall, elapsed, stamped) = (reader.u64()?, reader.u64()?, (reader.u64()?, reader.u64()?));
         let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
+        if version >= REVISED {
+            (ledger.application, ledger.between_terms) = (Some(reader.u32()?), reader.u64()?);
+        }
+        if version == DELTA {
+            let (base, changed) = (reader.u64()?, reader.list(|reader| reader.u128().map(SessionId::from))?);
+            ledger.delta = Some(Delta { base, changed, is_partial: true });
+        }
         for _ in 0..reader.count(1)? {
             let (id, timeout, deadline) = (reader.u128()?.into(), reader.u64()?, reader.u64()?);
             let sequence = reader.optional_u64("sequence")?;
@@ -141,3 +251,7 @@ impl Ledger {
 }
 
 const VERSION: u8 = 1;
+/// Adds the application version and the time between terms.
+const REVISED: u8 = 2;
+/// Also names a stored table and the sessions that have changed since, and holds only those.
+const DELTA: u8 = 3;

@@ -10,7 +10,8 @@ use crate::storage::StorageError;
 use crate::wire::WireError;
 use crate::wire::reader::{Reader, ReaderExt};
 
-/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts.
+/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, and the
+/// idle sessions of an on-disk state machine.
 ///
 /// Calls come from several threads, but never at once for the same name. A name has at most 72 characters from
 /// `a-z`, `0-9`, `-` and `.`.
@@ -134,8 +135,10 @@ pub(super) fn garbage(
     floor: Index,
     mut used: Vec<String>,
 ) -> Result<Vec<String>, StorageError> {
-    let (manifests, mut garbage): (Vec<_>, Vec<_>) =
-        names.into_iter().partition(|name| name.starts_with("m-"));
+    let (manifests, mut garbage): (Vec<_>, Vec<_>) = names
+        .into_iter()
+        .filter(|name| !name.starts_with(SESSIONS_PREFIX))
+        .partition(|name| name.starts_with("m-"));
     let is_old = |name: &String| {
         name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()) < Some(floor)
     };
@@ -157,6 +160,8 @@ fn manifest_name(last: EntryId) -> String {
 }
 
 const VERSION: u8 = 1;
+/// Starts the name of an on-disk state machine's session table, which belongs to the applier.
+pub(crate) const SESSIONS_PREFIX: &str = "s-";
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,112 @@
+//! The clocks with which a leader stamps commands.
+//!
+//! The replicated wall clock does not go back, so one stamp from the future would freeze it. The leader therefore
+//! compares its clock with those in the voters' hellos.
+
+use std::time::{Duration, SystemTime};
+
+use quorate_core::{NodeId, Time};
+
+use super::extended::Stamp;
+use super::{Engine, Event, Role};
+use crate::state_machine::{nanos, unix_nanos};
+
+/// A wall clock is kept as its distance from this node's monotonic clock, in nanoseconds.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Clocks {
+    own: Option<i128>,
+    /// On a leader: the wall clock to stamp. `None` leaves the replicated clock where it is.
+    agreed: Option<i128>,
+    /// Whether [`Event::ClockAhead`] was emitted, and the clock has been ahead since.
+    is_reported: bool,
+    /// How long a leader was known between the last appended command and `counted_to`.
+    unstamped: Duration,
+    counted_to: Time,
+    /// `unstamped` at this node's election. Its monotonic stamps start there.
+    at_election: Duration,
+}
+
+impl Clocks {
+    pub(super) fn leader_changes(&mut self, had_leader: bool, now: Time) {
+        if had_leader {
+            self.unstamped += now.since(self.counted_to);
+        }
+        self.counted_to = now;
+    }
+
+    /// The log has gained a stamp, which cannot be later than `now`.
+    pub(super) fn command_appended(&mut self, now: Time) {
+        (self.unstamped, self.counted_to) = (Duration::ZERO, now);
+    }
+
+    /// Whether the leader stamps another wall clock than its own.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.agreed != self.own
+    }
+}
+
+impl Engine {
+    pub(super) fn set_wall_clock(&mut self, time: SystemTime) {
+        self.clocks.own = Some(offset(unix_nanos(time), self.now));
+        self.compare_clocks();
+    }
+
+    pub(super) fn wall_clock(&self) -> Option<u64> {
+        self.clocks.own.map(|own| reading(own, self.now))
+    }
+
+    pub(super) fn start_stamping(&mut self) {
+        self.clocks.at_election = self.clocks.unstamped;
+        self.compare_clocks();
+    }
+
+    pub(super) fn read_clocks(&self) -> Stamp {
+        let led = if let Role::Leader(leader) = &self.role {
+            self.now.since(leader.elected)
+        } else {
+            Duration::ZERO
+        };
+        let wall = self.clocks.agreed.map_or(0, |agreed| reading(agreed, self.now));
+        Stamp { wall, monotonic: nanos(self.clocks.at_election + led) }
+    }
+
+    /// On a leader: chooses between its own wall clock and the latest time that a majority has reached.
+    pub(super) fn compare_clocks(&mut self) {
+        let (Role::Leader(_), Some(own), current) = (&self.role, self.clocks.own, self.configuration())
+        else {
+            return;
+        };
+        let clock = |node: &NodeId| {
+            let (at, profile) = self.contacts.get(*node)?.profile?;
+            Some(profile.wall.map_or(own, |wall| offset(wall, at)))
+        };
+        let mut known: Vec<_> = current.voters.keys().filter_map(clock).chain([own]).collect();
+        known.sort_unstable_by(|a, b| b.cmp(a));
+        let majority = known[(current.voters.len() / 2).min(known.len() - 1)];
+        let is_ahead = own - majority > i128::from(nanos(self.config.clock_skew_max));
+        // Before format 2.1, peers may not report their clocks at all.
+        let is_unchecked = known.len() == 1 && current.voters.len() > 1 && current.revision.is_some();
+        self.clocks.agreed = (!is_unchecked).then_some(if is_ahead { majority } else { own });
+        self.clocks.is_reported &= is_ahead;
+    }
+
+    /// Compares the clocks with one that a peer has just reported.
+    pub(super) fn clock_received(&mut self) {
+        self.compare_clocks();
+        let (Role::Leader(_), Some(own), Some(agreed)) = (&self.role, self.clocks.own, self.clocks.agreed)
+        else {
+            return;
+        };
+        if own > agreed && !std::mem::replace(&mut self.clocks.is_reported, true) {
+            self.event(Event::ClockAhead { by: Duration::from_nanos(reading(own - agreed, Time::ZERO)) });
+        }
+    }
+}
+
+fn offset(wall: u64, at: Time) -> i128 {
+    i128::from(wall) - i128::from(at.as_nanos())
+}
+
+fn reading(offset: i128, at: Time) -> u64 {
+    (offset + i128::from(at.as_nanos())).clamp(0, u64::MAX.into()) as u64
+}

@@ -1,0 +1,107 @@
+//! A command that is encoded for a cluster whose format and application version may be unknown.
+
+use bytes::Bytes;
+
+use super::{Proposal, Status};
+use crate::error::ProposeError;
+use crate::membership::Revision;
+use crate::state_machine::{Command, CommandError, StateMachine};
+
+/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it in the encoding of the
+/// cluster's format, and only if the cluster has the application version that it needs.
+#[derive(Clone, Debug)]
+pub struct EncodedCommand {
+    pub(super) bytes: Bytes,
+    /// `None` if the cluster is known to accept `bytes`.
+    pub(super) conditions: Option<Box<Conditions>>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Conditions {
+    application: u32,
+    /// What replaces the command before format 2.1.
+    fallback: Option<Result<Bytes, ProposeError>>,
+}
+
+impl EncodedCommand {
+    /// Encodes a command for the node that has this status. Pass it through [`wrap`](Self::wrap) next.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
+    pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
+        let (bytes, fallback) = match command.encode_self_describing() {
+            None => (checked::<S>(command.encode())?, None),
+            Some(encoded) => {
+                let fallback = || checked::<S>(command.encode()).map_err(needs_format_2_1);
+                (checked::<S>(encoded)?, (status.format_revision == 0).then(fallback))
+            }
+        };
+        let application = S::required_version(command);
+        let is_conditional = fallback.is_some() || application > status.application_version;
+        Ok(Self { bytes, conditions: is_conditional.then(|| Box::new(Conditions { application, fallback })) })
+    }
+
+    /// Makes the command part of a proposal, such as [`Proposal::Command`].
+    #[must_use]
+    pub fn wrap(mut self, proposal: impl Fn(Bytes) -> Proposal) -> Self {
+        if let Some(Conditions { fallback: Some(Ok(bytes)), .. }) = self.conditions.as_deref_mut() {
+            *bytes = proposal(std::mem::take(bytes)).encode();
+        }
+        Self { bytes: proposal(self.bytes).encode(), ..self }
+    }
+
+    /// The size of its shortest encoding.
+    pub(crate) fn len(&self) -> usize {
+        match self.conditions.as_deref() {
+            Some(Conditions { fallback: Some(Ok(bytes)), .. }) => bytes.len().min(self.bytes.len()),
+            _ => self.bytes.len(),
+        }
+    }
+}
+
+/// Encodes a proposal that needs no application version.
+impl From<Proposal> for EncodedCommand {
+    fn from(proposal: Proposal) -> Self {
+        let conditions = (proposal == Proposal::ResetTime).then(|| {
+            let error = ProposeError::Unsupported("it needs format 2.1; upgrade all nodes");
+            Box::new(Conditions { application: 0, fallback: Some(Err(error)) })
+        });
+        Self { bytes: proposal.encode(), conditions }
+    }
+}
+
+impl Conditions {
+    /// What to append in place of `bytes`.
+    pub(super) fn choose(&self, bytes: &Bytes, revision: Option<Revision>) -> Result<Bytes, ProposeError> {
+        let (required, current) = (self.application, revision.map_or(0, |revision| revision.application));
+        match &self.fallback {
+            _ if required > current => Err(ProposeError::VersionRequired { required, current }),
+            Some(fallback) if revision.is_none() => fallback.clone(),
+            _ => Ok(bytes.clone()),
+        }
+    }
+
+    /// Whether no later configuration could change the choice.
+    pub(super) fn are_met(&self, revision: Option<Revision>) -> bool {
+        revision.is_some_and(|revision| revision.application >= self.application)
+    }
+}
+
+/// A committed command that does not decode would stop every node, also after a restart.
+fn checked<S: StateMachine>(encoded: Result<Bytes, CommandError>) -> Result<Bytes, CommandError> {
+    let bytes = encoded?;
+    match S::Command::decode(bytes.clone()) {
+        Ok(_) => Ok(bytes),
+        Err(CommandError(cause)) => {
+            Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
+        }
+    }
+}
+
+fn needs_format_2_1(CommandError(cause): CommandError) -> ProposeError {
+    ProposeError::Encode(CommandError(format!(
+        "{cause}; until all members are upgraded to format 2.1, avoid deep nesting and serde's skip_serializing_if, \
+         flatten, tag and untagged"
+    )))
+}

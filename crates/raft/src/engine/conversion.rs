@@ -1,0 +1,70 @@
+//! Removes a node's bincode data once the cluster has reached format 2.1: a snapshot replaces it, and the log is
+//! discarded through the last bincode command.
+
+use super::io::Committed;
+use super::{Engine, Proposal, Role, extended};
+use crate::entry::{EntryPayload, Index};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Conversion {
+    /// Recognizes a bincode command. `None` if the state machine's commands are not `Typed`.
+    pub(super) is_bincode: Option<fn(&[u8]) -> bool>,
+    /// The last bincode command that was applied. One that was in flight can follow the change of format.
+    last: Index,
+    /// The snapshots that were taken for this purpose.
+    snapshots: u8,
+    /// The write after which no bincode data is left.
+    clean_at: Option<u64>,
+}
+
+impl Conversion {
+    pub(super) fn note(&mut self, entries: &[Committed]) {
+        let Some(is_bincode) = self.is_bincode else { return };
+        let holds_bincode = |entry: &&Committed| match &entry.payload {
+            EntryPayload::Command(bytes) if extended::is_stamped(bytes) => matches!(
+                Proposal::decode(bytes.clone()),
+                Ok((_, Proposal::Stamped(command) | Proposal::Once { command, .. })) if is_bincode(&command)
+            ),
+            EntryPayload::Command(command) => is_bincode(command),
+            _ => false,
+        };
+        self.last = entries.iter().rfind(holds_bincode).map_or(self.last, |entry| entry.id.index);
+    }
+}
+
+impl Engine {
+    pub(super) fn has_bincode_data(&self) -> bool {
+        let is_clean = self.conversion.clean_at.is_some_and(|write| self.outbox.is_persisted(write));
+        self.conversion.is_bincode.is_some() && !is_clean
+    }
+
+    pub(super) fn remove_bincode_data(&mut self) {
+        if self.conversion.is_bincode.is_none() {
+            return;
+        }
+        let Some(revision) = self.configuration_at(self.commit).revision else { return };
+        let through = revision.since.max(self.conversion.last);
+        if self.log.before().index >= through {
+            self.conversion.clean_at.get_or_insert(self.outbox.sequence());
+            return;
+        }
+        self.conversion.clean_at = None;
+        if self.applying.snapshot.index >= through {
+            if !self.is_needed_by_a_peer(through) {
+                self.outbox.discard(through + 1);
+                self.discard_log(through);
+                self.dirty = true;
+            }
+        } else if self.conversion.snapshots < SNAPSHOTS_MAX && self.applying.dispatched >= through {
+            self.conversion.snapshots += u8::from(self.start_snapshot());
+        }
+    }
+
+    fn is_needed_by_a_peer(&self, index: Index) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.peers.values().any(|peer| peer.matched < index && self.is_reachable(peer))
+    }
+}
+
+/// A driver that proposes only bincode must not cause a snapshot for each command.
+const SNAPSHOTS_MAX: u8 = 4;
