@@ -117,6 +117,7 @@ pub use typed::Typed;
 
 #[cfg(all(doctest, feature = "driver", feature = "wal", feature = "typed"))]
 #[doc = include_str!("../README.md")]
+#[doc = include_str!("../docs/changing-the-state-machine.md")]
 #[doc = include_str!("../docs/groups.md")]
 #[doc = include_str!("../docs/large-state.md")]
 #[doc = include_str!("../docs/locks.md")]
