@@ -45,14 +45,26 @@ impl<S: StateMachine> Group<S> {
     }
 
     pub(crate) async fn start(&mut self, id: u64, machine: S) -> Result<(), StartError> {
+        let node = self.launch(id, machine, |_| {}).await?;
+        self.nodes.insert(id, node);
+        Ok(())
+    }
+
+    /// Starts another program on a node's disk. The caller keeps the node.
+    pub(crate) async fn launch<T: StateMachine>(
+        &mut self,
+        id: u64,
+        machine: T,
+        tune: impl FnOnce(&mut Config),
+    ) -> Result<Node<T>, StartError> {
         self.boots += 1;
         let mut config = Config::new(id).bootstrap([1, 2, 3]);
+        config.bootstrap.take_if(|_| id > 3);
         (self.tune)(&mut config);
+        tune(&mut config);
         let log = open(self.disks.entry(id).or_insert(SimulatedDisk::new(self.boots)));
         let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
-        self.nodes
-            .insert(id, Node::start_with(config, log, machine, Arc::new(self.hub.links(id)), draws).await?);
-        Ok(())
+        Node::start_with(config, log, machine, Arc::new(self.hub.links(id)), draws).await
     }
 
     /// Stops a node, and drops what its disk has not synced.

@@ -1,5 +1,7 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod application;
 mod catalogue;
 mod conformance;
 #[cfg(all(feature = "driver", feature = "typed"))]

@@ -5,12 +5,12 @@ use std::time::Duration;
 use proptest::prelude::*;
 use quorate_raft::engine::Proposal;
 use quorate_raft::{
-    ApplyContext, Bytes, Checkpoint, Config, Outcome, ProposeError, SerdeStateMachine, SessionId, StopReason,
+    ApplyContext, Bytes, Checkpoint, Config, Outcome, ProposeError, SerdeStateMachine, SessionId,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::driver::cluster::{Journal, soon};
+use crate::driver::cluster::Journal;
 use crate::group::Group;
 
 #[derive(Default, Serialize, Deserialize, Clone, PartialEq, Debug)]
@@ -184,24 +184,6 @@ async fn a_command_that_looks_like_a_session_request_stays_data() {
         group[id].propose(command.clone()).await.unwrap();
     }
     assert_eq!(group[3].read(|journal| journal.0.clone()).await.unwrap(), [command.clone(), command]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_state_that_cannot_be_restored_stops_the_node_before_compaction() {
-    #[derive(Default, Serialize, Deserialize)]
-    struct Skips(#[serde(skip_serializing_if = "Option::is_none")] Option<u8>, u8);
-
-    impl SerdeStateMachine for Skips {
-        type Command = ();
-        type Response = ();
-        fn apply(&mut self, (): (), _: &ApplyContext) {}
-    }
-
-    let group = Group::new(|config| config.snapshot_after_entries = Some(10), |_| Skips(None, 7)).await;
-    while group[1].propose(()).await.is_ok() {}
-    let StopReason::StateMachine(text) = soon(group[1].stopped()).await else { panic!("another reason") };
-    assert!(text.contains("skip_serializing_if"), "{text}");
-    assert_eq!(group[1].status().first, 1);
 }
 
 proptest! {

@@ -8,7 +8,7 @@ use quorate_core::NodeId;
 use super::admin::CALLS_MAX;
 use super::event::Event;
 use super::io::Output;
-use super::progress::Pace;
+use super::progress::{Pace, Progress};
 use super::tasks::Task;
 use super::{Engine, EngineOutput, Role};
 use crate::config::Config;
@@ -145,9 +145,30 @@ impl Engine {
                 }
                 return;
             }
+            if !self.discard_unless_needed(index) {
+                return;
+            }
             self.compaction.requests.remove(0);
             self.outbox.promise(EngineOutput::AdminDone { id, result: Ok(self.members()) });
         }
+    }
+
+    /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns whether they are
+    /// gone.
+    pub(super) fn discard_unless_needed(&mut self, through: Index) -> bool {
+        if through <= self.log.before().index {
+            return true;
+        }
+        let needs = |peer: &Progress| {
+            peer.matched < through && self.is_reachable(peer) && !matches!(peer.pace, Pace::Snapshot(_))
+        };
+        if matches!(&self.role, Role::Leader(leader) if leader.peers.values().any(needs)) {
+            return false;
+        }
+        self.outbox.discard(through + 1);
+        self.discard_log(through);
+        self.dirty = true;
+        true
     }
 
     pub(super) fn snapshot_failed(&mut self, reason: String) {
@@ -193,7 +214,7 @@ impl Engine {
     }
 
     /// Forgets the entries that a staged write discards.
-    pub(super) fn discard_log(&mut self, through: Index) {
+    fn discard_log(&mut self, through: Index) {
         self.log.discard(through);
         let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
         self.configurations.drain(..replaced);

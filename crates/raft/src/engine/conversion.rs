@@ -2,7 +2,7 @@
 //! discarded through the last bincode command.
 
 use super::io::Committed;
-use super::{Engine, Proposal, Role, extended};
+use super::{Engine, Proposal, extended};
 use crate::entry::{EntryPayload, Index};
 
 #[derive(Clone, Debug, Default)]
@@ -50,19 +50,10 @@ impl Engine {
         }
         self.conversion.clean_at = None;
         if self.applying.snapshot.index >= through {
-            if !self.is_needed_by_a_peer(through) {
-                self.outbox.discard(through + 1);
-                self.discard_log(through);
-                self.dirty = true;
-            }
+            self.discard_unless_needed(through);
         } else if self.conversion.snapshots < SNAPSHOTS_MAX && self.applying.dispatched >= through {
             self.conversion.snapshots += u8::from(self.start_snapshot());
         }
-    }
-
-    fn is_needed_by_a_peer(&self, index: Index) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        leader.peers.values().any(|peer| peer.matched < index && self.is_reachable(peer))
     }
 }
 

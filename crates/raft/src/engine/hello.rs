@@ -25,7 +25,11 @@ impl Engine {
                 let is_silent = |node| !leader.peers.get(&node).is_some_and(|peer| self.is_reachable(peer));
                 peers.retain(|node| is_silent(*node) || self.needs_profile(*node));
             }
-            (_, Some(leader)) => peers.retain(|node| *node == leader && self.configuration().is_format_1()),
+            (_, Some(leader)) => {
+                // A new process reports its application version until a leader has answered.
+                let is_new = self.configuration().revision.is_some() && self.versions.of_leader.is_none();
+                peers.retain(|node| *node == leader && (is_new || self.configuration().is_format_1()));
+            }
             (_, None) => {}
         }
         for peer in peers {
@@ -116,7 +120,7 @@ impl Engine {
             self.versions.of_leader = Some((term, hello.version));
         }
         if !hello.is_reply {
-            self.verification.peer_restarted();
+            self.verification.peer_restarted(from);
         }
         let contact = self.contacts.heard(from, store, false);
         let kept = contact.profile.filter(|_| hello.format >= Hello::FORMAT_2_1);

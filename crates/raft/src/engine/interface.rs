@@ -88,7 +88,8 @@ pub enum AdminRequest {
     TransferLeadership(NodeId),
     /// If this node leads, hand over to the most up-to-date voter. Answered within `election_timeout_max`.
     StepDown,
-    /// Take a snapshot of all that this node knows to be committed. Answered once it is durable.
+    /// Take a snapshot of all that this node knows to be committed, and discard those entries. Answered once both are
+    /// durable.
     Snapshot,
 }
 

@@ -22,8 +22,8 @@ pub(super) struct Verification {
     /// The index at which this node owes a digest.
     pub(super) target: Option<Index>,
     round: Option<Box<Round>>,
-    /// The index of the last round that all reachable peers answered.
-    verified: Index,
+    /// The index at which each node last gave a digest.
+    verified: BTreeMap<NodeId, Index>,
     next_round: Time,
 }
 
@@ -38,16 +38,20 @@ struct Round {
 }
 
 impl Verification {
-    /// Makes the next round cover an unchanged log too, because a peer has rebuilt its state.
-    pub(super) fn peer_restarted(&mut self) {
-        self.verified = 0;
+    /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
+    pub(super) fn peer_restarted(&mut self, node: NodeId) {
+        self.verified.remove(&node);
     }
 }
 
 impl Round {
+    fn digests(&self) -> impl Iterator<Item = (NodeId, Digest)> {
+        self.digests.iter().filter_map(|(node, digest)| Some((*node, (*digest)?)))
+    }
+
     /// The nodes that differ from the most common digest of their version. A tie goes to the leader.
     fn outliers(&self, leader: NodeId) -> Vec<NodeId> {
-        let digests = || self.digests.iter().filter_map(|(node, digest)| Some((*node, (*digest)?)));
+        let digests = || self.digests();
         let support = |of: Digest| digests().filter(|(_, digest)| *digest == of).count();
         let reference = |version: u32| {
             let comparable = digests().filter(|(_, digest)| digest.0 == version);
@@ -67,8 +71,13 @@ impl Engine {
         let Some(round) = self.verification.round.as_ref().filter(|round| round.term == self.hard.term)
         else {
             let (state, index) = (&self.verification, self.log.last());
-            let is_due = state.next_round.max(self.started + interval) <= self.now && state.verified < index;
-            if is_due && !leader.peers.is_empty() && self.configuration_at(self.commit).revision.is_some() {
+            let is_unverified =
+                |(node, peer)| self.is_reachable(peer) && state.verified.get(node) != Some(&index);
+            let is_due = state.next_round.max(self.started + interval) <= self.now && !self.is_asleep();
+            if is_due
+                && leader.peers.iter().any(is_unverified)
+                && self.configuration_at(self.commit).revision.is_some()
+            {
                 let (term, began, digests) = (self.hard.term, self.now, BTreeMap::new());
                 self.verification.round = Some(Box::new(Round { term, index, began, took: None, digests }));
                 self.broadcast(Control::Verify(index));
@@ -85,10 +94,11 @@ impl Engine {
         }
         let (index, outliers) = (round.index, round.outliers(self.config.node));
         let pause = if outliers.is_empty() { interval } else { interval.max(PAUSE_AFTER_ALARM) };
+        self.verification.verified = round.digests().map(|(node, _)| (node, index)).collect();
         self.verification.round = None;
-        self.verification.verified = if is_complete { index } else { 0 };
         self.verification.next_round = self.now + pause.max(took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX));
         for node in outliers {
+            self.wake(false);
             self.broadcast(Control::Diverged(index, node));
         }
     }

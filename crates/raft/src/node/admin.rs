@@ -100,7 +100,7 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Takes a snapshot of all that this node knows to be committed, and compacts its log. Returns the last entry that
+    /// Takes a snapshot of all that this node knows to be committed, and discards that part of its log. Returns the last entry that
     /// the snapshot covers, once it is durable. It needs no leader, and affects no other node.
     ///
     /// # Cancel safety

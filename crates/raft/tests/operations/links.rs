@@ -103,7 +103,7 @@ async fn links_without_envelopes_work_in_an_upgraded_cluster() {
 
 #[cfg(feature = "typed")]
 #[tokio::test(start_paused = true)]
-async fn a_command_that_would_not_decode_is_refused() {
+async fn a_command_that_bincode_would_not_decode_is_refused_before_format_2_1() {
     use quorate_raft::{Memory, Node, ProposeError, RestoreError, StateMachine, Typed};
 
     #[derive(serde::Serialize, serde::Deserialize)]
@@ -132,7 +132,9 @@ async fn a_command_that_would_not_decode_is_refused() {
         }
     }
     let transport = std::sync::Arc::new(Fleet::new(0, three).network.join(1.into()));
-    let node = Node::start(Config::new(1).bootstrap([1]), Memory::new(1), Echo, transport).await.unwrap();
+    let mut config = Config::new(1).bootstrap([1]);
+    config.format_revision = 0;
+    let node = Node::start(config, Memory::new(1), Echo, transport).await.unwrap();
     for put in [Put { ttl: None, value: None }, Put { ttl: Some(3), value: Some(Untagged::Number(1)) }] {
         assert!(matches!(node.propose(put).await, Err(ProposeError::Encode(_))));
     }

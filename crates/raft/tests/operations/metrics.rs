@@ -46,3 +46,24 @@ async fn metrics_show_a_lost_voter() {
     assert_eq!(gauges, [1.0, 3.0, 1.0]);
     assert_eq!((read("proposals_total", 1), read("has_leader", a)), (1, 0));
 }
+
+#[cfg(all(feature = "wal", feature = "typed"))]
+#[tokio::test(start_paused = true)]
+async fn metrics_name_a_replica_that_differs() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Flag(bool);
+
+    impl quorate_raft::SerdeStateMachine for Flag {
+        type Command = ();
+        type Response = ();
+        fn apply(&mut self, (): (), _: &quorate_raft::ApplyContext) {}
+    }
+
+    let values = Values::default();
+    let _guard = metrics::set_default_local_recorder(&values);
+    let group = crate::group::Group::new(|_| {}, |id| Flag(id == 3)).await;
+    pass(5).await;
+    let labels = [("node", "2"), ("group", "0"), ("replica", "3")];
+    let index = values.cell(&Key::from_parts("quorate_raft_diverged_index", &labels)).load(Ordering::Relaxed);
+    assert_eq!(f64::from_bits(index), group[2].status().applied as f64);
+}

@@ -1,0 +1,26 @@
+//! The application's types, versions and clocks change while the cluster keeps its data.
+
+mod clocks;
+mod divergence;
+mod encoding;
+mod idle_sessions;
+mod versions;
+
+use std::time::Duration;
+
+use quorate_raft::{Event, Node, StateMachine, Status};
+use tokio::sync::broadcast::Receiver;
+
+use crate::driver::cluster::soon;
+
+async fn pass(seconds: u64) {
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+}
+
+async fn until(node: &Node<impl StateMachine>, holds: impl FnMut(&Status) -> bool) -> Status {
+    soon(node.wait(holds)).await.expect("the node runs")
+}
+
+fn drain(events: &mut Receiver<Event>) -> Vec<Event> {
+    std::iter::from_fn(|| events.try_recv().ok()).collect()
+}

@@ -1,0 +1,258 @@
+//! Rolling upgrades of the format and of the application.
+
+use std::ops::RangeInclusive;
+
+use quorate_raft::{
+    ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError, SerdeStateMachine,
+    StartError, StopReason,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{pass, until};
+use crate::driver::cluster::soon;
+use crate::group::{Group, open};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Old {
+    balance: u64,
+    count: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum OldCommand {
+    Deposit(u64),
+    Withdraw(u64),
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+enum OldReply {
+    Balance(u64),
+}
+
+impl SerdeStateMachine for Old {
+    type Command = OldCommand;
+    type Response = OldReply;
+    fn apply(&mut self, command: OldCommand, _: &ApplyContext) -> OldReply {
+        self.count += 1;
+        self.balance = match command {
+            OldCommand::Deposit(amount) => self.balance + amount,
+            OldCommand::Withdraw(amount) => self.balance - amount,
+        };
+        OldReply::Balance(self.balance)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize, Clone, PartialEq, Debug)]
+struct New<const VERSION: u32> {
+    #[serde(default)]
+    migrations: Vec<(u32, u32, u64)>,
+    count: u64,
+    balance: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Deposit(u64),
+    Refund(u64),
+    Withdraw(u64),
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+enum Reply {
+    Refunded { version: u32 },
+    Balance(u64),
+}
+
+impl<const VERSION: u32> SerdeStateMachine for New<VERSION> {
+    type Command = Command;
+    type Response = Reply;
+    const APPLICATION_VERSION: u32 = VERSION;
+
+    fn required_version(command: &Command) -> u32 {
+        matches!(command, Command::Refund(_)).into()
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        self.migrations.push((*versions.start(), *versions.end(), self.balance));
+    }
+
+    fn apply(&mut self, command: Command, context: &ApplyContext) -> Reply {
+        self.count += 1;
+        match command {
+            Command::Deposit(amount) => self.balance += amount,
+            Command::Withdraw(amount) => self.balance -= amount,
+            Command::Refund(amount) => {
+                self.balance += amount;
+                return Reply::Refunded { version: context.application_version() };
+            }
+        }
+        Reply::Balance(self.balance)
+    }
+}
+
+async fn funded(tune: fn(&mut Config)) -> Group<Old> {
+    let group = Group::new(tune, |_| Old::default()).await;
+    group[2].propose(OldCommand::Deposit(100)).await.unwrap();
+    group
+}
+
+async fn upgrade<const VERSION: u32>(group: &mut Group<Old>, id: u64) -> Node<New<VERSION>> {
+    group.stop(id).await;
+    group.launch(id, New::default(), |_| {}).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_inserted_variant_and_a_new_field_need_no_version() {
+    let mut group = funded(|_| {}).await;
+    group[3].read(|_| ()).await.unwrap();
+    group[3].snapshot().await.unwrap();
+    let new = upgrade::<0>(&mut group, 3).await;
+    let mut events = new.events();
+    assert_eq!(new.propose(Command::Withdraw(20)).await, Ok(Reply::Balance(80)));
+    assert_eq!(group[2].propose(OldCommand::Withdraw(10)).await, Ok(OldReply::Balance(70)));
+    assert_eq!(new.read(|account| (account.balance, account.count)).await, Ok((70, 3)));
+    pass(10).await;
+    assert!(
+        !super::drain(&mut events).iter().any(|event| matches!(event, quorate_raft::Event::Diverged { .. }))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_command_waits_for_all_members_and_the_state_is_migrated_once() {
+    let mut group = funded(|_| {}).await;
+    let (one, two) = (upgrade::<3>(&mut group, 1).await, upgrade::<2>(&mut group, 2).await);
+    pass(2).await;
+    for node in [one.propose(Command::Refund(5)).await, two.propose(Command::Refund(5)).await] {
+        let error = node.unwrap_err();
+        assert!(matches!(error, ProposeError::VersionRequired { required: 1, current: 0, .. }), "{error}");
+        assert_eq!(error.outcome(), Outcome::NotDone);
+    }
+    let members = two.members().await.unwrap();
+    let versions: Vec<_> = members.nodes.iter().map(|member| member.application_version).collect();
+    assert_eq!((members.application_version, versions), (0, vec![Some(3), Some(2), Some(0)]));
+
+    let three = upgrade::<3>(&mut group, 3).await;
+    until(&three, |status| status.application_version == 2).await;
+    assert_eq!(three.propose(Command::Refund(5)).await, Ok(Reply::Refunded { version: 2 }));
+    for snapshot in [false, true] {
+        if snapshot {
+            one.snapshot().await.unwrap();
+        }
+        three.shutdown().await;
+        let again = group.launch(3, New::<3>::default(), |_| {}).await.unwrap();
+        // A node that has not heard of its leader must not refuse the command.
+        assert_eq!(again.propose(Command::Refund(0)).await, Ok(Reply::Refunded { version: 2 }));
+        assert_eq!(again.read(New::clone).await, one.read(New::clone).await);
+        again.snapshot().await.unwrap();
+        again.shutdown().await;
+    }
+    assert_eq!(one.read(|account| account.migrations.clone()).await, Ok(vec![(1, 2, 100)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_can_go_back_only_until_the_version_is_committed() {
+    let mut group = funded(|_| {}).await;
+    upgrade::<1>(&mut group, 3).await.shutdown().await;
+    group.start(3, Old::default()).await.unwrap();
+    let (one, _two) = (upgrade::<1>(&mut group, 1).await, upgrade::<1>(&mut group, 2).await);
+    pass(5).await;
+    assert_eq!(one.status().application_version, 0);
+
+    let three = upgrade::<1>(&mut group, 3).await;
+    until(&three, |status| status.application_version == 1).await;
+    three.shutdown().await;
+    let too_old = |problem| matches!(problem, Misconfiguration::ApplicationTooOld { own: 0, cluster: 1, .. });
+    assert!(
+        matches!(group.start(3, Old::default()).await, Err(StartError::Misconfigured(it)) if too_old(it.clone()))
+    );
+
+    group.start(4, Old::default()).await.unwrap();
+    one.change_members(Change::new().add_learner(4, "")).await.unwrap();
+    assert!(matches!(soon(group[4].stopped()).await, StopReason::Misconfigured(it) if too_old(it.clone())));
+    assert_eq!(one.propose(Command::Refund(1)).await, Ok(Reply::Refunded { version: 1 }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_cluster_takes_its_newest_command_at_once() {
+    let group = Group::new(|_| {}, |_| New::<2>::default()).await;
+    assert_eq!(group[3].propose(Command::Refund(5)).await, Ok(Reply::Refunded { version: 2 }));
+    assert_eq!(group[3].read(|account| account.migrations.clone()).await, Ok(vec![(1, 2, 0)]));
+    assert!(!group[3].status().has_bincode_data);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_keeps_its_version() {
+    let mut group = Group::new(|_| {}, |_| New::<2>::default()).await;
+    let backup = group[1].backup().await.unwrap();
+    for id in 1..=3 {
+        group.stop(id).await;
+    }
+    backup.restore(open(group.disks.entry(4).or_insert(quorate_wal::SimulatedDisk::new(4))), 4).unwrap();
+    let older = group.launch(4, New::<1>::default(), |_| {}).await;
+    assert!(matches!(older, Err(StartError::Misconfigured(Misconfiguration::ApplicationTooOld { .. }))));
+    let newer = group.launch(4, New::<3>::default(), |_| {}).await.unwrap();
+    assert_eq!(newer.propose(Command::Refund(5)).await, Ok(Reply::Refunded { version: 3 }));
+    assert_eq!(newer.read(|account| account.migrations.clone()).await, Ok(vec![(1, 2, 0), (3, 3, 0)]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bincode_data_is_converted_once_all_members_support_format_2_1() {
+    for tune in
+        [|config: &mut Config| config.format_revision = 0, |config: &mut Config| config.format_version = 1]
+    {
+        let mut group = funded(tune).await;
+        let session = group[1].open_session().await.ok();
+        if let Some(session) = session {
+            group[1].propose_once(session, 1, OldCommand::Deposit(0)).await.unwrap();
+        }
+        group[1].snapshot().await.unwrap();
+        group.tune = |_| {};
+        for id in 1..=3 {
+            pass(2).await;
+            assert!(
+                group
+                    .nodes
+                    .values()
+                    .map(Node::status)
+                    .all(|it| it.format_revision == 0 && it.has_bincode_data)
+            );
+            group.stop(id).await;
+            group.start(id, Old::default()).await.unwrap();
+            group[id].propose(OldCommand::Withdraw(10)).await.unwrap();
+        }
+        for id in 1..=3 {
+            assert_eq!(until(&group[id], |status| !status.has_bincode_data).await.format_revision, 1);
+        }
+        let nodes =
+            [upgrade::<0>(&mut group, 1).await, upgrade(&mut group, 2).await, upgrade(&mut group, 3).await];
+        for node in &nodes {
+            assert_eq!(node.read(|account| account.balance).await, Ok(70));
+            assert!(!node.status().has_bincode_data);
+            if let Some(session) = session {
+                assert_eq!(node.propose_once(session, 1, Command::Deposit(0)).await, Ok(Reply::Balance(100)));
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_the_data_does_not_fit_is_an_error_that_names_the_field() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Strict {
+        limit: u64,
+    }
+
+    impl SerdeStateMachine for Strict {
+        type Command = Command;
+        type Response = ();
+        fn apply(&mut self, _: Command, _: &ApplyContext) {}
+    }
+
+    let mut group = funded(|_| {}).await;
+    group[2].snapshot().await.unwrap();
+    group.stop(2).await;
+    let error = group.launch(2, Strict::default(), |_| {}).await.unwrap_err().to_string();
+    assert!(error.contains("missing field `limit`"), "{error}");
+    group.start(2, Old::default()).await.unwrap();
+    assert_eq!(group[2].read(|account| account.balance).await, Ok(100));
+}
