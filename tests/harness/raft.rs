@@ -13,6 +13,7 @@ mod machine;
 mod medium;
 mod operator;
 mod options;
+mod programs;
 mod release;
 mod scenario;
 mod seen;

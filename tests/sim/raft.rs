@@ -47,6 +47,9 @@ const EXPECTED: &[&str] = &[
     "commands with a time",
     "nodes fell asleep",
     "nodes woke",
+    "migrations",
+    "commands refused for their version",
+    "digests computed",
 ];
 
 #[test]

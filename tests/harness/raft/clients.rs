@@ -126,7 +126,8 @@ impl OperationId {
     /// The operation that a command belongs to.
     pub(super) fn of(command: &[u8]) -> Option<Self> {
         let id = command.first_chunk::<8>()?;
-        Some(Self(u64::from_be_bytes(*id)))
+        // The first byte describes the encoding.
+        Some(Self(u64::from_be_bytes(*id) << 8 >> 8))
     }
 }
 

@@ -35,6 +35,8 @@ pub struct Features {
     pub on_disk_every: u64,
     /// Whether nodes get reports, true and false, that a peer is down.
     pub liveness_reports: bool,
+    /// Whether the application is upgraded one node at a time.
+    pub deploys_programs: bool,
 }
 
 impl Features {
@@ -53,6 +55,9 @@ impl Features {
         if features.attached {
             features.stamps = swarm.chance("stamps", 400_000);
             features.on_disk_every = swarm.pick("on_disk_every", &[0, 0, 1, 2]);
+            features.deploys_programs = swarm.chance("deploy_programs", 400_000);
+            config.divergence_check_interval =
+                Some(Duration::from_millis(swarm.pick("digest_ms", &[2_000, 200])));
             features.sessions = swarm.chance("sessions", 600_000);
             config.session_timeout = Duration::from_millis(swarm.pick("session_ms", &[60_000, 1_500, 300]));
             config.sessions_max = swarm.pick("sessions_max", &[100, 100, 3]);

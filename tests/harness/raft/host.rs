@@ -25,6 +25,7 @@ use super::lines;
 use super::machine::Machine;
 use super::operator::Directory;
 use super::options::{Options, promise};
+use super::programs::Program;
 use super::release::Release;
 use super::seen::{Answer, Seen};
 use super::shadow::{Shadow, Written};
@@ -320,6 +321,14 @@ impl Host {
                         self.seen.push(Seen::RequestRefused(id));
                     }
                 }
+                EngineOutput::Stop(Misconfiguration::ApplicationTooOld { .. })
+                    if self.options.features.deploys_programs =>
+                {
+                    self.count("older programs stopped");
+                    self.options.deployment.borrow_mut().programs.insert(self.id, Program::LATEST);
+                    self.stop();
+                }
+                EngineOutput::Digest => self.applier.push_back(Apply::Digest),
                 EngineOutput::Stop(problem) => self.false_alarm(&problem),
                 EngineOutput::Snapshot(task) => self.disk.push(Job::Snapshot(task)),
                 EngineOutput::SyncStateMachine => self.applier.push_back(Apply::Sync),
@@ -370,6 +379,9 @@ impl Host {
             Output::ReadReady { id } => self.applier.push_back(Apply::Read(id)),
             Output::ProposalFailed { id, error } => {
                 self.trace.line(|| format!("n{}        failed    #{}: {error}", self.id, id.0));
+                if let quorate_raft::ProposeError::VersionRequired { .. } = error {
+                    self.count("commands refused for their version");
+                }
                 self.answer(OperationId(id.0), Answer::Failed(error.outcome()));
             }
             Output::ReadFailed { id, error: ReadError::ForeignToken } => {
@@ -387,6 +399,7 @@ impl Host {
                     quorate_raft::Event::RollbackDetected { .. } => {
                         self.options.deployment.borrow().restored != Some(self.id)
                     }
+                    quorate_raft::Event::Diverged { .. } => true,
                     _ => false,
                 };
                 match event {

@@ -2,6 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -12,6 +13,7 @@ use quorate_raft::{
 };
 
 use super::clients::{OperationId, REGISTERS};
+use super::programs::Command;
 
 /// A node's replicated state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -27,6 +29,8 @@ pub(super) struct State {
     pub(super) history: u64,
     /// Which operation wrote each register last; zero for none.
     registers: [u64; REGISTERS],
+    /// The application version that it was migrated to.
+    pub(super) version: u32,
 }
 
 /// One call of the application's `apply`.
@@ -37,6 +41,7 @@ pub struct Execution {
     /// Its index and time.
     pub context: ApplyContext,
     pub(super) history: u64,
+    pub(super) is_self_describing: bool,
 }
 
 /// How many bytes are added to a snapshot, so that it takes several messages and files.
@@ -52,6 +57,8 @@ pub(super) struct Registers {
     pub(super) state: State,
     padding: Padding,
     on_disk: bool,
+    /// The program's application version.
+    pub(super) version: u32,
     pub(super) shared: Shared,
 }
 
@@ -62,6 +69,8 @@ pub(super) struct Shared(Arc<Mutex<Observed>>);
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) executions: Vec<Execution>,
+    /// A call that does not fit the program's or the state's version.
+    pub(super) wrong_version: Option<String>,
     /// The last synced commit and those after it. A crash keeps any one of them.
     commits: Vec<Database>,
     /// The next restore fails after it has deleted the checkpoint.
@@ -95,6 +104,7 @@ impl State {
         let padding = if varies { (self.history % (max as u64 + 1)) as usize } else { max };
         let mut bytes = BytesMut::with_capacity(HEAD + padding);
         bytes.put_u64(self.history);
+        bytes.put_u32(self.version);
         self.registers.iter().for_each(|written| bytes.put_u64(*written));
         // The period is a prime, so that chunks in the wrong place differ.
         bytes.extend((0..padding).map(|place| (self.history as u8).wrapping_add((place % 251) as u8)));
@@ -104,37 +114,52 @@ impl State {
     /// `None` if a byte is wrong.
     fn decode(bytes: &[u8], padding: Padding) -> Option<Self> {
         let mut head = bytes.get(..HEAD)?;
-        let state = Self { history: head.get_u64(), registers: std::array::from_fn(|_| head.get_u64()) };
+        let state = Self {
+            history: head.get_u64(),
+            version: head.get_u32(),
+            registers: std::array::from_fn(|_| head.get_u64()),
+        };
         (state.encode(padding) == bytes).then_some(state)
     }
 }
 
 impl Registers {
-    pub(super) fn new(padding: Padding, on_disk: bool, database: Database) -> Self {
+    pub(super) fn new(padding: Padding, on_disk: bool, version: u32, database: Database) -> Self {
         let state = database.as_ref().map_or_else(State::default, |(state, _)| *state);
         let shared = Shared::default();
         shared.lock().commits.push(database);
-        Self { state, padding, on_disk, shared }
+        Self { state, padding, on_disk, version, shared }
     }
 }
 
 impl StateMachine for Registers {
-    type Command = Bytes;
+    type Command = Command;
     type Response = Index;
 
-    fn apply(&mut self, _: Vec<Bytes>) -> Vec<Index> {
+    fn apply(&mut self, _: Vec<Command>) -> Vec<Index> {
         unreachable!("commands come with their context")
     }
 
-    fn apply_with(&mut self, batch: Vec<Bytes>, contexts: &[ApplyContext]) -> Vec<Index> {
+    fn apply_with(&mut self, batch: Vec<Command>, contexts: &[ApplyContext]) -> Vec<Index> {
         let mut observed = self.shared.lock();
         for (command, &context) in batch.iter().zip(contexts) {
-            let operation = OperationId::of(command).expect("a command names its operation");
+            let operation = OperationId::of(&command.0).expect("a command names its operation");
             let mut hash = Fingerprint::default();
-            (self.state.history, context.index(), context.time(), context.elapsed(), command).hash(&mut hash);
+            (self.state.history, context.index(), context.time(), context.elapsed()).hash(&mut hash);
+            (context.lease_clock(), context.application_version(), &command.0).hash(&mut hash);
+            let (needed, version) = (command.version(), self.state.version);
+            if needed > version || version > self.version || version != context.application_version() {
+                observed.wrong_version =
+                    Some(format!("a command of version {needed} in {version}, {context:?}"));
+            }
             self.state.history = hash.finish();
             self.state.registers[operation.register()] = operation.0;
-            observed.executions.push(Execution { operation, context, history: self.state.history });
+            observed.executions.push(Execution {
+                operation,
+                context,
+                history: self.state.history,
+                is_self_describing: command.is_self_describing(),
+            });
         }
         contexts.iter().map(ApplyContext::index).collect()
     }
@@ -165,21 +190,41 @@ impl StateMachine for Registers {
         ))
     }
 
+    fn application_version(&self) -> u32 {
+        self.version
+    }
+
+    fn required_version(command: &Command) -> u32 {
+        command.version()
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        let from = std::mem::replace(&mut self.state.version, *versions.end());
+        if *versions.start() != from + 1 || *versions.end() > self.version {
+            self.shared.lock().wrong_version =
+                Some(format!("a migration of version {from} through {versions:?}"));
+        }
+    }
+
+    fn state_digest(&self) -> Option<u64> {
+        Some(self.state.history ^ u64::from(self.state.version))
+    }
+
     /// As `OnDisk` does, but by a flag, so that all hosts have one type.
-    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = Bytes, Response = Index>> {
+    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = Command, Response = Index>> {
         if self.on_disk { Some(self) } else { None }
     }
 }
 
 impl DiskStateMachine for Registers {
-    type Command = Bytes;
+    type Command = Command;
     type Response = Index;
 
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
         self.shared.lock().commits[0].as_ref().map(|(_, bytes)| Checkpoint::from_bytes(bytes)).transpose()
     }
 
-    fn apply(&mut self, batch: Vec<Bytes>, contexts: &[ApplyContext]) -> io::Result<Vec<Index>> {
+    fn apply(&mut self, batch: Vec<Command>, contexts: &[ApplyContext]) -> io::Result<Vec<Index>> {
         Ok(self.apply_with(batch, contexts))
     }
 
@@ -188,6 +233,15 @@ impl DiskStateMachine for Registers {
         commits.retain(|_| !sync);
         commits.push(Some((self.state, checkpoint.to_bytes())));
         Ok(())
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) -> io::Result<()> {
+        StateMachine::migrate(self, versions, context);
+        Ok(())
+    }
+
+    fn state_digest(&self) -> io::Result<Option<u64>> {
+        Ok(StateMachine::state_digest(self))
     }
 
     fn snapshot(&self) -> io::Result<SnapshotWriter> {
@@ -204,4 +258,4 @@ impl DiskStateMachine for Registers {
 }
 
 /// The bytes of a snapshot without padding.
-const HEAD: usize = 8 + 8 * REGISTERS;
+const HEAD: usize = 12 + 8 * REGISTERS;

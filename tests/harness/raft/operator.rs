@@ -13,12 +13,16 @@ use super::host::{Host, Task};
 use super::machine::Database;
 use super::medium::Medium;
 use super::options::Options;
+use super::programs::Program;
 use super::scenario::{Cluster, cluster};
 
 /// What hosts find when they next start.
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
     pub(super) upgraded: BTreeSet<NodeId>,
+    pub(super) programs: BTreeMap<NodeId, Program>,
+    /// The highest application version that each node has started with.
+    pub(super) versions_run: BTreeMap<NodeId, u32>,
     pub(super) disks: BTreeMap<NodeId, Directory>,
     pub(super) edited_lists: BTreeMap<NodeId, Vec<u64>>,
     /// The highest index at which any host has written a configuration.
@@ -72,6 +76,7 @@ pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Resu
     options.config.change_timeout = Duration::from_secs(3);
     options.chaos = Duration::from_secs(swarm.pick("operated_s", &[2, 4, 4, 8]));
     options.bandwidth = swarm.pick("bytes_per_s", &[0, 0, 10_000, 100_000]);
+    options.members_change = true;
     let hosts = (options.nodes + 3).min(5);
     options.upgrades = swarm.chance("upgrade", 150_000);
     let first_upgraded = if options.upgrades { options.nodes + 1 } else { 1 };
@@ -124,7 +129,7 @@ impl Operator {
         if has_log(cluster, node) {
             upgrade(cluster, node)?;
         }
-        match self.rng.index(12) {
+        match self.rng.index(13) {
             0..=4 => {
                 let change = self.any_change();
                 self.request(cluster, node, AdminRequest::Change(change));
@@ -142,6 +147,7 @@ impl Operator {
                 cluster.options.deployment.borrow_mut().edited_lists.insert(node, list);
             }
             9..=11 if self.may_lose_disk(cluster, node) => self.replace_disk(cluster, node)?,
+            12 => self.request(cluster, node, AdminRequest::Snapshot),
             _ => {}
         }
         Ok(())

@@ -9,6 +9,7 @@ use quorate_sim::{Coup, DiskPromise, Faults, Promise, Swarm};
 use super::features::{DRIFT_PPM_MAX, Features};
 use super::machine::Padding;
 use super::operator::Deployment;
+use super::programs::Program;
 
 /// What a run of the raft simulation is made of, drawn from its seed.
 #[derive(Clone, Debug)]
@@ -58,6 +59,8 @@ pub struct Options {
     pub bandwidth: u32,
     /// Whether the operator upgrades from format 1. A late message in that format may then look foreign.
     pub upgrades: bool,
+    /// Whether the operator adds and removes members.
+    pub members_change: bool,
     /// The optional features that are on.
     pub features: Features,
     /// What the operator has prepared for the hosts.
@@ -121,6 +124,7 @@ impl Options {
             in_chaos: Cell::new(true),
             bandwidth: 0,
             upgrades: false,
+            members_change: false,
             features: Features::default(),
             deployment: RefCell::default(),
             wipe,
@@ -134,6 +138,20 @@ impl Options {
     pub(super) fn with_features(mut self, swarm: &mut Swarm) -> Self {
         self.features = Features::draw(swarm, &mut self);
         self
+    }
+
+    /// The program that a host runs at its next start.
+    pub(super) fn program(&self, node: NodeId) -> Program {
+        let first = if self.features.deploys_programs { Program::default() } else { Program::CURRENT };
+        self.deployment.borrow().programs.get(&node).copied().unwrap_or(first)
+    }
+
+    /// The highest application version that the cluster may have committed.
+    pub(super) fn version_max(&self) -> u32 {
+        let deployment = self.deployment.borrow();
+        let run =
+            (1..=self.nodes).map(|node| deployment.versions_run.get(&node.into()).copied().unwrap_or(0));
+        run.min().filter(|_| !self.members_change).unwrap_or(u32::MAX)
     }
 
     pub(super) fn padding(&self) -> Padding {

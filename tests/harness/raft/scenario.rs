@@ -94,7 +94,7 @@ impl Cluster {
         self.world.unleash(self.options.faults.clone());
         let end = self.world.now() + self.options.chaos;
         let mut late = Some(self.options.late).filter(|late| !late.is_zero() && self.options.nodes > 1);
-        let mut next_isolation = Time::ZERO;
+        let (mut next_isolation, mut next_deployment) = (Time::ZERO, self.world.now());
         while self.world.now() < end {
             if late.is_some_and(|late| end.since(self.world.now()) <= late) {
                 late = None;
@@ -105,6 +105,10 @@ impl Cluster {
             let next = self.world.now() + self.rng.duration(interval / 2..interval * 3 / 2);
             between(self, next.min(end))?;
             self.world.run_until(next.min(end))?;
+            if self.options.features.deploys_programs && self.world.now() >= next_deployment {
+                self.deploy_a_program()?;
+                next_deployment += self.rng.duration(Duration::ZERO..self.options.chaos / 6);
+            }
             let nodes: Vec<_> = self.world.alive().map(|(id, _)| id).collect();
             if nodes.is_empty() {
                 continue;
@@ -135,6 +139,7 @@ impl Cluster {
     /// What was broken.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.options.in_chaos.set(false);
+        self.finish_deployment()?;
         self.world.heal()
     }
 
@@ -165,6 +170,7 @@ impl Cluster {
         let slowest = faults.link.latency.end + Network::SLOWNESS_MAX + faults.link.straggle_max;
         self.world.run_until(self.world.now() + slowest + SETTLE)?;
         self.leader_stands()?;
+        self.demand_latest_version()?;
         self.converge(&[])?;
         // Whoever is caught up must be able to work, on whatever node a client asks.
         let nodes: Vec<_> = self.world.nodes().collect();

@@ -13,6 +13,7 @@ use quorate_sim::Violation;
 use super::{Host, Task};
 use crate::raft::disk::{Job, Opened};
 use crate::raft::machine::{Machine, Registers};
+use crate::raft::programs::Command;
 use crate::raft::{Answer, OperationId, Seen};
 
 /// How a host drives its state machine.
@@ -28,6 +29,7 @@ pub(super) enum Apply {
     Restore(SnapshotMeta),
     Snapshot(EntryId),
     Sync,
+    Digest,
     Read(ReadId),
 }
 
@@ -48,9 +50,10 @@ impl Application {
             Self::Plain(registers) => registers,
         };
         let command = |entry: Committed| match entry.payload {
-            EntryPayload::Command(command) => {
-                Some((command, ApplyContext::new(entry.id.index, SystemTime::UNIX_EPOCH, Duration::ZERO)))
-            }
+            EntryPayload::Command(command) => Some((
+                Command(command),
+                ApplyContext::new(entry.id.index, SystemTime::UNIX_EPOCH, Duration::ZERO),
+            )),
             _ => None,
         };
         let (commands, contexts): (_, Vec<_>) = batch.into_iter().filter_map(command).unzip();
@@ -85,6 +88,14 @@ impl Host {
                 self.count("databases synced for compaction");
                 self.input(now, synced);
             }
+            Apply::Digest => {
+                let Application::Attached(applier) = &mut self.application else {
+                    return Err(self.misdriven("was asked for a digest"));
+                };
+                let digest = applier.digest().map_err(|error| self.misdriven(error))?;
+                self.count("digests computed");
+                self.input(now, digest);
+            }
             Apply::Read(id) => {
                 let operation = OperationId(id.0);
                 let (index, value) = (self.machine.last.index, self.machine.state.read(operation));
@@ -99,6 +110,7 @@ impl Host {
             |entry: &Committed| (entry.id, entry.proposal, matches!(entry.payload, EntryPayload::Command(_)));
         let entries: Vec<_> = batch.iter().map(outline).collect();
         let mut results = self.application.apply(batch).map_err(|error| self.misdriven(error))?.into_iter();
+        self.check_versions()?;
         let registers = self.application.registers();
         let executions = std::mem::take(&mut registers.shared.lock().executions);
         let mut history = std::mem::replace(&mut self.machine.state, registers.state).history;
@@ -140,6 +152,27 @@ impl Host {
         }
         self.input(now, Input::Applied(self.machine.last.index));
         Ok(())
+    }
+
+    /// Checks that a batch used only the format and the application version that all members have.
+    fn check_versions(&mut self) -> Result<(), Violation> {
+        let registers = self.application.registers();
+        let (version, observed) = (registers.state.version, registers.shared.lock());
+        let is_early =
+            self.status().format_revision == 0 && observed.executions.iter().any(|it| it.is_self_describing);
+        let problem = match observed.wrong_version.clone() {
+            None if is_early => Some("a self-describing command before format 2.1".to_owned()),
+            None if version > self.options.version_max() => {
+                Some(format!("version {version}, which a member never ran"))
+            }
+            problem => problem,
+        };
+        drop(observed);
+        if version > self.machine.state.version {
+            self.count("migrations");
+        }
+        problem
+            .map_or(Ok(()), |it| Err(Violation::new("versions are agreed", format!("n{} got {it}", self.id))))
     }
 
     fn restore(&mut self, now: Time, meta: &SnapshotMeta) -> Result<(), Violation> {

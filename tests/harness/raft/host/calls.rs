@@ -1,21 +1,40 @@
 //! A host's side of the clients' calls.
 
+use bytes::Bytes;
 use quorate_core::Time;
-use quorate_raft::engine::{Engine, EngineInput, Proposal, ReadLevel};
+use quorate_raft::engine::{EncodedCommand, Engine, EngineInput, Proposal, ReadLevel};
 use quorate_raft::{Input, ProposalId, ReadId};
 
 use super::Host;
 use super::apply::Apply;
+use crate::raft::machine::Registers;
+use crate::raft::programs::Command;
 use crate::raft::{Answer, Client, Invocation, Level, OperationId, Request, Seen};
 
 impl Host {
     pub(super) fn propose(&mut self, now: Time, operation: OperationId) {
         self.seen.push(Seen::Invoked { operation, call: Invocation::Write });
-        let mut command = operation.command(&mut self.rng, self.options.command_padding);
-        if self.options.features.stamps && self.disk.snapshots.is_some() {
-            command = Proposal::Stamped(command).encode();
+        let command = operation.command(&mut self.rng, self.options.command_padding);
+        let version = self.rng.range(0..u64::from(self.application.registers().version) + 1) as u32;
+        let is_stamped = self.options.features.stamps && self.disk.snapshots.is_some();
+        let proposal = if is_stamped { Proposal::Stamped } else { Proposal::Command };
+        self.submit(now, operation, Command::new(&command, version), proposal);
+    }
+
+    /// Encodes a command as `Node` does, if the host drives its engine that way.
+    fn submit(
+        &mut self,
+        now: Time,
+        operation: OperationId,
+        command: Command,
+        wrap: impl Fn(Bytes) -> Proposal,
+    ) {
+        let id = ProposalId(operation.0);
+        if self.disk.snapshots.is_none() {
+            return self.input(now, Input::Propose { id, command: wrap(command.0).encode() });
         }
-        self.input(now, Input::Propose { id: ProposalId(operation.0), command });
+        let command = EncodedCommand::new::<Registers>(&command, &self.status()).expect("a command encodes");
+        self.input(now, EngineInput::Propose { id, command: command.wrap(wrap) });
     }
 
     pub(super) fn attempt(&mut self, now: Time, operation: OperationId, request: Request) {
@@ -28,7 +47,12 @@ impl Host {
                 sessions_max: config.sessions_max as u64,
             },
             Request::Once { session, sequence, command } => {
-                Proposal::Once { session, sequence, command: command.command(&mut self.rng, 0) }
+                let command = Command(command.command(&mut self.rng, 0));
+                return self.submit(now, operation, command, |command| Proposal::Once {
+                    session,
+                    sequence,
+                    command,
+                });
             }
             Request::Close(session) => Proposal::CloseSession(session),
         };

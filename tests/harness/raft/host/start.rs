@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use quorate_core::{BootId, Time};
 use quorate_raft::engine::{Applier, Engine};
-use quorate_raft::{Raft, StartError, Storage};
+use quorate_raft::{Misconfiguration, Raft, StartError, Storage};
 use quorate_sim::{Start, Trace, Violation};
 
 use super::{
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::raft::Medium;
 use crate::raft::machine::Registers;
+use crate::raft::programs::Program;
 
 impl Host {
     /// Starts a node, or starts it again from what its crash left.
@@ -63,6 +64,8 @@ impl Host {
         }
         let boot = BootId::new(id.get() << 32 | life);
         drop(deployment);
+        let mut program = options.program(id);
+        config.format_revision = program.format_revision();
         let (store, seed) = (recovered.store, rng.next_u64());
         let raft = if is_upgraded {
             Engine::new(config, recovered, boot, seed, now).map(Release::New)
@@ -70,19 +73,36 @@ impl Host {
             Raft::new(config, recovered, boot, seed, now).map(Release::Old).map_err(StartError::from)
         };
         let mut raft = raft.map_err(|error| Violation::new("the options are valid", error.to_string()))?;
-        let registers = Registers::new(options.padding(), options.features.is_on_disk(id), database);
+        let registers = |program: Program| {
+            Registers::new(
+                options.padding(),
+                options.features.is_on_disk(id),
+                program.version(),
+                database.clone(),
+            )
+        };
         let (application, snapshots, resumed) = match &mut raft {
             Release::New(engine) if options.features.attached => {
                 let refused =
                     |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
-                let mut applier = Applier::new(registers).map_err(|error| refused(error.to_string()))?;
-                let snapshots = engine
-                    .attach(&mut applier, &medium.storage)
-                    .map_err(|error| refused(error.to_string()))?;
+                let (applier, snapshots) = loop {
+                    let mut applier =
+                        Applier::new(registers(program)).map_err(|error| refused(error.to_string()))?;
+                    match engine.attach(&mut applier, &medium.storage) {
+                        Err(Misconfiguration::ApplicationTooOld { .. }) if program < Program::LATEST => {
+                            program = Program::LATEST;
+                            options.deployment.borrow_mut().programs.insert(id, program);
+                        }
+                        attached => break (applier, attached.map_err(|error| refused(error.to_string()))?),
+                    }
+                };
+                let mut deployment = options.deployment.borrow_mut();
+                let run = deployment.versions_run.entry(id).or_default();
+                *run = program.version().max(*run);
                 let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
                 (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
             }
-            _ => (Application::Plain(registers), None, None),
+            _ => (Application::Plain(registers(Program::default())), None, None),
         };
         let mut host = Self {
             id,

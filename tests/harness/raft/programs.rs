@@ -1,0 +1,109 @@
+//! The application's rolling upgrades: first to format 2.1, then through two application versions.
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_raft::CommandError;
+use quorate_sim::Violation;
+
+use super::scenario::Cluster;
+
+/// What a host runs. The first program holds the cluster in format 2.0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Program(u8);
+
+impl Program {
+    pub(super) const CURRENT: Self = Self(1);
+    pub(super) const LATEST: Self = Self(3);
+
+    pub(super) fn format_revision(self) -> u8 {
+        self.0.min(1)
+    }
+
+    /// Its application version.
+    pub fn version(self) -> u32 {
+        self.0.saturating_sub(1).into()
+    }
+}
+
+/// A command with two encodings. Its first byte holds the version that it needs, and marks the newer encoding.
+pub(super) struct Command(pub(super) Bytes);
+
+impl Command {
+    pub(super) fn new(bytes: &[u8], version: u32) -> Self {
+        Self([&[version as u8], &bytes[1..]].concat().into())
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        (self.0[0] & !SELF_DESCRIBING).into()
+    }
+
+    pub(super) fn is_self_describing(&self) -> bool {
+        self.0[0] & SELF_DESCRIBING != 0
+    }
+}
+
+impl quorate_raft::Command for Command {
+    fn encode(&self) -> Result<Bytes, CommandError> {
+        Ok(self.0.clone())
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+        Ok(Self(bytes))
+    }
+
+    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
+        Some(Ok([&[self.0[0] | SELF_DESCRIBING], &self.0[1..]].concat().into()))
+    }
+
+    const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| bytes[0] & SELF_DESCRIBING == 0);
+}
+
+impl Cluster {
+    /// Restarts one of the hosts with the oldest program on the next one, or now and then any host on the previous one.
+    pub(super) fn deploy_a_program(&mut self) -> Result<(), Violation> {
+        let mut nodes: Vec<_> = self.world.nodes().collect();
+        let (program, goes_back) = (|node: &NodeId| self.options.program(*node), self.rng.chance(150_000));
+        let oldest = nodes.iter().map(program).min();
+        nodes.retain(|node| goes_back || Some(program(node)) == oldest);
+        let node = nodes[self.rng.index(nodes.len())];
+        let Program(number) = program(&node);
+        self.deploy(node, Program(if goes_back { number.saturating_sub(1) } else { number + 1 }))
+    }
+
+    /// Deploys the latest program everywhere.
+    pub(super) fn finish_deployment(&mut self) -> Result<(), Violation> {
+        let nodes: Vec<_> = self.world.nodes().filter(|_| self.options.features.deploys_programs).collect();
+        nodes.into_iter().try_for_each(|node| self.deploy(node, Program::LATEST))
+    }
+
+    /// Requires the cluster to commit the latest version and to drop its older data.
+    pub(super) fn demand_latest_version(&mut self) -> Result<(), Violation> {
+        if !self.options.features.deploys_programs || self.options.deployment.borrow().upgraded.is_empty() {
+            return Ok(());
+        }
+        // A sleeping group does its upgrade at the next call.
+        let nodes: Vec<_> = self.world.nodes().collect();
+        if self.ask(nodes[0], super::host::Task::Propose).is_none() {
+            return Ok(());
+        }
+        self.world.demand("the upgrade completes", self.patience() * 2, |world| {
+            let mut statuses = world.alive().map(|(_, host)| host.status());
+            statuses.all(|it| it.application_version == Program::LATEST.version() && !it.has_bincode_data)
+        })
+    }
+
+    fn deploy(&mut self, node: NodeId, program: Program) -> Result<(), Violation> {
+        if program > Program::LATEST || program == self.options.program(node) {
+            return Ok(());
+        }
+        self.world.trace().line(|| format!("n{node}        operator  deploys {program:?}"));
+        self.options.deployment.borrow_mut().programs.insert(node, program);
+        if self.world.is_up(node) {
+            self.world.crash(node)?;
+            self.world.start(node)?;
+        }
+        Ok(())
+    }
+}
+
+const SELF_DESCRIBING: u8 = 0x80;
