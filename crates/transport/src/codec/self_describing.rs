@@ -16,6 +16,14 @@ use super::{Bincode, Codec, CodecError};
 /// fifth byte is the version.
 const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
 
+/// The name of a collection's type without its path and parameters, such as `Vec`, or `[` for a slice. Serde presents a
+/// `Vec` and a `HashSet` alike, so only this tells them apart.
+fn collection_name<T>() -> &'static str {
+    let name = std::any::type_name::<T>().trim_start_matches('&');
+    let path = name.split_once('<').map_or(name, |(path, _)| path);
+    if path.starts_with('[') { "[" } else { path.rsplit_once(':').map_or(path, |(_, last)| last) }
+}
+
 /// A [`Codec`] for stored values whose types change. It stores fields and variants by name.
 ///
 /// A stored value still decodes after these changes to its type:
@@ -30,7 +38,7 @@ const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
 ///
 /// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms, such as
 /// `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not canonical: compare
-/// values with [`digest`](Self::digest).
+/// values with [`equal`](Self::equal) or [`digest`](Self::digest).
 ///
 /// ```
 /// use quorate_transport::{Codec, SelfDescribing};
@@ -103,6 +111,21 @@ impl SelfDescribing {
     /// Fails if [`encode`](Codec::encode) would.
     pub fn digest<T: Serialize + ?Sized>(&self, value: &T) -> Result<u64, CodecError> {
         digest::digest(value, self.depth_max).map_err(|error| error.into_codec(CodecError::Encode))
+    }
+
+    /// Whether two values serialize alike, apart from the order of maps and sets. It is exact, unlike comparing digests.
+    ///
+    /// A set is a `BinaryHeap`, or a collection whose type name ends in `Set` and that serializes with `collect_seq`.
+    /// Floats are compared by their bits.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`encode`](Codec::encode) would.
+    pub fn equal<T: Serialize + ?Sized>(&self, a: &T, b: &T) -> Result<bool, CodecError> {
+        let sorted = |value| {
+            encoder::sorted(value, self.depth_max).map_err(|error| error.into_codec(CodecError::Encode))
+        };
+        Ok(sorted(a)? == sorted(b)?)
     }
 }
 

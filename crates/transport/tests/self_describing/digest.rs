@@ -84,10 +84,21 @@ fn an_added_field_counts_once_it_is_set() {
     }
 }
 
+#[test]
+fn equality_ignores_only_the_order_of_maps_and_sets() {
+    let sets = || (0..50).map(|n| (n, (n..300).collect())).collect::<HashMap<u32, HashSet<u32>>>();
+    let maps = || (0..50).map(|n| (n, if n < 25 { Ok(n) } else { Err(n) }));
+    assert_eq!(CODEC.equal(&sets(), &sets()), Ok(true));
+    assert_eq!(CODEC.equal::<HashMap<_, _>>(&maps().collect(), &maps().collect()), Ok(true));
+    assert_eq!(CODEC.equal::<HashMap<_, _>>(&maps().collect(), &maps().skip(1).collect()), Ok(false));
+    assert_eq!(CODEC.equal(&vec![1, 2], &vec![2, 1]), Ok(false));
+}
+
 proptest! {
     #[test]
     fn digests_are_equal_if_and_only_if_values_are(a in trees(), b in trees()) {
         prop_assert_eq!(digest(&a) == digest(&b), a == b);
+        prop_assert_eq!(CODEC.equal(&a, &b), Ok(a == b));
         prop_assert_eq!(digest(&a), digest(&convert::<Tree>(&a).unwrap()));
     }
 }

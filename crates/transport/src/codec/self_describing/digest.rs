@@ -6,6 +6,7 @@ use std::fmt::{Display, Write};
 use serde::ser::{self, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::collection_name;
 use super::error::{Depth, Error, Result};
 
 pub(super) fn digest<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<u64> {
@@ -75,16 +76,11 @@ fn chain(first: u64, second: u64) -> u64 {
     mix(first.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ second)
 }
 
-/// Whether the order of a collection is part of its value. Serde presents a `Vec` and a `HashSet` alike, so only the
-/// type's name tells. The module path is ignored, because it varies with the compiler.
-fn is_ordered(collection: &str) -> bool {
-    let collection = collection.trim_start_matches('&');
-    // Serde copies each sequence in a flattened enum into such a `Vec`, whatever its type was.
-    if collection.ends_with("::content::Content>") {
-        return false;
-    }
-    let path = collection.split_once('<').map_or(collection, |(path, _)| path);
-    path.starts_with('[') || ["::Vec", "::VecDeque", "::LinkedList"].iter().any(|name| path.ends_with(name))
+/// Whether the order of a collection is known to be part of its value.
+fn is_ordered<T>() -> bool {
+    // Serde copies each sequence in a flattened enum into a `Vec` of this, whatever its type was.
+    !type_name::<T>().ends_with("::content::Content>")
+        && matches!(collection_name::<T>(), "[" | "Vec" | "VecDeque" | "LinkedList")
 }
 
 struct Hasher {
@@ -207,8 +203,7 @@ impl<'a> Serializer for &'a mut Hasher {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<Digest> {
-        let mut compound =
-            self.open(if is_ordered(type_name::<I>()) { Kind::List } else { Kind::Set }, None)?;
+        let mut compound = self.open(if is_ordered::<I>() { Kind::List } else { Kind::Set }, None)?;
         for item in items {
             compound.element(&item)?;
         }

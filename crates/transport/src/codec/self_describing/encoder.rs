@@ -2,6 +2,7 @@
 
 use serde::ser::{self, Serialize, Serializer};
 
+use super::collection_name;
 use super::error::{Depth, Error, Result};
 use super::token::{self, Writer};
 
@@ -9,18 +10,33 @@ use super::token::{self, Writer};
 const RUN_TUPLE_MIN: usize = 3;
 
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
-    let mut encoder = Encoder { writer: Writer::new(), depth: Depth::new(depth_max) };
-    value.serialize(&mut encoder)?;
-    encoder.depth.finish()?;
-    Ok(encoder.writer.finish())
+    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: false }.finish(value)
+}
+
+/// An encoding for comparisons, in which the items of maps and sets are sorted.
+pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
+    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: true }.finish(value)
 }
 
 struct Encoder {
     writer: Writer,
     depth: Depth,
+    /// Items must then be movable, so there are no runs and no interned names.
+    sorts: bool,
 }
 
 impl Encoder {
+    fn finish<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Vec<u8>> {
+        value.serialize(&mut self)?;
+        self.depth.finish()?;
+        Ok(self.writer.finish())
+    }
+
+    #[inline]
+    fn name(&mut self, name: &'static str) {
+        if self.sorts { self.writer.text(name) } else { self.writer.name(name) }
+    }
+
     #[inline]
     fn tag(&mut self, tag: u8) -> Result<()> {
         self.writer.tag(tag);
@@ -36,7 +52,7 @@ impl Encoder {
 
     fn variant(&mut self, name: &'static str) {
         self.writer.tag(token::VARIANT);
-        self.writer.name(name);
+        self.name(name);
     }
 
     #[inline]
@@ -45,7 +61,7 @@ impl Encoder {
             self.depth.enter()?;
         }
         self.writer.tag(tag);
-        Ok(Compound { encoder: self, levels, runs })
+        Ok(Compound { runs: runs && !self.sorts, encoder: self, levels, starts: Vec::new() })
     }
 }
 
@@ -128,7 +144,7 @@ impl<'a> Serializer for &'a mut Encoder {
     }
 
     fn serialize_unit_variant(self, _: &'static str, _: u32, name: &'static str) -> Result<()> {
-        self.writer.name(name);
+        self.name(name);
         Ok(())
     }
 
@@ -145,6 +161,17 @@ impl<'a> Serializer for &'a mut Encoder {
     ) -> Result<()> {
         self.variant(name);
         self.nested(value).map_err(|error| error.within(name))
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<()> {
+        let is_set = |name: &str| name.ends_with("Set") || name == "BinaryHeap";
+        let sorts = self.sorts && is_set(collection_name::<I>());
+        let mut compound = self.open(token::SEQUENCE, 1, true)?;
+        for item in items {
+            compound.start_item(sorts);
+            compound.item(&item)?;
+        }
+        compound.close()
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Compound<'a>> {
@@ -195,9 +222,18 @@ struct Compound<'a> {
     encoder: &'a mut Encoder,
     levels: usize,
     runs: bool,
+    /// The offsets of the items that are to be sorted.
+    starts: Vec<usize>,
 }
 
 impl Compound<'_> {
+    #[inline]
+    fn start_item(&mut self, sorts: bool) {
+        if sorts {
+            self.starts.push(self.encoder.writer.offset());
+        }
+    }
+
     #[inline]
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
         if self.runs {
@@ -208,21 +244,24 @@ impl Compound<'_> {
 
     #[inline]
     fn close(self) -> Result<()> {
+        if !self.starts.is_empty() {
+            self.encoder.writer.sort(&self.starts);
+        }
         self.encoder.depth.leave(self.levels);
         self.encoder.tag(token::END)
     }
 }
 
 macro_rules! unnamed {
-    ($($trait:ident: $($method:ident)*;)*) => {$(
+    ($($trait:ident $method:ident),*) => {$(
         impl ser::$trait for Compound<'_> {
             type Ok = ();
             type Error = Error;
 
-            $(#[inline]
+            #[inline]
             fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
                 self.item(value)
-            })*
+            }
 
             fn end(self) -> Result<()> {
                 self.close()
@@ -231,12 +270,25 @@ macro_rules! unnamed {
     )*};
 }
 
-unnamed! {
-    SerializeSeq: serialize_element;
-    SerializeTuple: serialize_element;
-    SerializeTupleStruct: serialize_field;
-    SerializeTupleVariant: serialize_field;
-    SerializeMap: serialize_key serialize_value;
+unnamed!(SerializeSeq serialize_element, SerializeTuple serialize_element);
+unnamed!(SerializeTupleStruct serialize_field, SerializeTupleVariant serialize_field);
+
+impl ser::SerializeMap for Compound<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
+        self.start_item(self.encoder.sorts);
+        self.item(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<()> {
+        self.item(value)
+    }
+
+    fn end(self) -> Result<()> {
+        self.close()
+    }
 }
 
 macro_rules! named {
@@ -246,7 +298,7 @@ macro_rules! named {
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
-                self.encoder.writer.name(name);
+                self.encoder.name(name);
                 value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
             }
 

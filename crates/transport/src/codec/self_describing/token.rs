@@ -120,6 +120,20 @@ impl Writer {
         self.out
     }
 
+    pub(super) fn offset(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Sorts the last items that were written, given their offsets.
+    pub(super) fn sort(&mut self, starts: &[usize]) {
+        let ends = starts.iter().skip(1).copied().chain([self.out.len()]);
+        let mut items: Vec<_> = starts.iter().zip(ends).map(|(&start, end)| &self.out[start..end]).collect();
+        items.sort_unstable();
+        let sorted = items.concat();
+        self.out.truncate(self.out.len() - sorted.len());
+        self.out.extend(sorted);
+    }
+
     #[inline]
     pub(super) fn tag(&mut self, tag: u8) {
         self.out.push(tag);
