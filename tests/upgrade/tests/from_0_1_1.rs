@@ -3,6 +3,7 @@
 extern crate v0_1_1 as released;
 
 mod styles;
+mod typed;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;

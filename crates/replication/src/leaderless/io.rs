@@ -173,6 +173,8 @@ pub(crate) const STATE_DOTS: StateName = StateName(7);
 pub(crate) const STATE_FILLING: StateName = StateName(8);
 /// This store's recent process incarnations, and the peers' marks.
 pub(crate) const STATE_MARKS: StateName = StateName(9);
+/// Present, and empty, once all members were found to read self-describing values.
+pub(crate) const STATE_ENCODING: StateName = StateName(10);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -130,6 +130,7 @@ impl Node {
         }
         self.flush();
         self.peers.wake_marks(&mut self.cx);
+        self.peers.switch_encoding(&mut self.cx);
         self.scans.wake(&mut self.cx);
     }
 
@@ -161,6 +162,16 @@ impl Node {
     /// The result of submitting a view, once it is durable and a majority has adopted it or `is_overdue`.
     pub(crate) fn view_outcome(&self, view: &View, is_overdue: bool) -> Option<Result<(), crate::Error>> {
         self.membership.outcome(&self.cx, &self.peers, view, is_overdue)
+    }
+
+    /// Sets whether the cluster may write self-describing values. Call it before the first input.
+    pub(crate) fn allow_self_describing(&mut self, is_allowed: bool) {
+        self.peers.encoding.is_allowed = Some(is_allowed);
+    }
+
+    /// Whether to write self-describing values, once that is known.
+    pub(crate) fn writes_self_describing(&self) -> Option<bool> {
+        self.peers.writes_self_describing(&self.cx)
     }
 
     /// Announces and stores the marks without delay, because the node is about to stop.

@@ -4,6 +4,7 @@
 //! [`Mark`], which reveals storage that was restored from an old copy. Messages from a peer are held until it has
 //! answered in this process incarnation, and again after a view change.
 
+mod encoding;
 mod flight;
 mod marks;
 pub(crate) mod message;
@@ -14,6 +15,7 @@ use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use self::encoding::{Encoding, Support};
 use self::flight::{Flight, Transfer};
 use self::marks::Mark;
 pub(super) use self::marks::Marks;
@@ -32,6 +34,7 @@ pub(crate) struct Peers {
     /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
     starting: Option<(Time, Time)>,
     marks: Marks,
+    pub(super) encoding: Encoding,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -48,6 +51,7 @@ struct Link {
     sent: u64,
     acknowledged: u64,
     flight: Flight,
+    support: Option<Support>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -63,7 +67,7 @@ enum State {
 impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
         let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
-        Self { links: BTreeMap::new(), held: VecDeque::new(), starting, marks }
+        Self { links: BTreeMap::new(), held: VecDeque::new(), starting, marks, encoding: Encoding::default() }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -120,7 +124,8 @@ impl Peers {
 
     /// The peer has rejected a hello, so it runs 0.1.0.
     pub(crate) fn legacy_detected(&mut self, cx: &mut Ctx, peer: NodeId) {
-        self.links.insert(peer, Link { state: State::Legacy, ..Link::default() });
+        self.links
+            .insert(peer, Link { state: State::Legacy, support: Some(Support::Lacking), ..Link::default() });
         cx.peer_clocks.remove(&peer);
     }
 
@@ -190,8 +195,8 @@ impl Peers {
         true
     }
 
-    /// Compares a new view with the peers.
-    pub(crate) fn view_changed(&mut self, cx: &mut Ctx) {
+    /// Repeats the handshakes, because the view or the encoding of values has changed.
+    pub(crate) fn greet_all(&mut self, cx: &mut Ctx) {
         for peer in cx.peers() {
             if !self.is_starting() && self.state(peer) != State::Legacy {
                 self.links.entry(peer).or_default().greet_at = cx.now;
@@ -238,6 +243,7 @@ impl Peers {
                 false => self.marks.cluster.clone(),
             },
             keyspaces: cx.layout.joint().to_vec(),
+            support: self.support(cx),
         }
     }
 
@@ -265,8 +271,11 @@ impl Peers {
         if let Some(field) = mismatch.filter(|_| is_news) {
             cx.event(Event::Mismatch { peer: from, field, is_rejected: conflict.is_some() });
         }
+        if conflict.is_none() {
+            self.support_reported(cx, from, epoch, theirs.support);
+        }
         if theirs.asks {
-            let answer = Hello { asks, answers: Some(theirs.boot), ..ours };
+            let answer = Hello { asks, answers: Some(theirs.boot), support: self.support(cx), ..ours };
             Extension::Hello(Box::new(answer)).send(cx, from, Urgency::Normal);
         }
         // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.

@@ -71,6 +71,13 @@ pub(crate) struct Shared {
     pub(crate) storage: WeakStorage,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
+    /// Whether the cluster writes self-describing values, once that is known.
+    pub(crate) self_describing: watch::Receiver<Option<bool>>,
+    /// The keyspaces whose merge functions read only bincode.
+    #[cfg(feature = "typed")]
+    pub(crate) bincode_keyspaces: Vec<KeyspaceId>,
+    #[cfg(feature = "typed")]
+    pub(crate) value_bytes_max: usize,
 }
 
 impl Store {
@@ -124,6 +131,12 @@ impl Store {
     #[doc(alias("hint status", "repair status", "metrics"))]
     pub fn progress(&self) -> Progress {
         self.0.progress.borrow().clone()
+    }
+
+    /// Whether this node writes typed values in the self-describing encoding instead of bincode. It is `false` while the
+    /// node starts, and until all members support that encoding. Takes a lock.
+    pub fn writes_self_describing(&self) -> bool {
+        *self.0.self_describing.borrow() == Some(true)
     }
 
     /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because

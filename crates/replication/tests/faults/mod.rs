@@ -9,6 +9,8 @@ mod ordering;
 mod resends;
 mod scans;
 mod sessions;
+#[cfg(feature = "typed")]
+mod typed;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

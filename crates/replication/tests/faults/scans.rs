@@ -68,12 +68,12 @@ async fn typed_handles_reject_values_that_do_not_decode() {
     use quorate_replication::StoreError;
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Sparse {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        field: Option<u8>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        field: Vec<u8>,
     }
     let stores = Network::new().bootstrap(&[disk(1)], &view(1)).await;
     assert!(matches!(
-        names(&stores[0]).typed().put("key", &Sparse { field: None }).await,
+        names(&stores[0]).typed().put("key", &Sparse { field: Vec::new() }).await,
         Err(StoreError::Codec(_))
     ));
     assert_eq!(names(&stores[0]).get("key").await, Ok(None));

@@ -48,7 +48,7 @@ impl Node {
             cx.write_standing();
             cx.outbox.fence = cx.write_view();
             cx.event(Event::View { epoch: cx.view.epoch });
-            self.peers.view_changed(cx);
+            self.peers.greet_all(cx);
         }
         if cx.is_member() && !cx.standing.is_full && was_serving {
             cx.event(Event::Filling { epoch: cx.view.epoch });

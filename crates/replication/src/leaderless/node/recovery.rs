@@ -1,7 +1,8 @@
 //! Starts a node from its stored metadata entries.
 //!
-//! In format 2, all entries except the state transfer progress exist and have the storage trailer. Each start rewrites
-//! them in one batch, which also migrates format 1. Format 1 has no trailers and no marks entry.
+//! In format 2, all entries have the storage trailer, and only the state transfer progress and the encoding of values
+//! are optional. Each start rewrites the others in one batch, which also migrates format 1. Format 1 has no trailers
+//! and no marks entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use crate::clock::StampClock;
 use crate::leaderless::context::metadata::{Leftovers, Standing, Views};
 use crate::leaderless::context::{Ctx, Outbox};
 use crate::leaderless::io::{
-    STATE_CLOCK, STATE_DOTS, STATE_FILLING, STATE_FLOOR, STATE_MARKS, STATE_ORDINALS, STATE_ROSTER,
-    STATE_STANDING, STATE_VIEW,
+    STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_MARKS, STATE_ORDINALS,
+    STATE_ROSTER, STATE_STANDING, STATE_VIEW,
 };
 use crate::leaderless::peers::{Marks, Peers};
 use crate::leaderless::replica::{Counters, Replica};
@@ -94,6 +95,7 @@ impl Node {
         };
         let marks = states.marks.unwrap_or_default().start(boot, states.counters.batches(), has_run_before);
         let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint);
+        node.peers.encoding.has_switched = states.has_switched;
         if let Some(stored) = states.views {
             node.adopt(stored.current, Origin::Stored, this);
             node.cx.layout.check(&stored.layout)?;
@@ -153,6 +155,7 @@ struct States {
     roster: Option<Roster>,
     checkpoint: Option<Checkpoint>,
     marks: Option<Marks>,
+    has_switched: bool,
 }
 
 impl States {
@@ -208,6 +211,7 @@ impl States {
             roster: entries.read(STATE_ROSTER, read_roster)?,
             checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
             marks: entries.read(STATE_MARKS, Marks::decode)?,
+            has_switched: entries.read(STATE_ENCODING, |_| Ok(()))?.is_some(),
         })
     }
 }
@@ -228,7 +232,9 @@ impl<'a> Entries<'a> {
         read: impl FnOnce(&mut Reader) -> Result<T, WireError>,
     ) -> Result<Option<T>, WireError> {
         let value = match self.states.iter().find(|(other, _)| *other == name) {
-            None if self.is_format_2 && name != STATE_FILLING => return Err(WireError::Short),
+            None if self.is_format_2 && ![STATE_FILLING, STATE_ENCODING].contains(&name) => {
+                return Err(WireError::Short);
+            }
             None => return Ok(None),
             Some((_, value)) if !self.is_format_2 => value.clone(),
             Some((_, value)) => Location::from(name).verify(value).ok_or(WireError::Field("checksum"))?,

@@ -7,7 +7,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId, Time};
 
-use super::Mark;
+use super::{Mark, Support};
 use crate::leaderless::context::Ctx;
 use crate::leaderless::layout::Entry;
 use crate::leaderless::wire::{put_list, put_optional};
@@ -52,6 +52,8 @@ pub(crate) struct Hello {
     pub(super) stores: Vec<u64>,
     /// Sorted by ID.
     pub(super) keyspaces: Vec<Entry>,
+    /// Release 0.1.1 omits it.
+    pub(super) support: Support,
 }
 
 /// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
@@ -126,6 +128,7 @@ impl Hello {
         out.put_u64_le(self.grace);
         put_list(out, &self.stores, |store, out| out.put_u64_le(*store));
         put_list(out, &self.keyspaces, Entry::encode);
+        out.put_u8(self.support as u8);
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, WireError> {
@@ -144,6 +147,7 @@ impl Hello {
             grace: reader.u64()?,
             stores: reader.list(Reader::u64)?,
             keyspaces: reader.list(Entry::decode)?,
+            support: if reader.is_empty() { Support::Lacking } else { Support::from_u8(reader.u8()?) },
         })
     }
 }

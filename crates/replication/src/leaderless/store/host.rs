@@ -50,6 +50,7 @@ pub(crate) struct StoreHost {
     pub(super) view: watch::Sender<View>,
     pub(super) times: watch::Sender<AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
+    pub(super) self_describing: watch::Sender<Option<bool>>,
     /// The published parts of the status that callers can wait for.
     published: (Epoch, bool, u64),
     /// Whether this turn began with a tick.
@@ -83,6 +84,7 @@ impl StoreHost {
             view: watch::Sender::new(core.view().clone()),
             times: watch::Sender::default(),
             progress: watch::Sender::new(progress(core, &hints)),
+            self_describing: watch::Sender::new(core.writes_self_describing()),
             hints,
             ticked: false,
             stall: (0, Time::ZERO, STALL),
@@ -199,6 +201,10 @@ impl Host for StoreHost {
         let awaited = (status.epoch, status.is_full, status.filled);
         if awaited.0.view != self.published.0.view {
             self.view.send_replace(cx.core().view().clone());
+        }
+        let self_describing = cx.core().writes_self_describing();
+        if *self.self_describing.borrow() != self_describing {
+            self.self_describing.send_replace(self_describing);
         }
         // The counts of work in flight change in each turn, so they wait for a tick.
         if awaited != self.published || ticked {

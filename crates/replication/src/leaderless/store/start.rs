@@ -31,6 +31,9 @@ pub struct Builder {
     liveness: Option<Detector>,
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
+    self_describing: bool,
+    #[cfg(feature = "typed")]
+    self_describing_merges: Vec<KeyspaceId>,
     observer: Box<dyn FnMut(&Event) + Send>,
 }
 
@@ -63,6 +66,9 @@ impl Store {
             liveness: None,
             hints: None,
             retired: Vec::new(),
+            self_describing: true,
+            #[cfg(feature = "typed")]
+            self_describing_merges: Vec::new(),
             observer: Box::new(|_| {}),
         }
     }
@@ -130,6 +136,27 @@ impl Builder {
         self
     }
 
+    /// Sets whether typed values may be written in the self-describing encoding. Default: `true`.
+    ///
+    /// While one member sets `false`, it and the nodes that have met it write bincode. Use that to keep the way back to
+    /// release 0.1.1 open, or if the application decodes typed values from their bytes. Both encodings are always read.
+    #[must_use]
+    pub fn self_describing_values(mut self, allowed: bool) -> Self {
+        self.self_describing = allowed;
+        self
+    }
+
+    /// Declares that a keyspace's merge function reads both encodings of typed values, as
+    /// [`SelfDescribing::decode_stored`](quorate_transport::SelfDescribing::decode_stored) does. Otherwise a keyspace
+    /// with a merge function stays in bincode. Deploy that function to all nodes first.
+    #[cfg(feature = "typed")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+    #[must_use]
+    pub fn self_describing_merge(mut self, keyspace: KeyspaceId) -> Self {
+        self.self_describing_merges.push(keyspace);
+        self
+    }
+
     /// Sets the log for hinted handoff. Stores cannot share a log.
     ///
     /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the application uses it.
@@ -157,7 +184,8 @@ impl Builder {
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
     /// is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
-        let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer } = self;
+        let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer, .. } =
+            self;
         check_node(&*transport, config.node)?;
         if config.message_bytes_max() > transport.body_max() {
             let reason =
@@ -183,7 +211,8 @@ impl Builder {
         let (disk, mut recovered) = driver::recover(blocks, read).await?;
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
-        let core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
+        let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
+        core.allow_self_describing(self.self_describing);
         let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
         let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
         let network = Network::register(transport, protocol, builder.inbox(), decode)?;
@@ -195,6 +224,16 @@ impl Builder {
             view: host.view.subscribe(),
             times: host.times.subscribe(),
             progress: host.progress.subscribe(),
+            self_describing: host.self_describing.subscribe(),
+            #[cfg(feature = "typed")]
+            bincode_keyspaces: (config.keyspaces.iter())
+                .filter(|(id, keyspace)| {
+                    keyspace.merge.is_some() && !self.self_describing_merges.contains(id)
+                })
+                .map(|(id, _)| *id)
+                .collect(),
+            #[cfg(feature = "typed")]
+            value_bytes_max: config.value_bytes_max,
             driver: builder.start(core, host, disk),
             storage,
             keyspaces: config.keyspaces,

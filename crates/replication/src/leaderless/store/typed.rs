@@ -1,24 +1,41 @@
 //! Keyspace handles for serde values.
 
+mod encoding;
+mod rewrite;
+
 use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use quorate_transport::{Bincode, Codec, CodecError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
+use self::encoding::{CODEC, at_key, decode};
 use super::{Causal, Consensus, LastWriter, Page, Register, Siblings, StoreError};
 use crate::Context;
 
-/// A keyspace handle `H` whose values are of type `T`, encoded with bincode. Cloning is cheap.
+/// A keyspace handle `H` whose values are of type `T`. Cloning is cheap.
 ///
 /// Set the level, timeout and session before calling `typed`. Each method behaves like the one on `H`, and can also fail
 /// with [`StoreError::Codec`].
 ///
-/// The format has no field names, so adding or moving a field makes stored values unreadable. Add variants at the end of
-/// an enum instead. A value that skips a named field, or does not decode from its own encoding, is
-/// rejected before it is written.
+/// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with defaults,
+/// reorder fields and gain variants. A value that does not decode from its own encoding is rejected before it is written.
+///
+/// # Values in bincode
+///
+/// Release 0.1.1 stored bincode, which has no field names. It is still read, and it is written in these cases:
+///
+/// - Not all members [support the new encoding](super::Store::writes_self_describing) yet, or one
+///   [holds it off](super::Builder::self_describing_values).
+/// - The keyspace has a merge function that is not [declared to read it](super::Builder::self_describing_merge).
+/// - Only bincode fits the value into `Config::value_bytes_max`, or decodes it again.
+///
+/// Do not change `T` until [`count_bincode`](Self::count_bincode) returns zero. `docs/operations.md` in this crate
+/// gives the steps.
+///
+/// # Example
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]
@@ -58,8 +75,8 @@ macro_rules! typed {
             ) -> Result<Page<$value>, StoreError> {
                 let Page { entries, next } = self.handle.scan(from, limit).await?;
                 let entries = entries.into_iter().map(|(key, value)| match $decode(value) {
-                    Err(StoreError::Codec(cause)) => Err(StoreError::Codec(format!("key {key:?}: {cause}"))),
-                    decoded => decoded.map(|value| (key, value)),
+                    Ok(value) => Ok((key, value)),
+                    Err(error) => Err(at_key(&key, error)),
                 });
                 Ok(Page { entries: entries.collect::<Result<_, StoreError>>()?, next })
             }
@@ -85,7 +102,8 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
         value: &T,
         context: &Context,
     ) -> Result<Context, StoreError> {
-        self.handle.put(key, encode(value)?, context).await
+        let writer = self.handle.0.writer().await?;
+        Causal(writer.handle.clone()).put(key, writer.encode(value)?, context).await
     }
 
     /// Deletes the versions in `context`.
@@ -102,7 +120,8 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
 
     /// Writes a value.
     pub async fn put(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        self.handle.put(key, encode(value)?).await
+        let writer = self.handle.0.writer().await?;
+        LastWriter(writer.handle.clone()).put(key, writer.encode(value)?).await
     }
 
     /// Deletes the value.
@@ -119,7 +138,8 @@ impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
 
     /// Writes a value.
     pub async fn write(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        self.handle.write(key, encode(value)?).await
+        let writer = self.handle.0.writer().await?;
+        Register(writer.handle.clone()).write(key, writer.encode(value)?).await
     }
 
     /// Deletes the value.
@@ -136,7 +156,8 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
 
     /// Sets the value unconditionally.
     pub async fn set(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
-        self.handle.set(key, encode(value)?).await
+        let writer = self.handle.0.writer().await?;
+        Consensus(writer.handle.clone()).set(key, writer.encode(value)?).await
     }
 
     /// Deletes the value.
@@ -146,15 +167,30 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
 
     /// Sets the value to `new` if it equals `expected`, and returns whether it did. `None` means absent.
     ///
-    /// The encodings are compared, so equal values must encode alike: use a `BTreeMap`, not a `HashMap`.
+    /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with `expected`, so
+    /// its encoding and the order of a `HashMap` do not matter. If only those differ, the call takes another round. A
+    /// value that is not a `T` equals nothing.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
         expected: Option<&T>,
         new: Option<&T>,
     ) -> Result<bool, StoreError> {
-        let (expected, new) = (expected.map(encode).transpose()?, new.map(encode).transpose()?);
-        Ok(self.handle.compare_and_set(key, expected, new).await?.applied)
+        let (key, started, writer) = (key.into(), Instant::now(), self.handle.0.writer().await?);
+        let encode = |value: Option<&T>| value.map(|value| writer.encode(value)).transpose();
+        let (mut stored, new) = (encode(expected)?, encode(new)?);
+        // A round that does not apply changes nothing. The timeout bounds their number.
+        loop {
+            let handle = Consensus(self.handle.0.remaining(started));
+            let changed = handle.compare_and_set(key.clone(), stored, new.clone()).await?;
+            let is_expected = |(bytes, expected): (Bytes, &T)| {
+                decode::<T>(bytes).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
+            };
+            if changed.applied || !changed.value.clone().zip(expected).is_some_and(is_expected) {
+                return Ok(changed.applied);
+            }
+            stored = changed.value;
+        }
     }
 }
 
@@ -170,22 +206,6 @@ impl<H: fmt::Debug, T> fmt::Debug for Typed<H, T> {
     }
 }
 
-fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, StoreError> {
-    let bytes = CODEC.encode_complete(value).map_err(failed)?;
-    decode::<T>(bytes.clone()).map(|_| bytes)
-}
-
-fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, StoreError> {
-    CODEC.decode(&bytes).map_err(failed)
-}
-
 fn decode_siblings<T: DeserializeOwned>(siblings: Siblings) -> Result<(Vec<T>, Context), StoreError> {
     Ok((siblings.values.into_iter().map(decode).collect::<Result<_, _>>()?, siblings.context))
 }
-
-fn failed(error: CodecError) -> StoreError {
-    StoreError::Codec(error.to_string())
-}
-
-/// `Config::value_bytes_max` sets the effective limit.
-const CODEC: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
