@@ -68,6 +68,11 @@ impl Pulling {
         *self = Self { call: self.call, settled: self.call, fetches: self.fetches, ..Self::default() };
     }
 
+    /// Ignores the answers to all earlier pulls.
+    pub(crate) fn ask_again(&mut self) {
+        (self.asked, self.settled) = (None, self.call);
+    }
+
     /// The leader is reachable but has not heard from this node.
     pub(crate) fn reset_backoff(&mut self) {
         self.asked.iter_mut().for_each(|asked| asked.resends = 0);

@@ -112,6 +112,8 @@ impl Node {
     ///
     /// A node that returns with another store has forgotten everything. A late message from the lost store counts as
     /// it would have before: the new store holds what it vouches for by the time it [counts](Self::confirmed_for).
+    /// Answers to pulls are the exception. One could make this node discard the last copy of acknowledged writes, for a
+    /// state transfer that the lost store cannot serve.
     pub(crate) fn recognise(&mut self, node: NodeId, store: StoreId, boot: BootId) {
         let contact = self.contacts.entry(node).or_default();
         let Some(before) = contact.seen.replace((store, boot)).filter(|seen| *seen != (store, boot)) else {
@@ -120,6 +122,9 @@ impl Node {
         contact.page = None;
         if before.0 != store {
             self.peers.remove(&node);
+            if self.upstream() == Some(node) {
+                self.pulling.ask_again();
+            }
             self.event(Event::Replaced { node, store });
         }
     }

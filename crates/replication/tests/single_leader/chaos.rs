@@ -167,6 +167,17 @@ fn a_leader_is_found_though_both_the_old_and_the_new_one_were_stopped() {
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
+/// A candidate got a delayed answer from a donor whose disk had been replaced since, and discarded its records for a state
+/// transfer. They were the last copy of acknowledged writes.
+#[test]
+fn a_late_answer_from_a_lost_disk_discards_no_records() {
+    let seeds = Seeds::exactly(
+        865..866,
+        "cargo test --release -p quorate-replication --test integration single_leader::",
+    );
+    seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_seed_takes_the_same_course_twice() {
