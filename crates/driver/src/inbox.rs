@@ -19,6 +19,8 @@ struct Queues<H: Host> {
     message_bytes: usize,
     messages_dropped: u64,
     waker: Option<Waker>,
+    /// Unlike `waker`, it stays set while the task runs or yields.
+    task: Option<Waker>,
     state: State,
 }
 
@@ -95,6 +97,15 @@ impl<H: Host> Inbox<H> {
         }
     }
 
+    /// Schedules the driver's task, even without input.
+    ///
+    /// A task that has yielded is resumed only by the same Tokio worker. If that worker is blocked, a call from another
+    /// thread moves the task to a free one.
+    pub fn wake(&self) {
+        let task = self.lock().task.clone();
+        task.into_iter().for_each(Waker::wake);
+    }
+
     /// The number of messages dropped so far because the queue was full.
     pub fn messages_dropped(&self) -> u64 {
         self.lock().messages_dropped
@@ -107,6 +118,7 @@ impl<H: Host> Inbox<H> {
             message_bytes: 0,
             messages_dropped: 0,
             waker: None,
+            task: None,
             state: State::Running,
         })))
     }
@@ -145,6 +157,7 @@ impl<H: Host> Inbox<H> {
     /// Ready when input is queued. Otherwise the next input wakes the task.
     pub(crate) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut queues = self.lock();
+        queues.task.get_or_insert_with(|| cx.waker().clone());
         if !queues.batch.is_empty() {
             return Poll::Ready(());
         }
@@ -170,7 +183,7 @@ impl<H: Host> Inbox<H> {
     pub(crate) fn close(&self) {
         let mut queues = self.lock();
         queues.state = State::Closed;
-        queues.waker = None;
+        (queues.waker, queues.task) = (None, None);
         let batch = std::mem::replace(&mut queues.batch, Batch::new());
         // The host's code must not run under the lock.
         drop(queues);

@@ -7,6 +7,7 @@ mod disk;
 mod metrics;
 mod observer;
 mod stop;
+mod watchdog;
 mod work;
 
 use std::collections::VecDeque;

@@ -9,3 +9,4 @@ mod members;
 mod metrics;
 mod reads;
 mod recovery;
+mod tcp;

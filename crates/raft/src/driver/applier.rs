@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::RaftHost;
 use super::stop::{Stop, StopReason, panic_text};
+use super::watchdog::Watchdog;
 use super::work::{Job, ReadJob, Replies};
 use crate::engine::{Answer, Applier, ApplyError, Input, Snapshots};
 use crate::error::{ProposeError, ReadError};
@@ -64,11 +65,21 @@ impl<S: StateMachine> Worker<S> {
     }
 
     async fn serve(&mut self, mut applier: Box<Applier<S>>) -> Result<(), StopReason> {
+        let inbox = self.inbox.clone();
+        let watchdog = Watchdog::new(move || inbox.wake());
+        let mut woke_engine = false;
         loop {
-            let job = match self.backlog.pop_front() {
-                Some(job) => Some(job),
-                None => self.jobs.recv().await,
-            };
+            let mut polls = 0;
+            let job = poll_fn(|cx| {
+                polls += 1;
+                self.backlog.pop_front().map_or_else(|| self.jobs.poll_recv(cx), |job| Poll::Ready(Some(job)))
+            })
+            .await;
+            // If this task has not waited, the engine that the previous job woke is still waiting for this thread.
+            if polls == 1 && woke_engine {
+                watchdog.release_woken_task();
+            }
+            woke_engine = !matches!(job, Some(Job::Read(..)));
             match job {
                 None => return Ok(()),
                 Some(Job::Apply(batch, mut replies)) => {
@@ -77,12 +88,14 @@ impl<S: StateMachine> Worker<S> {
                         let work = self.aside(applier, &mut replies, |applier| applier.apply(batch));
                         (applier, answers) = Box::pin(work).await?;
                     } else {
-                        answers = guarded(|| applier.apply(batch))?;
+                        answers = watchdog.run(|| guarded(|| applier.apply(batch)))?;
                     }
                     answer(replies, answers)?;
                     self.inbox.complete(Input::Applied(applier.applied().index).into());
                 }
-                Some(Job::Read(read, _)) if !applier.is_on_disk() => read(Ok(applier.machine())),
+                Some(Job::Read(read, _)) if !applier.is_on_disk() => {
+                    watchdog.run(|| read(Ok(applier.machine())))
+                }
                 // Boxed, to keep the task of an idle group small.
                 Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,
             }

@@ -1,0 +1,110 @@
+//! Keeps a multi-threaded runtime responsive while the state machine blocks one of its workers.
+//!
+//! Tokio wakes a second worker only if several tasks are runnable. So the worker that runs `apply` may be the only one
+//! awake, and then none polls timers and sockets. Waking another before each batch would cost a system call. Instead,
+//! one thread for the whole process wakes one when it finds the state machine busy.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+/// Watches one state machine. It does nothing on a single-threaded runtime.
+pub(super) struct Watchdog(Option<Arc<Watched>>);
+
+struct Watched {
+    is_busy: AtomicBool,
+    is_queued: AtomicBool,
+    runtime: Handle,
+    wake_engine: Box<dyn Fn() + Send + Sync>,
+}
+
+impl Watchdog {
+    pub(super) fn new(wake_engine: impl Fn() + Send + Sync + 'static) -> Self {
+        let (runtime, wake_engine) = (Handle::current(), Box::new(wake_engine));
+        Self((runtime.runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| {
+            Arc::new(Watched { is_busy: false.into(), is_queued: false.into(), runtime, wake_engine })
+        }))
+    }
+
+    /// Runs application code that may block.
+    pub(super) fn run<R>(&self, work: impl FnOnce() -> R) -> R {
+        let Some(watched) = &self.0 else { return work() };
+        watched.is_busy.store(true, SeqCst);
+        watched.enqueue();
+        let result = work();
+        watched.is_busy.store(false, SeqCst);
+        result
+    }
+
+    /// Lets other workers steal the task that this one woke last. Tokio reserves it for this worker, until a newer
+    /// task takes its place in the LIFO slot.
+    pub(super) fn release_woken_task(&self) {
+        if let Some(watched) = &self.0 {
+            watched.runtime.spawn(async {});
+        }
+    }
+}
+
+impl Watched {
+    fn enqueue(self: &Arc<Self>) {
+        if self.is_queued.swap(true, SeqCst) {
+            return;
+        }
+        let mut queue = queue();
+        queue.watched.push(Arc::downgrade(self));
+        if !queue.has_thread {
+            let thread = std::thread::Builder::new().name("raft-watchdog".to_owned()).spawn(watch);
+            queue.has_thread = thread
+                .inspect_err(
+                    |error| tracing::warn!(%error, "no watchdog thread; a slow apply may cause an election"),
+                )
+                .is_ok();
+        }
+    }
+
+    fn check(self: &Arc<Self>) {
+        self.is_queued.store(false, SeqCst);
+        if self.is_busy.load(SeqCst) {
+            // The engine may have yielded on the blocked worker, which alone would resume it.
+            (self.wake_engine)();
+            // A task from outside the runtime wakes a worker, which then polls the timers and sockets.
+            self.runtime.spawn(async {});
+            self.enqueue();
+        }
+    }
+}
+
+/// The state machines that have run since the last check, once each.
+struct Queue {
+    watched: Vec<Weak<Watched>>,
+    has_thread: bool,
+}
+
+fn queue() -> MutexGuard<'static, Queue> {
+    static QUEUE: Mutex<Queue> = Mutex::new(Queue { watched: Vec::new(), has_thread: false });
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[expect(clippy::disallowed_methods, reason = "Tokio's timers do not fire while no worker polls them")]
+fn watch() {
+    let mut idle_checks = 0;
+    loop {
+        std::thread::sleep(CHECK_INTERVAL);
+        let mut queue = queue();
+        let due = std::mem::take(&mut queue.watched);
+        idle_checks = if due.is_empty() { idle_checks + 1 } else { 0 };
+        if idle_checks == IDLE_CHECKS_MAX {
+            queue.has_thread = false;
+            return;
+        }
+        drop(queue);
+        due.iter().filter_map(Weak::upgrade).for_each(|watched| watched.check());
+    }
+}
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The thread ends after this many checks without work.
+const IDLE_CHECKS_MAX: u32 = 100;

@@ -1,0 +1,72 @@
+//! Nodes on loopback TCP and the real clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_net::{ClusterId, Endpoint};
+use quorate_raft::{Bytes, Config, Memory, Node, RestoreError, StateMachine};
+
+use super::fleet::soon;
+
+/// Blocks its thread for as many milliseconds as a command has bytes.
+pub(super) struct Slow;
+
+impl StateMachine for Slow {
+    type Command = Bytes;
+    type Response = ();
+
+    #[expect(clippy::disallowed_methods, reason = "it stands for a long computation")]
+    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
+        batch.iter().map(|command| std::thread::sleep(Duration::from_millis(command.len() as u64))).collect()
+    }
+
+    fn snapshot(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+pub(super) async fn bind(id: u64) -> Arc<Endpoint> {
+    Arc::new(Endpoint::builder(ClusterId::new(1), id.into()).bind("127.0.0.1:0").await.expect("a free port"))
+}
+
+/// The nodes are numbered from 1.
+pub(super) fn config(id: u64, endpoints: &[Arc<Endpoint>]) -> Config {
+    Config::new(id).members((1u64..).zip(endpoints.iter().map(|endpoint| endpoint.local_addr())))
+}
+
+pub(super) async fn start(config: Config, endpoint: Arc<Endpoint>) -> Node<Slow> {
+    let disk = Memory::new(u128::from(config.node.get()));
+    Node::start(config, disk, Slow, endpoint).await.expect("the node starts")
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_slow_apply_does_not_unseat_the_leader() {
+    let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build();
+    let runtimes = [(); 3].map(|()| runtime().unwrap());
+    let endpoints = [1, 2, 3].map(|id| runtimes[id as usize - 1].block_on(bind(id)));
+    let nodes = [0, 1, 2]
+        .map(|at| runtimes[at].block_on(start(config(at as u64 + 1, &endpoints), endpoints[at].clone())));
+    runtimes[0].block_on(async {
+        nodes[0].propose("").await.unwrap();
+        let before = nodes[0].status();
+        let leader = &nodes[before.leader.unwrap().get() as usize - 1];
+        // In the second round, the slow command waits in the state machine's queue.
+        for millis in [[0, 1_500], [20, 1_500]] {
+            let first = async { leader.propose(vec![0; millis[0]]).await.unwrap() };
+            let second = async {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                leader.propose(vec![0; millis[1]]).await.unwrap();
+            };
+            tokio::join!(first, second);
+            for node in &nodes {
+                soon(node.read(|_| ())).await.unwrap();
+                assert_eq!((node.status().term, node.status().leader), (before.term, before.leader));
+            }
+        }
+    });
+}
