@@ -303,6 +303,17 @@ impl Transport for Endpoint {
         self.locate(peer, Location { address: Some(address.to_owned()), ..Location::default() })
     }
 
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        self.check_address(address)
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.shared
+            .peer(peer)
+            .and_then(|peer| peer.address())
+            .is_some_and(|at| self.check_address(&at).is_ok())
+    }
+
     fn remove_peer_address(&self, peer: NodeId) {
         self.remove_peer(peer);
     }

@@ -36,7 +36,7 @@ use crate::engine::{
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
-use crate::links::{Inbox, Links};
+use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
 use crate::storage::Storage;
@@ -139,6 +139,11 @@ impl<S: StateMachine> Host for RaftHost<S> {
             }
             Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
             Request::Admin(request, reply) => {
+                if let AdminRequest::Change(change) = &request {
+                    if let Err(error) = addresses::check_change(&*self.links, self.observer.node, change) {
+                        return drop(reply.send(Err(error.into())));
+                    }
+                }
                 let id = self.admin.insert(Some(reply));
                 cx.handle(EngineInput::Admin { id, request });
             }

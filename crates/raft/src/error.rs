@@ -3,7 +3,7 @@ mod misconfiguration;
 
 use quorate_core::Outcome;
 
-pub use self::admin::AdminError;
+pub use self::admin::{AdminError, UnusableAddress};
 pub use self::misconfiguration::Misconfiguration;
 use crate::state_machine::CommandError;
 use crate::storage::StorageError;
@@ -200,6 +200,9 @@ pub enum StartError {
     /// [`Config::check`](crate::Config::check) returns it.
     #[error("invalid Raft config: {0}")]
     Config(#[from] ConfigError),
+    /// The storage is empty, and the transport cannot use an address in [`Config::members`](crate::Config::members).
+    #[error("invalid Raft member list: {0}")]
+    UnusableAddress(#[from] UnusableAddress),
     /// The storage cannot be read or written.
     #[error(transparent)]
     Storage(#[from] StorageError),

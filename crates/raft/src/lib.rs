@@ -74,6 +74,7 @@ pub use engine::status::Status;
 pub use entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
 pub use error::{
     AdminError, ConfigError, Misconfiguration, ProposeError, ReadError, SettingError, StartError,
+    UnusableAddress,
 };
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]

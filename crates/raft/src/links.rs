@@ -1,5 +1,6 @@
 //! The network interface of a node.
 
+pub(crate) mod addresses;
 mod heartbeats;
 mod memory;
 mod transport;
@@ -112,6 +113,21 @@ pub trait Links: Send + Sync + 'static {
 
     /// Learns where a peer listens. The default does nothing.
     fn set_address(&self, _node: NodeId, _address: &str) {}
+
+    /// Checks the form of a member's address before it is committed, without side effects.
+    ///
+    /// # Errors
+    ///
+    /// Why no peer can be reached at such an address. The default accepts any text.
+    fn check_address(&self, _address: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Whether the links have an address for this peer that did not come from [`set_address`](Links::set_address).
+    /// Its entry in a member list may then be any text. The default is `false`.
+    fn knows_peer(&self, _node: NodeId) -> bool {
+        false
+    }
 
     /// Learns the node's settings, before [`start`](Links::start). The default does nothing. A wrapper of
     /// [`TransportLinks`] should forward it, for [`Config::sleep_after`].

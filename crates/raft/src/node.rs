@@ -167,6 +167,9 @@ impl<S: StateMachine> Node<S> {
         }
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
+        if recovered.latest_membership().is_none() {
+            crate::links::addresses::check_config(links.as_ref(), &config)?;
+        }
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
         let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;

@@ -180,6 +180,14 @@ impl Transport for Faulty {
         self.shared.inner.set_peer_address(peer, address)
     }
 
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        self.shared.inner.check_peer_address(address)
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.shared.inner.has_peer_address(peer)
+    }
+
     fn remove_peer_address(&self, peer: NodeId) {
         self.shared.inner.remove_peer_address(peer);
     }

@@ -83,6 +83,15 @@ impl Transport for MemoryTransport {
         self.network.set_address(&self.member, peer, Some(address))
     }
 
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        // Otherwise peers are reached by ID, whatever their address.
+        if self.network.config.require_addresses { check_address(address) } else { Ok(()) }
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.network.has_address(&self.member, peer)
+    }
+
     fn remove_peer_address(&self, peer: NodeId) {
         // A crashed node has no addresses left to remove.
         let _ = self.network.set_address(&self.member, peer, None);

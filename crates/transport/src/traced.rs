@@ -107,6 +107,14 @@ impl Transport for Traced {
         self.inner.set_peer_address(peer, address)
     }
 
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        self.inner.check_peer_address(address)
+    }
+
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        self.inner.has_peer_address(peer)
+    }
+
     fn remove_peer_address(&self, peer: NodeId) {
         self.inner.remove_peer_address(peer);
     }

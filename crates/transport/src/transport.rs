@@ -217,6 +217,22 @@ pub trait Transport: Send + Sync + 'static {
         Err(AddressError::Unsupported)
     }
 
+    /// Checks that a peer could be reached at an address of this form. It does no I/O and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`AddressError::Invalid`] if the address is malformed. The default accepts any text.
+    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
+        let _ = address;
+        Ok(())
+    }
+
+    /// Returns whether the transport was given an address for this peer. The default returns `false`.
+    fn has_peer_address(&self, peer: NodeId) -> bool {
+        let _ = peer;
+        false
+    }
+
     /// Forgets a peer's address and stops connecting to it. The default does nothing.
     fn remove_peer_address(&self, peer: NodeId) {
         let _ = peer;

@@ -27,6 +27,7 @@ async fn addresses_decide_who_is_reachable(wrap: fn(Arc<dyn Transport>) -> Arc<d
     let _two = network.join_at(TWO, "moved");
     assert!(matches!(ping(&*one), Err(SendError::Disconnected(_))));
     assert!(one.set_peer_address(TWO, "memory:moved").is_ok());
+    assert!(one.has_peer_address(TWO) && !one.has_peer_address(NodeId::new(9)));
     assert!(matches!(one.set_peer_address(TWO, "two:7000"), Err(AddressError::Invalid { .. })));
     assert_eq!(ping(&*one), Ok(()));
 

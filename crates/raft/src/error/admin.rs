@@ -39,6 +39,9 @@ pub enum AdminError {
     /// This node's new address is longer than 512 bytes or has a control character.
     #[error("not done: the address of node {0} must have at most 512 bytes and no control characters")]
     InvalidAddress(NodeId),
+    /// The transport cannot use an address of the change.
+    #[error("not done: {0}")]
+    UnusableAddress(#[from] UnusableAddress),
     /// This member already has the address.
     #[error("not done: node {0} already has that address; remove or move it in the same change")]
     AddressInUse(NodeId),
@@ -100,4 +103,17 @@ impl AdminError {
             _ => Outcome::NotDone,
         }
     }
+}
+
+/// An entry of a member list whose address the transport cannot use.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("node {node} cannot be reached at {address:?}: {reason}")]
+#[non_exhaustive]
+pub struct UnusableAddress {
+    /// The member.
+    pub node: NodeId,
+    /// Its address.
+    pub address: String,
+    /// What the transport finds wrong with it.
+    pub reason: String,
 }

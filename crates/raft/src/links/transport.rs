@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
@@ -73,6 +73,8 @@ struct Groups {
     router: Arc<Router>,
     /// Whether the task that sends the coalesced heartbeats was started.
     coalesces: AtomicBool,
+    /// The peers whose address a group has set.
+    addressed: RwLock<BTreeSet<NodeId>>,
     _registration: Registration,
 }
 
@@ -116,7 +118,13 @@ impl TransportGroups {
         let registration = transport
             .register(RAFT_PROTOCOL, Arc::clone(&router) as Arc<dyn Handler>)
             .map_err(|error| StartError::Transport(error.to_string()))?;
-        Ok(Self(Arc::new(Groups { transport, router, coalesces: false.into(), _registration: registration })))
+        Ok(Self(Arc::new(Groups {
+            transport,
+            router,
+            coalesces: false.into(),
+            addressed: RwLock::default(),
+            _registration: registration,
+        })))
     }
 
     /// Returns the links for a group. Pass the value of [`Config::group`](crate::Config::group).
@@ -187,12 +195,28 @@ impl Links for TransportLinks {
 
     fn set_address(&self, node: NodeId, address: &str) {
         match self.groups.0.transport.set_peer_address(node, address) {
-            Ok(()) | Err(AddressError::Unsupported) => {}
+            Ok(()) => {
+                self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner).insert(node);
+            }
+            Err(AddressError::Unsupported) => {}
             Err(error) => tracing::warn!(
                 group = self.group, peer = %node, %error,
                 "the transport rejected a member's address and keeps the one it had"
             ),
         }
+    }
+
+    fn check_address(&self, address: &str) -> Result<(), String> {
+        match self.groups.0.transport.check_peer_address(address) {
+            Err(AddressError::Invalid { cause, .. }) => Err(cause.to_string()),
+            _ => Ok(()),
+        }
+    }
+
+    fn knows_peer(&self, node: NodeId) -> bool {
+        let Groups { transport, addressed, .. } = &*self.groups.0;
+        transport.has_peer_address(node)
+            && !addressed.read().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
     fn stop(&self) {

@@ -63,6 +63,16 @@ impl Change {
         self
     }
 
+    #[cfg(feature = "driver")]
+    pub(crate) fn gives_role(&self, node: NodeId) -> bool {
+        self.goals.contains_key(&node)
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (NodeId, &str)> {
+        self.addresses.iter().map(|(node, address)| (*node, address.as_str()))
+    }
+
     fn goal(mut self, node: NodeId, goal: Goal) -> Self {
         if self.goals.insert(node, goal).is_some_and(|earlier| earlier != goal) {
             self.conflict = Some(node);

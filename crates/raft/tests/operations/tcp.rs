@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::{Bytes, Config, Memory, Node, RestoreError, StateMachine};
+use quorate_raft::{Bytes, Change, Config, Memory, Node, Outcome, RestoreError, StateMachine};
 
 use super::fleet::soon;
 
@@ -69,4 +69,45 @@ fn a_slow_apply_does_not_unseat_the_leader() {
             }
         }
     });
+}
+
+/// Short timeouts, for tests on the real clock.
+fn quick(mut config: Config) -> Config {
+    config.heartbeat_interval = Duration::from_millis(10);
+    config.election_timeout_min = Duration::from_millis(100);
+    config.election_timeout_max = Duration::from_millis(200);
+    config.bootstrap_wait = Duration::ZERO;
+    config
+}
+
+#[tokio::test]
+async fn an_address_without_a_port_is_refused_by_name() {
+    let endpoint = bind(1).await;
+    let own = endpoint.local_addr();
+    for (list, named) in [(vec![(1, own), (2, "two")], 2), (vec![(1, "one")], 1)] {
+        let started = Node::start(Config::new(1).members(list), Memory::new(1), Slow, endpoint.clone()).await;
+        let error = started.unwrap_err().to_string();
+        assert!(error.contains(&format!("node {named} ")) && error.contains("port is missing"), "{error}");
+    }
+    let node = start(quick(Config::new(1).members([(1, own)])), endpoint.clone()).await;
+    let before = node.members().await.unwrap();
+    for (change, named) in [
+        (Change::new().add_voter(2, "two"), r#"node 2 cannot be reached at "two""#),
+        (Change::new().set_address(1, "one"), r#"node 1 cannot be reached at "one""#),
+    ] {
+        let error = node.change_members(change).await.unwrap_err();
+        assert!(error.outcome() == Outcome::NotDone && error.to_string().contains(named), "{error}");
+    }
+    assert_eq!(node.members().await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn any_text_serves_as_the_address_of_a_peer_that_the_transport_knows() {
+    let endpoints = [bind(1).await, bind(2).await, bind(3).await];
+    let mut nodes = Vec::new();
+    for (id, endpoint) in (1u64..).zip(&endpoints) {
+        (1u64..).zip(&endpoints).for_each(|(peer, at)| endpoint.set_peer(peer.into(), at.local_addr()));
+        nodes.push(start(quick(Config::new(id).members([(1, "one"), (2, "two")])), endpoint.clone()).await);
+    }
+    nodes[0].change_members(Change::new().add_learner(3, "three")).await.unwrap();
 }

@@ -272,6 +272,10 @@ impl Shared {
         Ok(())
     }
 
+    pub(super) fn has_address(&self, at: &Member, peer: NodeId) -> bool {
+        self.lock().addresses.get(&(at.identity.node, peer)).is_some_and(Option::is_some)
+    }
+
     /// The node that `from` would meet at an address. A handshake needs both directions.
     pub(super) fn find(&self, from: &Arc<Member>, address: &str) -> Result<NodeId, AddressError> {
         let (net, node) = (self.lock(), from.identity.node);

@@ -1,0 +1,41 @@
+//! Refuses addresses that the links cannot use, before they are committed.
+
+use quorate_core::NodeId;
+
+use super::Links;
+use crate::config::Config;
+use crate::error::UnusableAddress;
+use crate::membership::Change;
+
+/// Checks the list of a node with an empty storage.
+pub(crate) fn check_config(links: &dyn Links, config: &Config) -> Result<(), UnusableAddress> {
+    let peers = || config.addresses.keys().filter(|node| **node != config.node);
+    let is_unused = |node: NodeId, address: &str| match peers().next() {
+        _ if node != config.node => links.knows_peer(node),
+        // The peers are taken to know this node as it knows them.
+        Some(_) => peers().all(|peer| links.knows_peer(*peer)),
+        // A single node may list the address that it binds, with the port left to the system.
+        None => address.ends_with(":0"),
+    };
+    let mut used = config.addresses.iter().filter(|(node, address)| !is_unused(**node, address));
+    used.try_for_each(|(node, address)| check(links, *node, address))
+}
+
+/// Checks a change that is made on node `local`. An address that moves a member is always used.
+pub(crate) fn check_change(links: &dyn Links, local: NodeId, change: &Change) -> Result<(), UnusableAddress> {
+    let is_unused = |node| change.gives_role(node) && (node == local || links.knows_peer(node));
+    let mut used = change.addresses().filter(|(node, _)| !is_unused(*node));
+    used.try_for_each(|(node, address)| check(links, node, address))
+}
+
+fn check(links: &dyn Links, node: NodeId, address: &str) -> Result<(), UnusableAddress> {
+    // The engine refuses an address that is not safe to log.
+    if address.is_empty() || !crate::membership::is_valid_address(address) {
+        return Ok(());
+    }
+    links.check_address(address).map_err(|reason| UnusableAddress {
+        node,
+        address: address.to_owned(),
+        reason,
+    })
+}
