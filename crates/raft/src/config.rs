@@ -112,9 +112,9 @@ pub struct Config {
 
     /// The most bytes of entries in one append, unless a single entry is larger. Default 256 KiB.
     pub append_bytes_max: usize,
-    /// The most appends in flight to one follower. Default 64.
+    /// The most appends or snapshot chunks in flight to one follower. Default 64.
     pub inflight_messages_max: usize,
-    /// The most bytes of entries in flight to one follower. Default 8 MiB.
+    /// The most bytes of entries or of a snapshot in flight to one follower. Default 8 MiB.
     pub inflight_bytes_max: usize,
     /// The size in bytes of the cache of recent entries. Older entries are read from storage. Default 16 MiB.
     pub tail_bytes_max: usize,

@@ -31,6 +31,7 @@ mod sleep;
 mod snapshots;
 pub(crate) mod status;
 pub(crate) mod tasks;
+mod transfer;
 mod verification;
 mod versions;
 

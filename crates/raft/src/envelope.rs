@@ -115,6 +115,8 @@ pub(crate) enum Control {
     /// Asks a follower to stop forwarding proposals before a transfer.
     Drain,
     Drained,
+    /// Tells the leader how many bytes of snapshot chunks it may have in flight.
+    SnapshotWindow(u64),
     /// Asks a sleeping leader for heartbeats.
     Wake,
     /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends

@@ -9,4 +9,5 @@ mod members;
 mod metrics;
 mod reads;
 mod recovery;
+mod snapshots;
 mod tcp;

@@ -1,5 +1,7 @@
 //! Receives a leader's snapshot, in memory or part by part into the storage, and installs it.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 
@@ -8,6 +10,7 @@ use super::event::Event;
 use super::io::Output;
 use super::tasks::{Download, Task};
 use crate::entry::Index;
+use crate::envelope::Control;
 use crate::membership::Configuration;
 use crate::message::{Payload, SnapshotProgress};
 use crate::storage::streams::IN_FILES;
@@ -25,6 +28,8 @@ pub(super) struct Incoming {
     stored: u64,
     is_storing: bool,
     buffer: BytesMut,
+    /// Chunks by offset that arrived after a gap, or while a part was being stored.
+    waiting: BTreeMap<u64, Bytes>,
 }
 
 impl Incoming {
@@ -35,6 +40,28 @@ impl Incoming {
 
     fn received(&self) -> u64 {
         self.stored + self.buffer.len() as u64
+    }
+
+    /// Keeps a chunk if it is the next one, or if the waiting ones leave room.
+    fn keep(&mut self, offset: u64, data: Bytes, bytes_max: usize) {
+        let has_room = self.waiting.len() < WAITING_MAX
+            && self.waiting.values().map(Bytes::len).sum::<usize>() < bytes_max;
+        if !data.is_empty() && (has_room || offset == self.received()) {
+            self.waiting.insert(offset, data);
+        }
+    }
+
+    /// Moves the chunks that continue the buffer into it, until it holds a part.
+    fn assemble(&mut self, part_bytes: usize) {
+        while !self.is_streamed || self.buffer.len() < part_bytes {
+            let received = self.received();
+            let Some(first) = self.waiting.first_entry().filter(|first| *first.key() <= received) else {
+                return;
+            };
+            let (offset, data) = first.remove_entry();
+            let known = usize::try_from(received - offset).unwrap_or(usize::MAX);
+            self.buffer.extend_from_slice(data.get(known..).unwrap_or_default());
+        }
     }
 }
 
@@ -76,6 +103,11 @@ impl Engine {
         let download = Download { term: self.hard.term, last, total };
         self.incoming.take_if(|incoming| incoming.download != download);
         let is_new = self.incoming.is_none();
+        // The offer can be lost, so it is repeated for each part and for each loss check, which is empty.
+        let repeats = data.is_empty() || offset % self.config.snapshot_part_bytes as u64 == 0;
+        if (is_new || repeats) && (data.len() as u64) < total && !configuration.is_format_1() {
+            self.send_control(from, Control::SnapshotWindow(self.config.inflight_bytes_max as u64));
+        }
         let incoming = self.incoming.get_or_insert_with(|| {
             let buffer = BytesMut::new();
             Box::new(Incoming {
@@ -87,11 +119,10 @@ impl Engine {
                 stored: 0,
                 is_storing: false,
                 buffer,
+                waiting: BTreeMap::new(),
             })
         });
-        if offset == incoming.received() && !incoming.is_storing {
-            incoming.buffer.extend_from_slice(&data);
-        }
+        incoming.keep(offset, data, self.config.inflight_bytes_max);
         if is_new && is_streamed {
             // Asks for the parts that were stored before a restart.
             incoming.is_storing = true;
@@ -110,11 +141,18 @@ impl Engine {
         }
         incoming.is_storing = false;
         self.continue_download();
+        // If waiting chunks have filled the next part already, the leader can send more while that is stored.
+        let is_busy = |incoming: &&Incoming| incoming.is_storing && incoming.stored < download.total;
+        if let Some(&Incoming { from, stored, .. }) = self.incoming.as_deref().filter(is_busy) {
+            let progress = SnapshotProgress::Received(stored);
+            self.promise_term(from, Payload::SnapshotReply { last: download.last, progress });
+        }
     }
 
     /// Stores a full part, asks for the next chunk, or installs the snapshot.
     fn continue_download(&mut self) {
         let Some(incoming) = self.incoming.as_mut().filter(|incoming| !incoming.is_storing) else { return };
+        incoming.assemble(self.config.snapshot_part_bytes);
         let (from, download, received) = (incoming.from, incoming.download, incoming.received());
         let (last, is_complete) = (download.last, received == download.total);
         let part_bytes = if is_complete { 1 } else { self.config.snapshot_part_bytes };
@@ -160,3 +198,5 @@ impl Engine {
         self.event(Event::SnapshotInstalled { last });
     }
 }
+
+const WAITING_MAX: usize = 1024;

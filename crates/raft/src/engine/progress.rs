@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_core::{StoreId, Time};
 
+use super::transfer::Transfer;
 use crate::entry::Index;
-use crate::storage::SnapshotMeta;
 
 /// A peer's progress, as its leader sees it.
 #[derive(Clone, Debug)]
@@ -53,21 +53,6 @@ pub(super) enum Pace {
     Replicate,
     /// The entries it needs are gone: it gets a snapshot, piece by piece.
     Snapshot(Transfer),
-}
-
-/// A snapshot on its way to a peer.
-#[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(super) struct Transfer {
-    /// What it covers; unknown until the first piece has been read.
-    pub(super) meta: Option<SnapshotMeta>,
-    /// Its size in bytes, once known.
-    pub(super) total: u64,
-    /// The piece that is being read or is on its way.
-    pub(super) offset: u64,
-    /// When that was asked for.
-    pub(super) since: Time,
-    /// How long the previous chunk took to be acknowledged.
-    pub(super) round_trip: Duration,
 }
 
 impl Progress {

@@ -5,7 +5,8 @@ use quorate_core::{NodeId, StoreId};
 
 use super::event::Event;
 use super::io::{LoadPurpose, LoadRequest, Output};
-use super::progress::{Pace, Progress, Transfer};
+use super::progress::{Pace, Progress};
+use super::transfer::Transfer;
 use super::{Engine, Role};
 use crate::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::membership::Configuration;
@@ -250,7 +251,7 @@ impl Engine {
         };
         let next = peer.next;
         if next <= before.index {
-            peer.pace = Pace::Snapshot(Transfer { since: now, ..Transfer::default() });
+            peer.pace = Pace::Snapshot(Transfer::new(now));
             peer.answered();
             self.load_snapshot(to);
             return false;

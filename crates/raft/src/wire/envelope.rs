@@ -140,6 +140,10 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(5);
             out.put_u64_le(target.get());
         }
+        Control::SnapshotWindow(bytes) => {
+            out.put_u8(20);
+            out.put_u64_le(*bytes);
+        }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -208,6 +212,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         }
         4 => Control::Configure(Configuration::decode(reader)?),
         5 => Control::Transfer(reader.node()?),
+        20 => Control::SnapshotWindow(reader.u64()?),
         6 => Control::Drain,
         7 => Control::Drained,
         8 => Control::TimeoutNow(reader.u64()?),

@@ -21,6 +21,8 @@ pub(super) struct Fleet {
     pub(super) queue_bytes: usize,
     /// Nodes whose links implement only the required methods.
     pub(super) plain: Vec<u64>,
+    /// Whether links drop the control messages that release 0.1.1 cannot decode.
+    pub(super) drops_new_controls: bool,
     boots: u64,
 }
 
@@ -40,7 +42,17 @@ impl Fleet {
     pub(super) fn new(seed: u64, config: fn(u64) -> Config) -> Self {
         let (disks, nodes, links, plain) = Default::default();
         let network = MemoryNetwork::new(1.into());
-        Self { network, disks, nodes, links, config, queue_bytes: 16 << 20, plain, boots: seed * 1_000 }
+        Self {
+            network,
+            disks,
+            nodes,
+            links,
+            config,
+            queue_bytes: 16 << 20,
+            plain,
+            drops_new_controls: false,
+            boots: seed * 1_000,
+        }
     }
 
     /// Three running nodes that all hold one write.
@@ -65,8 +77,13 @@ impl Fleet {
         queue.queue_bytes = self.queue_bytes;
         let faulty = Arc::new(Faulty::with_config(Arc::new(self.network.join(id.into())), queue));
         let inner = TransportGroups::new(faulty.clone())?.links(0);
-        let watched =
-            Arc::new(Watched { inner: inner.clone(), faulty, sent: 0.into(), addresses: Mutex::default() });
+        let watched = Arc::new(Watched {
+            inner: inner.clone(),
+            faulty,
+            sent: 0.into(),
+            addresses: Mutex::default(),
+            drops_new_controls: self.drops_new_controls,
+        });
         self.links.insert(id, watched.clone());
         let links: Arc<dyn Links> = if self.plain.contains(&id) { Arc::new(Plain(inner)) } else { watched };
         let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
@@ -135,6 +152,7 @@ impl Links for Plain {
 
 pub(super) struct Watched {
     inner: TransportLinks,
+    drops_new_controls: bool,
     pub(super) faulty: Arc<Faulty>,
     pub(super) sent: AtomicUsize,
     pub(super) addresses: Mutex<BTreeMap<u64, String>>,
@@ -155,6 +173,13 @@ impl Links for Watched {
     }
     fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
         let (head, payloads) = wire::encode_envelope(&envelope);
+        // The kind follows the header, whose length depends on whether it names the receiver's store.
+        if self.drops_new_controls
+            && envelope.message().is_none()
+            && head[58 + 16 * usize::from(head[11])] >= 20
+        {
+            return Ok(());
+        }
         self.inner.send_envelope(to, envelope)?;
         self.sent.fetch_add(
             head.len() + payloads.iter().map(|bytes| bytes.len()).sum::<usize>(),
