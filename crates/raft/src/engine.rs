@@ -30,6 +30,7 @@ mod replication;
 mod sleep;
 mod snapshots;
 pub(crate) mod status;
+mod takeover;
 pub(crate) mod tasks;
 mod transfer;
 mod verification;
@@ -64,6 +65,7 @@ use self::outbox::Outbox;
 use self::proposals::Proposals;
 use self::reads::Reads;
 use self::sleep::Sleep;
+use self::takeover::Takeover;
 use self::verification::Verification;
 use self::versions::Versions;
 use crate::config::Config;
@@ -164,6 +166,7 @@ pub struct Engine {
     reads: Reads,
     incoming: Option<Box<Incoming>>,
     sleep: Sleep,
+    takeover: Takeover,
     outbox: Outbox,
     /// Something was handled since the last flush.
     dirty: bool,
@@ -233,6 +236,7 @@ impl Engine {
             })?;
         let log =
             LogView::new(recovered.before_first, recovered.last, recovered.terms, config.tail_bytes_max);
+        let takeover = Takeover::new(recovered.last > 0, recovered.hard_state.term, now);
         let mut raft = Self {
             boot,
             disk: recovered.store,
@@ -270,6 +274,7 @@ impl Engine {
             reads: Reads::new(),
             incoming: None,
             sleep: Sleep::default(),
+            takeover,
             outbox: Outbox::new(boot),
             dirty: true,
             config,

@@ -10,4 +10,5 @@ mod metrics;
 mod reads;
 mod recovery;
 mod snapshots;
+mod takeover;
 mod tcp;

@@ -86,6 +86,9 @@ impl Engine {
             return self.fence(Misconfiguration::Fenced);
         }
         self.foreign_message(peer, header, false);
+        if replaced && hello.has_leader {
+            self.successor_heard(peer, hello);
+        }
     }
 
     pub(super) fn foreign_message(&mut self, peer: NodeId, header: &Header, from_leader: bool) {
@@ -160,7 +163,7 @@ impl Engine {
     }
 
     /// Stops the node, and keeps a supervisor from restarting it on this state.
-    fn fence(&mut self, reason: Misconfiguration) {
+    pub(super) fn fence(&mut self, reason: Misconfiguration) {
         self.set_identity(Identity { fenced: true, ..self.identity });
         self.stopped = true;
         self.outbox.seal();

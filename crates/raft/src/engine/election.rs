@@ -249,6 +249,7 @@ impl Engine {
         if self.leader != leader {
             self.clocks.leader_changes(self.leader.is_some(), self.now);
             self.leader = leader;
+            self.takeover.leader_changed(leader, &self.hard, self.now);
             self.admin.poll_at(self.now);
             self.reads.leader_changed();
             self.event(Event::LeaderChanged { term: self.hard.term, leader });
@@ -340,6 +341,10 @@ impl Engine {
     }
 
     fn lead(&mut self, votes: &BTreeMap<NodeId, StoreId>) {
+        self.check_takeover();
+        if self.stopped {
+            return;
+        }
         let last = self.log.last();
         if last == 0 {
             self.form_cluster(votes);

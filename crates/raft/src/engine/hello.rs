@@ -32,6 +32,9 @@ impl Engine {
             }
             (_, None) => {}
         }
+        peers.extend(self.listed_strangers());
+        peers.sort_unstable();
+        peers.dedup();
         for peer in peers {
             self.send_hello(peer, false);
         }
