@@ -1,13 +1,14 @@
 //! Administrative calls, on the node that received them.
 //!
 //! The node polls the leader for a [`Report`] and decides from that. A change is sent as a compare-and-set on
-//! the configuration's version, so resending it to any leader applies it at most once.
+//! the configuration's version, so resending it to any leader applies it at most once. Before that, the node greets
+//! the new members, to refuse one that belongs to another cluster.
 
 use quorate_core::{BootId, NodeId, Time};
 
 use super::{AdminRequest, Engine, EngineOutput, Role};
 use crate::envelope::Control;
-use crate::error::AdminError;
+use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Change, Configuration, Members, Report};
 
 #[derive(Clone, Debug, Default)]
@@ -28,6 +29,8 @@ struct Call {
     first_query: u64,
     /// The latest request to the leader. Once there is one, a timeout has an unknown outcome.
     sent: Option<Control>,
+    /// The new members that were greeted, and until when their answers are awaited.
+    greeted: Option<(Vec<NodeId>, Time)>,
 }
 
 enum Step {
@@ -44,9 +47,17 @@ impl AdminCalls {
     pub(super) fn poll_at(&mut self, time: Time) {
         self.next_poll = time;
     }
+
+    pub(super) fn is_adding(&self, node: NodeId) -> bool {
+        self.calls.iter().any(|call| call.is_greeting(node))
+    }
 }
 
 impl Call {
+    fn is_greeting(&self, node: NodeId) -> bool {
+        self.sent.is_none() && self.greeted.as_ref().is_some_and(|(nodes, _)| nodes.contains(&node))
+    }
+
     fn step(&self, report: &Report, leader: NodeId, bytes_max: usize) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
@@ -116,7 +127,7 @@ impl Engine {
             sent = Some(Control::Transfer(successor));
         }
         let (token, first_query) = (self.unique(), self.admin.sequence + 1);
-        self.admin.calls.push(Call { id, request, token, began: self.now, first_query, sent });
+        self.admin.calls.push(Call { id, request, token, began: self.now, first_query, sent, greeted: None });
         self.admin.poll_at(self.now);
     }
 
@@ -183,6 +194,15 @@ impl Engine {
                 .then(|| call.step(report, leader, self.config.configuration_bytes_max));
             match step.unwrap_or(Ok(Step::Wait)) {
                 Ok(Step::Wait) => self.admin.calls.push(call),
+                Ok(Step::Send(Control::Configure(next))) if self.must_greet(&mut call, report, &next) => {
+                    let nodes = call.greeted.clone().unwrap_or_default().0;
+                    self.admin.calls.push(call);
+                    for node in nodes {
+                        let address = next.members.get(&node).map_or("", |member| &member.address);
+                        self.set_address(node, next.version, address);
+                        self.send_hello(node, false);
+                    }
+                }
                 Ok(Step::Send(control)) => {
                     call.sent = Some(control.clone());
                     self.admin.calls.push(call);
@@ -190,6 +210,33 @@ impl Engine {
                 }
                 Ok(Step::Done) => self.answer_admin(call.id, Ok(report.members(Some(leader)))),
                 Err(error) => self.answer_admin(call.id, Err(error)),
+            }
+        }
+    }
+
+    /// Whether to wait for new members to answer a hello. One that is not running yet is added all the same.
+    fn must_greet(&self, call: &mut Call, report: &Report, next: &Configuration) -> bool {
+        let is_new =
+            |node: &NodeId| *node != self.config.node && !report.configuration.members.contains_key(node);
+        let silent =
+            next.members.keys().copied().filter(|node| is_new(node) && self.recent_hello(*node).is_none());
+        let until = (self.now + self.config.election_timeout_max)
+            .min(call.began + self.config.proposal_timeout.mul_f32(0.9));
+        let (nodes, until) = call.greeted.get_or_insert((Vec::new(), until));
+        *nodes = silent.collect();
+        call.sent.is_none() && !nodes.is_empty() && self.now < *until
+    }
+
+    /// Refuses the changes that would add a node of an unrelated cluster.
+    pub(super) fn refuse_to_add(&mut self, peer: NodeId) {
+        for call in std::mem::take(&mut self.admin.calls) {
+            if call.is_greeting(peer) {
+                self.answer_admin(
+                    call.id,
+                    Err(AdminError::Misconfigured(Misconfiguration::ForeignCluster { peer })),
+                );
+            } else {
+                self.admin.calls.push(call);
             }
         }
     }

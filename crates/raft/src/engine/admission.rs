@@ -32,6 +32,20 @@ impl Engine {
         }
     }
 
+    /// The header of a Raft message. A leader's durable log fences a single-node cluster, so the leader does not
+    /// claim one towards a new member that has never answered. Its hellos still tell the two clusters apart.
+    pub(super) fn raft_header(&self, to: NodeId) -> Header {
+        let header = self.header(to);
+        let Role::Leader(leader) = &self.role else { return header };
+        let is_unconfirmed = leader.peers.get(&to).is_some_and(|peer| peer.store.is_none())
+            && !self.configuration().voters.contains_key(&to);
+        if is_unconfirmed && header.log == LogState::Durable {
+            Header { log: LogState::Unsynced, ..header }
+        } else {
+            header
+        }
+    }
+
     /// The store that may vote for a node.
     pub(super) fn bound_store(&self, node: NodeId) -> Option<StoreId> {
         let configuration = self.configuration();
@@ -84,6 +98,11 @@ impl Engine {
         let took_over = hello.is_reply && current.voters.contains_key(&peer);
         if replaced && took_over && (hello.has_leader || self.leader.is_none()) {
             return self.fence(Misconfiguration::Fenced);
+        }
+        // After a restore the old nodes are added while they still hold their logs, and are then fenced and emptied.
+        let is_replacing = header.instance.is_some_and(|theirs| current.predecessors.contains(&theirs));
+        if !replaced && !is_replacing && header.log == LogState::Durable {
+            self.refuse_to_add(peer);
         }
         self.foreign_message(peer, header, false);
         if replaced && hello.has_leader {

@@ -19,7 +19,7 @@ impl Engine {
         let is_heartbeat =
             matches!(message.payload, Payload::Heartbeat { .. } | Payload::HeartbeatReply { .. });
         let pulse = if is_heartbeat { self.sleep.pulse } else { Pulse::None };
-        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.header(to) });
+        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.raft_header(to) });
         EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 

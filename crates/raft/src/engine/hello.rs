@@ -76,7 +76,7 @@ impl Engine {
             format,
             version: configuration.version,
             address: if is_moving { String::new() } else { self.contacts.address(node).to_owned() },
-            receiver_is_member: configuration.members.contains_key(&to),
+            receiver_is_member: configuration.members.contains_key(&to) || self.admin.is_adding(to),
             bootstrap: self.config.initial_members(),
             awaits: self.hard.vote,
             joining: self.identity.joining,

@@ -9,7 +9,7 @@ pub enum AdminError {
     /// No leader was ready within `proposal_timeout`.
     #[error("not done: no leader was ready in time; check that a majority of the voters is running")]
     NoLeader,
-    /// The node has no leader, for a reason that needs an operator.
+    /// The node has no leader for a reason that needs an operator, or a new member belongs to another cluster.
     #[error("not done: {0}")]
     Misconfigured(#[source] Misconfiguration),
     /// The cluster still uses format 1.

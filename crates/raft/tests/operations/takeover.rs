@@ -1,6 +1,6 @@
 //! Two clusters that meet: which one stops, if any.
 
-use quorate_raft::{Change, Config, Memory, Misconfiguration, StopReason};
+use quorate_raft::{AdminError, Change, Config, Memory, Misconfiguration, StopReason};
 
 use super::fleet::{Fleet, pass, soon, three};
 
@@ -98,4 +98,29 @@ async fn a_copy_that_was_added_as_a_member_does_not_stop_the_original() {
     pass(20).await;
     fleet.kill(4);
     fleet.all_hold(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_cannot_add_the_node_that_holds_the_data() {
+    let mut fleet = Fleet::new(0, alone);
+    fleet.start([1]).await;
+    fleet.write(1).await;
+    fleet.start([2]).await;
+    for change in [Change::new().add_voter(1, "a:1"), Change::new().add_learner(1, "a:1")] {
+        let error = fleet[2].change_members(change).await.unwrap_err();
+        assert!(
+            matches!(error, AdminError::Misconfigured(Misconfiguration::ForeignCluster { .. })),
+            "{error}"
+        );
+    }
+    assert_eq!(fleet[2].members().await.unwrap().nodes.len(), 1);
+    fleet.write(1).await;
+
+    // A node that is down cannot be checked, and is not harmed when it returns.
+    fleet.kill(1);
+    fleet[2].change_members(Change::new().add_learner(1, "a:1")).await.unwrap();
+    fleet.start([1]).await;
+    pass(10).await;
+    fleet.kill(2);
+    fleet.all_hold(2).await;
 }
