@@ -24,6 +24,7 @@ mod log;
 mod outbox;
 mod progress;
 mod proposals;
+mod readiness;
 mod reads;
 mod reconfiguration;
 mod replication;
@@ -63,6 +64,7 @@ use self::election::{Leader, Role};
 use self::log::LogView;
 use self::outbox::Outbox;
 use self::proposals::Proposals;
+use self::readiness::Readiness;
 use self::reads::Reads;
 use self::sleep::Sleep;
 use self::takeover::Takeover;
@@ -164,6 +166,7 @@ pub struct Engine {
     versions: Versions,
     proposals: Proposals,
     reads: Reads,
+    readiness: Readiness,
     incoming: Option<Box<Incoming>>,
     sleep: Sleep,
     takeover: Takeover,
@@ -272,6 +275,7 @@ impl Engine {
             versions: Versions::default(),
             proposals: Proposals::new(),
             reads: Reads::new(),
+            readiness: Readiness::default(),
             incoming: None,
             sleep: Sleep::default(),
             takeover,
@@ -429,6 +433,7 @@ impl Engine {
         self.poll_admin();
         self.reconfigure();
         self.advance_handover();
+        self.update_readiness();
         self.flush_proposals();
         self.flush_reads();
         self.seal_write();

@@ -94,7 +94,7 @@ pub(crate) struct ControlMessage {
     pub(crate) control: Control,
 }
 
-/// All but `Hello` are valid only in the term in which they were sent.
+/// All but `Hello`, `Query` and `Report` are valid only in the term in which they were sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Hello(Hello),

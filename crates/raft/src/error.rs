@@ -61,6 +61,9 @@ pub enum ProposeError {
     /// Not committed: the node has no leader, for a reason that needs an operator.
     #[error("not committed: {0}")]
     Misconfigured(#[source] Misconfiguration),
+    /// Not committed: this node is too far behind the leader to apply the command within `proposal_timeout`.
+    #[error("not committed: this node is still catching up with the leader; retry later or on another node")]
+    CatchingUp,
     /// Not committed: the cluster's format or the state machine lacks what the request needs.
     #[error("not committed: {0}")]
     Unsupported(&'static str),
@@ -112,6 +115,7 @@ impl ProposeError {
             | Self::TooLarge { .. }
             | Self::Encode(_)
             | Self::LeaderChanged
+            | Self::CatchingUp
             | Self::Misconfigured(_)
             | Self::Unsupported(_)
             | Self::VersionRequired { .. }
@@ -144,6 +148,9 @@ pub enum ReadError {
     /// and the log give the details.
     #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
     Misconfigured,
+    /// This node is too far behind the leader to answer within `read_timeout`.
+    #[error("read refused: this node is still catching up with the leader; retry later or on another node")]
+    CatchingUp,
     /// The [`ReadToken`](crate::ReadToken) comes from another cluster, or from this one before a restore or
     /// forced recovery. Retrying with the same token fails again.
     #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]

@@ -7,6 +7,7 @@ mod links;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod readiness;
 mod reads;
 mod recovery;
 mod snapshots;

@@ -196,7 +196,10 @@ pub(super) fn is_transient(error: &ProposeError) -> bool {
         ProposeError::Misconfigured(problem) => {
             matches!(problem, Misconfiguration::InitialMembersMissing { .. })
         }
-        ProposeError::NoLeader | ProposeError::Overloaded(_) | ProposeError::LeaderChanged => true,
+        ProposeError::CatchingUp
+        | ProposeError::NoLeader
+        | ProposeError::Overloaded(_)
+        | ProposeError::LeaderChanged => true,
         error => error.outcome() == Outcome::Unknown,
     }
 }

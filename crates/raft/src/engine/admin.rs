@@ -142,10 +142,16 @@ impl Engine {
                 None => self.admin.calls.push(call),
             }
         }
-        let has_work = !self.admin.calls.is_empty() && !self.configuration().is_format_1();
-        if let Some(leader) = self.leader.filter(|_| has_work) {
-            self.admin.sequence += 1;
-            self.send_control(leader, Control::Query { boot: self.boot, sequence: self.admin.sequence });
+        if self.admin.calls.is_empty() || self.identity.instance.is_none() {
+            return;
+        }
+        // No leader contacts a node that was removed while its request was in flight.
+        let is_in_doubt = self.admin.calls.iter().any(|call| call.sent.is_some());
+        let asked =
+            if self.leader.is_none() && is_in_doubt { self.peers() } else { Vec::from_iter(self.leader) };
+        self.admin.sequence += 1;
+        for node in asked {
+            self.send_control(node, Control::Query { boot: self.boot, sequence: self.admin.sequence });
         }
     }
 
@@ -158,6 +164,9 @@ impl Engine {
             AdminRequest::Members if format_1 => return Some(Ok(self.members())),
             AdminRequest::StepDown if follows => return Some(Ok(self.members())),
             AdminRequest::StepDown => self.config.election_timeout_max,
+            _ if call.sent.is_none() && self.leader.is_none() && self.is_removed() => {
+                return Some(Err(AdminError::Misconfigured(self.not_member())));
+            }
             // A node that removed itself may never hear from a leader again.
             AdminRequest::Change(change)
                 if self.leader.is_none() && committed.changes.contains(&call.token) =>
@@ -194,6 +203,13 @@ impl Engine {
                 .then(|| call.step(report, leader, self.config.configuration_bytes_max));
             match step.unwrap_or(Ok(Step::Wait)) {
                 Ok(Step::Wait) => self.admin.calls.push(call),
+                // The report proves that no earlier request of this call can still take effect.
+                Ok(Step::Send(Control::Configure(next)))
+                    if self.is_removed() && call.sent.as_ref() != Some(&Control::Configure(next.clone())) =>
+                {
+                    self.answer_admin(call.id, Err(AdminError::Misconfigured(self.not_member())));
+                }
+                Ok(Step::Send(_)) if self.leader != Some(leader) => self.admin.calls.push(call),
                 Ok(Step::Send(Control::Configure(next))) if self.must_greet(&mut call, report, &next) => {
                     let nodes = call.greeted.clone().unwrap_or_default().0;
                     self.admin.calls.push(call);

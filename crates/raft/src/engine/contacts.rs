@@ -105,6 +105,13 @@ impl Problems {
         emit
     }
 
+    /// A node that a leader contacts may have been added since it was told otherwise.
+    pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
+        self.latest.take_if(|(_, problem)| {
+            leader.is_some() && matches!(problem, Misconfiguration::NotMember { .. })
+        });
+    }
+
     pub(super) fn latest(&self, now: Time, window: Duration) -> Option<Misconfiguration> {
         self.latest.clone().filter(|(at, _)| now.since(*at) <= window).map(|(_, problem)| problem)
     }

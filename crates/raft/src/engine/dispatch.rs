@@ -62,7 +62,16 @@ impl Engine {
                     self.hello_received(from, term, store, &header, hello)
                 }
                 ControlMessage { term, store, control } => {
-                    if term == self.hard.term && self.shares_origin(from, store, &header) {
+                    // A removed node hears of no new term, but must still learn how its calls ended.
+                    let is_valid = match control {
+                        Control::Query { .. } => true,
+                        Control::Report { .. } => term >= self.hard.term,
+                        _ => term == self.hard.term,
+                    };
+                    if is_valid && self.shares_origin(from, store, &header) {
+                        if let Control::Report { report, .. } = &control {
+                            self.readiness_reported(from, &header, report);
+                        }
                         self.control_received(from, control);
                     }
                 }

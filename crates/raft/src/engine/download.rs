@@ -38,6 +38,11 @@ impl Incoming {
         self.meta.last.index <= commit
     }
 
+    /// The bytes received, and the total.
+    pub(super) fn progress(&self) -> (u64, u64) {
+        (self.received(), self.download.total)
+    }
+
     fn received(&self) -> u64 {
         self.stored + self.buffer.len() as u64
     }
@@ -89,6 +94,7 @@ impl Engine {
         else {
             return self.refuse(from, "a snapshot with an invalid position, membership or length");
         };
+        self.readiness.leader_has_committed(last.index);
         let is_streamed = self.compaction.streams
             && !configuration.is_format_1()
             && total > self.config.snapshot_part_bytes as u64;

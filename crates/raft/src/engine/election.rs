@@ -252,6 +252,8 @@ impl Engine {
             self.takeover.leader_changed(leader, &self.hard, self.now);
             self.admin.poll_at(self.now);
             self.reads.leader_changed();
+            self.readiness.leader_changed(leader);
+            self.problems.leader_changed(leader);
             self.event(Event::LeaderChanged { term: self.hard.term, leader });
         }
     }

@@ -142,6 +142,11 @@ impl Engine {
         if self.proposals.waiting.is_empty() && !self.proposals.draining {
             return;
         }
+        if let Some(error) = self.proposal_refusal() {
+            while let Some(Waiting { ticket, .. }) = self.next_waiting() {
+                self.fail(ticket.id, error.clone());
+            }
+        }
         let is_decided = self.proposals.undecided.is_empty() || self.decide_conditions();
         if is_decided {
             self.unstamp_for_format_1();
@@ -151,9 +156,7 @@ impl Engine {
                 self.append_waiting();
             }
         } else if let Some(leader) = self.leader {
-            let is_member =
-                self.log.last() == 0 || self.configuration().members.contains_key(&self.config.node);
-            if is_decided && is_member {
+            if is_decided && (self.log.last() == 0 || self.is_listed()) && !self.is_catching_up() {
                 self.forward_waiting(leader);
             }
             if self.proposals.forwarded.is_empty() && std::mem::take(&mut self.proposals.draining) {
@@ -330,8 +333,11 @@ impl Engine {
         }
         let Some(forwarded) = self.proposals.forwarded.remove(&sequence) else { return };
         let Some(first) = first else {
-            return self
-                .fail_all(forwarded.tickets.into_iter().flatten(), ProposeError::Overloaded("the leader"));
+            let error = match self.log.last() == 0 || self.is_listed() {
+                true => ProposeError::Overloaded("the leader"),
+                false => ProposeError::Misconfigured(self.not_member()),
+            };
+            return self.fail_all(forwarded.tickets.into_iter().flatten(), error);
         };
         for (offset, ticket) in forwarded.tickets.into_iter().enumerate() {
             let Some(ticket) = ticket else { continue };
@@ -394,6 +400,7 @@ impl Engine {
         while self.proposals.waiting.front().is_some_and(|waiting| late(&waiting.ticket)) {
             if let Some(waiting) = self.next_waiting() {
                 let error = match self.leader {
+                    Some(_) if self.is_catching_up() => ProposeError::CatchingUp,
                     Some(_) => ProposeError::Overloaded("the link to the leader"),
                     None => self.problem().map_or(ProposeError::NoLeader, ProposeError::Misconfigured),
                 };

@@ -252,9 +252,14 @@ impl Engine {
         }
         let (own, mut failed) = (self.read_token(), Vec::new());
         let timed_out = self.problem().map_or(ReadError::TimedOut, |_| ReadError::Misconfigured);
+        // A read that has just arrived may need nothing that this node lacks.
+        let (refusal, recent) = (self.read_refusal(), now + self.config.read_timeout);
+        let has_waited = |ticket: &Ticket| ticket.deadline + self.config.heartbeat_interval <= recent;
         let mut keep = |ticket: &Ticket| {
             if ticket.is_foreign(own) {
                 failed.push((ticket.id, ReadError::ForeignToken));
+            } else if let Some(error) = refusal.clone().filter(|_| has_waited(ticket)) {
+                failed.push((ticket.id, error));
             } else if ticket.deadline <= now {
                 failed.push((ticket.id, timed_out.clone()));
             } else {

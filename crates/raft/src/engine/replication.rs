@@ -24,6 +24,7 @@ impl Engine {
         if !is_contiguous(previous, &entries) || entries.last().is_some_and(|e| e.id.term > self.hard.term) {
             return self.refuse(from, "an append whose entries do not follow each other");
         }
+        self.readiness.leader_has_committed(commit);
         let mut configurations = Vec::new();
         for entry in &entries {
             if let EntryPayload::Membership(membership) = &entry.payload {

@@ -142,6 +142,10 @@ impl Change {
                 healthy += usize::from(!votes_now || report.is_healthy_voter(*node));
             }
         }
+        // An unfinished change may be taking the votes of all the others.
+        if next.members.values().all(|member| member.goal != Goal::Voter) {
+            (healthy, voters) = (0, 0);
+        }
         if healthy > voters / 2 { Ok(()) } else { Err(AdminError::WouldLoseQuorum { healthy, voters }) }
     }
 

@@ -115,9 +115,13 @@ impl Retries {
 
     /// Waits and returns true if another attempt may succeed.
     async fn wait(&mut self, error: &ProposeError) -> bool {
-        use ProposeError::{LeaderChanged, LeaderLost, NoLeader, Overloaded, Overtaken, TimedOut};
-        let is_transient =
-            matches!(error, NoLeader | Overloaded(_) | LeaderChanged | TimedOut | LeaderLost | Overtaken);
+        use ProposeError::{
+            CatchingUp, LeaderChanged, LeaderLost, NoLeader, Overloaded, Overtaken, TimedOut,
+        };
+        let is_transient = matches!(
+            error,
+            CatchingUp | NoLeader | Overloaded(_) | LeaderChanged | TimedOut | LeaderLost | Overtaken
+        );
         if !is_transient || self.start.elapsed() / 2 >= self.timeout {
             return false;
         }

@@ -1,0 +1,133 @@
+//! Calls on a node that was removed or is far behind.
+
+use std::time::Duration;
+
+use quorate_raft::{AdminError, Change, Config, Misconfiguration, Outcome, ProposeError, ReadError};
+use quorate_transport::{Faults, LinkQueue};
+use tokio::time::{sleep, timeout};
+
+use super::fleet::{Fleet, command, pass, soon, three};
+
+async fn within<T>(millis: u64, call: impl Future<Output = T>) -> T {
+    timeout(Duration::from_millis(millis), call).await.expect("a prompt answer")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_gets_an_exact_answer_when_another_removes_its_caller() {
+    for seed in 0..24 {
+        let fleet = Fleet::formed(seed, three).await;
+        let mut roles = fleet.roles();
+        roles.rotate_left(seed as usize % 3);
+        let [first, second, third] = roles;
+        let mut faults = Faults::default();
+        faults.delay = Duration::from_millis(2);
+        fleet.links.values().for_each(|links| links.faulty.set(faults));
+        let (removal, other) = tokio::join!(
+            within(3_000, fleet[first].change_members(Change::new().remove(second))),
+            within(3_000, async {
+                sleep(Duration::from_millis(seed / 3 * 4)).await;
+                fleet[second].change_members(Change::new().remove(first)).await
+            })
+        );
+        pass(2).await;
+        let members = fleet[third].members().await.unwrap();
+        for (result, removed) in [(removal, second), (other, first)] {
+            assert!(
+                result.as_ref().err().is_none_or(|error| error.outcome() == Outcome::NotDone),
+                "{result:?}"
+            );
+            assert_eq!(members.get(removed).is_none(), result.is_ok(), "seed {seed}: {result:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_caller_learns_that_its_pending_change_has_finished() {
+    let mut fleet = Fleet::formed(0, three).await;
+    let [leader, a, b] = fleet.roles();
+    let caller = fleet[a].clone();
+    let (added, ()) =
+        tokio::join!(within(8_000, caller.change_members(Change::new().add_voter(4, ""))), async {
+            pass(1).await;
+            fleet[b].change_members(Change::new().remove(a)).await.unwrap();
+            pass(3).await;
+            fleet[leader].transfer_leadership(b).await.unwrap();
+            fleet.start([4]).await;
+        });
+    assert_eq!(added.unwrap().voters().count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_refuses_calls_promptly_until_it_is_added_again() {
+    for (was_down, wait) in [(false, 0), (false, 1), (false, 10), (true, 3)] {
+        let mut fleet = Fleet::formed(0, three).await;
+        let [leader, a, _] = fleet.roles();
+        if was_down {
+            fleet.kill(a);
+        }
+        fleet[leader].change_members(Change::new().remove(a)).await.unwrap();
+        pass(wait).await;
+        fleet.start(was_down.then_some(a)).await;
+        let proposed = within(700, fleet[a].propose(command("x"))).await;
+        assert!(matches!(proposed, Err(ProposeError::Misconfigured(Misconfiguration::NotMember { .. }))));
+        let changed = within(700, fleet[a].change_members(Change::new().add_learner(9, ""))).await;
+        assert!(matches!(changed, Err(AdminError::Misconfigured(Misconfiguration::NotMember { .. }))));
+        let read = within(200, fleet[a].read(|_| ())).await;
+        assert!(read == Err(ReadError::Misconfigured) || (read.is_ok() && wait <= 1), "{read:?}");
+        fleet[leader].change_members(Change::new().add_voter(a, "")).await.unwrap();
+        fleet.write(a).await;
+        fleet.all_hold(2).await;
+    }
+}
+
+fn compacting(id: u64) -> Config {
+    let mut config = three(id);
+    (config.snapshot_after_bytes, config.snapshot_keep_entries) = (1 << 19, 0);
+    (config.snapshot_chunk_bytes, config.append_bytes_max) = (1 << 13, 1 << 13);
+    config
+}
+
+/// Restarts a follower that lacks 512 KiB, behind a link with this many bytes per second.
+async fn behind(config: fn(u64) -> Config, is_wiped: bool, bandwidth: u64) -> (Fleet, u64) {
+    let mut fleet = Fleet::formed(0, config).await;
+    let [leader, a, _] = fleet.roles();
+    if is_wiped {
+        drop(fleet.wipe(a))
+    } else {
+        fleet.kill(a)
+    }
+    for _ in 0..64 {
+        fleet[leader].propose(vec![0; 1 << 13]).await.expect("the write succeeds");
+    }
+    pass(1).await;
+    let mut faults = Faults::default();
+    (faults.bandwidth, faults.queue) = (Some(bandwidth), LinkQueue::ByLane);
+    fleet.links[&leader].faulty.set_peer(a.into(), faults);
+    fleet.start([a]).await;
+    (fleet, a)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_far_behind_refuses_calls_as_not_done() {
+    for (config, is_wiped) in
+        [false, true].into_iter().flat_map(|it| [three, compacting].map(|config| (config, it)))
+    {
+        let (fleet, a) = behind(config, is_wiped, 40_000).await;
+        assert_eq!(within(2_000, fleet[a].propose(command("x"))).await, Err(ProposeError::CatchingUp));
+        assert_eq!(within(200, fleet[a].read(|_| ())).await, Err(ReadError::CatchingUp));
+        within(500, fleet[a].members()).await.unwrap();
+        soon(fleet[a].wait(|status| status.applied > 66)).await.unwrap();
+        fleet.all_hold(65).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_wait_for_a_node_that_catches_up_soon() {
+    for (config, is_wiped) in
+        [false, true].into_iter().flat_map(|it| [three, compacting].map(|config| (config, it)))
+    {
+        let (fleet, a) = behind(config, is_wiped, 350_000).await;
+        let (written, read) = tokio::join!(fleet[a].propose(command("x")), fleet[a].read(|_| ()));
+        assert_eq!((written, read), (Ok(66), Ok(())));
+    }
+}
