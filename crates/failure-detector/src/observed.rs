@@ -98,6 +98,10 @@ impl Transport for Observed {
         self.inner.set_peer_address(peer, address)
     }
 
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        self.inner.duplicate_nodes()
+    }
+
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
         self.inner.check_peer_address(address)
     }

@@ -1,8 +1,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use quorate_core::{BootId, NodeId};
+use tokio::time::Instant;
 
 use crate::seldom::Seldom;
 
@@ -15,6 +17,9 @@ pub(crate) struct Boots {
     nodes_max: usize,
     arrivals: AtomicU64,
     warnings: Seldom,
+    /// When each node's older process was last rejected, and the connections of the newer one. Those are unknown for
+    /// the local node.
+    clashes: Mutex<BTreeMap<NodeId, Clash>>,
 }
 
 /// An incarnation seen in a handshake.
@@ -31,6 +36,8 @@ pub(crate) struct Met {
 /// Held by each connection to a boot.
 pub(crate) type Standing = Arc<()>;
 
+type Clash = (Instant, Option<Weak<()>>);
+
 struct Known {
     /// As it was first met.
     current: Met,
@@ -43,7 +50,13 @@ struct Known {
 
 impl Boots {
     pub(crate) fn new(nodes_max: usize) -> Self {
-        Self { known: Mutex::default(), nodes_max, arrivals: AtomicU64::new(0), warnings: Seldom::default() }
+        Self {
+            known: Mutex::default(),
+            nodes_max,
+            arrivals: AtomicU64::new(0),
+            warnings: Seldom::default(),
+            clashes: Mutex::default(),
+        }
     }
 
     /// The number of a new connection.
@@ -87,12 +100,41 @@ impl Boots {
     /// Logs an incarnation that is still running after another took its node ID.
     fn note_clash(&self, known: &Known, met: &Met) {
         let is_old = known.is_old(met);
+        if is_old {
+            let mut clashes = self.clashes();
+            if clashes.len() >= self.nodes_max {
+                clashes.pop_first();
+            }
+            clashes.insert(met.node, (Instant::now(), Some(known.standing.clone())));
+        }
         if (is_old || known.replaced.contains(&met.boot)) && self.warnings.is_due() {
             tracing::warn!(
                 peer = %met.node, boot = %met.boot, other_boot = %known.current.boot, admitted = !is_old,
                 "two processes use one node ID; the newer one wins while it is connected; stop the duplicate"
             );
         }
+    }
+
+    /// Notes whether a peer rejected or accepted this process, which has the ID `local`.
+    pub(crate) fn set_superseded(&self, local: NodeId, is_superseded: bool) {
+        if is_superseded {
+            self.clashes().insert(local, (Instant::now(), None));
+        } else {
+            self.clashes().remove(&local);
+        }
+    }
+
+    /// The nodes whose older process was rejected within `age_max`, unless the newer one has gone.
+    pub(crate) fn duplicates(&self, age_max: Duration) -> Vec<NodeId> {
+        let mut clashes = self.clashes();
+        clashes.retain(|_, (at, newer)| {
+            at.elapsed() <= age_max && newer.as_ref().is_none_or(|it| it.strong_count() > 0)
+        });
+        clashes.keys().copied().collect()
+    }
+
+    fn clashes(&self) -> MutexGuard<'_, BTreeMap<NodeId, Clash>> {
+        self.clashes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Known>> {

@@ -303,6 +303,12 @@ impl Transport for Endpoint {
         self.locate(peer, Location { address: Some(address.to_owned()), ..Location::default() })
     }
 
+    /// A superseded process is noticed at each of its handshakes. Its ID is listed while the newer process is connected,
+    /// for up to twice [`refused_retry`](EndpointConfig::refused_retry) after the last one.
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        self.shared.boots.duplicates(2 * self.shared.config.refused_retry)
+    }
+
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
         self.check_address(address)
     }

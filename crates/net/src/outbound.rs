@@ -119,6 +119,7 @@ impl Route {
             );
         }
         self.link().connected(peer.boot);
+        self.shared.boots.set_superseded(self.shared.local.node, false);
         // The other link, which may never have had a connection, learns which boot its queue is meant for.
         let other = if main { Class::Bulk } else { Class::Main };
         self.peer.link(other).heard(peer.boot);
@@ -212,6 +213,9 @@ impl Route {
     ) -> Duration {
         let why = error.refusal();
         telemetry::handshake_failed(why);
+        if why == Some(Refusal::OldBoot) {
+            self.shared.boots.set_superseded(self.shared.local.node, true);
+        }
         let main = self.class == Class::Main;
         let attempt = why.map_or_else(|| Attempt::Failed(error.to_string()), Attempt::Refused);
         let is_news = main && !matches!(self.peer.attempt.send_replace(attempt), Attempt::Failed(_));

@@ -54,6 +54,8 @@ pub(crate) struct RaftHost<S: StateMachine> {
     snapshots: Snapshots,
     proposal_timeout: Duration,
     read_timeout: Duration,
+    /// When to ask the links for duplicate node IDs again, and how often.
+    duplicates_poll: (Time, Duration),
     /// When to read the wall clock again.
     next_clock: Time,
     start_time: Option<SystemTime>,
@@ -108,6 +110,7 @@ pub(crate) fn start<S: StateMachine>(
         snapshots: snapshots.clone(),
         proposal_timeout: config.proposal_timeout,
         read_timeout: config.read_timeout,
+        duplicates_poll: (Time::ZERO, config.election_timeout_min),
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
@@ -180,6 +183,13 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        if self.duplicates_poll.0 <= cx.now() {
+            self.duplicates_poll.0 = cx.now() + self.duplicates_poll.1;
+            self.links
+                .duplicate_nodes()
+                .into_iter()
+                .for_each(|node| cx.handle(EngineInput::DuplicateNode(node)));
+        }
         if self.next_clock <= cx.now() {
             self.next_clock = cx.now() + Duration::from_secs(1);
             let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));

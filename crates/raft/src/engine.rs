@@ -12,6 +12,7 @@ mod contacts;
 mod conversion;
 mod dispatch;
 mod download;
+mod duplicates;
 mod election;
 pub(crate) mod event;
 mod extended;
@@ -60,6 +61,7 @@ use self::compaction::Compaction;
 use self::contacts::{Contacts, Problems};
 use self::conversion::Conversion;
 use self::download::Incoming;
+use self::duplicates::Duplicates;
 use self::election::{Leader, Role};
 use self::log::LogView;
 use self::outbox::Outbox;
@@ -154,6 +156,7 @@ pub struct Engine {
     electorate: Vec<NodeId>,
     contacts: Contacts,
     problems: Problems,
+    duplicates: Duplicates,
     hello_deadline: Time,
     /// Since when a format 1 leader has claimed that this log holds an entry that it lacks.
     behind_since: Option<Time>,
@@ -264,6 +267,7 @@ impl Engine {
             electorate: Vec::new(),
             contacts: Contacts::default(),
             problems: Problems::default(),
+            duplicates: Duplicates::default(),
             hello_deadline: now,
             behind_since: None,
             admin: AdminCalls::default(),
@@ -329,7 +333,7 @@ impl Engine {
         if self.leader.is_none() {
             report.configuration = self.configuration().clone();
         }
-        report.members(self.leader)
+        self.mark_duplicates(report.members(self.leader))
     }
 
     /// The instances that a cluster restored from this one replaces.
@@ -477,6 +481,7 @@ impl Core for Engine {
             _ if self.stopped => {}
             EngineInput::Raft(input) => self.input(input),
             EngineInput::Received { from, envelope } => self.receive(from, envelope),
+            EngineInput::DuplicateNode(node) => self.duplicate_seen(node),
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
             EngineInput::Propose { id, command } => self.propose(id, command),

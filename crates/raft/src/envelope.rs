@@ -117,6 +117,8 @@ pub(crate) enum Control {
     Drained,
     /// Tells the leader how many bytes of snapshot chunks it may have in flight.
     SnapshotWindow(u64),
+    /// The sender's transport sees two processes with this node ID.
+    Duplicate(NodeId),
     /// Asks a sleeping leader for heartbeats.
     Wake,
     /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends

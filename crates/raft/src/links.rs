@@ -129,6 +129,11 @@ pub trait Links: Send + Sync + 'static {
         false
     }
 
+    /// The node IDs that two running processes are using. It is polled a few times a second. The default is none.
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     /// Learns the node's settings, before [`start`](Links::start). The default does nothing. A wrapper of
     /// [`TransportLinks`] should forward it, for [`Config::sleep_after`].
     fn configure(&self, _config: &Config) {}

@@ -180,6 +180,10 @@ impl Transport for Faulty {
         self.shared.inner.set_peer_address(peer, address)
     }
 
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        self.shared.inner.duplicate_nodes()
+    }
+
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
         self.shared.inner.check_peer_address(address)
     }

@@ -194,6 +194,12 @@ pub trait Transport: Send + Sync + 'static {
         PeerEvents::none()
     }
 
+    /// Returns the node IDs that two running processes are using, as far as this transport has seen. They may include
+    /// the local ID. The default returns none.
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        Vec::new()
+    }
+
     /// Returns the maximum body size in bytes, which is at least [`BODY_MAX_LEAST`].
     #[doc(alias = "max_message_size")]
     fn body_max(&self) -> usize {

@@ -224,7 +224,9 @@ impl Engine {
                     self.admin.calls.push(call);
                     self.send_control(leader, control);
                 }
-                Ok(Step::Done) => self.answer_admin(call.id, Ok(report.members(Some(leader)))),
+                Ok(Step::Done) => {
+                    self.answer_admin(call.id, Ok(self.mark_duplicates(report.members(Some(leader)))))
+                }
                 Err(error) => self.answer_admin(call.id, Err(error)),
             }
         }

@@ -104,6 +104,7 @@ impl Engine {
             Control::Configure(next) => self.configure_requested(next),
             Control::Transfer(target) => self.begin_handover(target),
             Control::SnapshotWindow(bytes) => self.snapshot_window_received(from, bytes),
+            Control::Duplicate(node) => self.duplicate_reported(node),
             Control::Drain if from_leader => {
                 self.proposals.drain(self.now + self.config.election_timeout_max)
             }

@@ -47,6 +47,8 @@ pub enum EngineInput {
         /// Whether it is heard from.
         is_up: bool,
     },
+    /// Two running processes use this node ID. Optional; repeat it each `election_timeout_min` while that lasts.
+    DuplicateNode(NodeId),
     /// A read at any level, answered like [`Input::Read`].
     Read {
         /// Chosen by the driver, and unique within the process incarnation.

@@ -53,7 +53,8 @@ impl Engine {
         } else if let Some(next) = self.raised_configuration() {
             self.append_configuration(next);
         } else if self.has_membership_work() {
-            if let Some(next) = self.report().next_configuration(self.may_promote_disks()) {
+            let may_promote = |node| self.may_promote_disks() && !self.may_be_duplicate(node);
+            if let Some(next) = self.report().next_configuration(may_promote) {
                 self.append_configuration(next);
             }
         }
@@ -160,7 +161,7 @@ impl Engine {
         if committed.version > self.announced && !committed.is_joint() {
             self.announced = committed.version;
             self.admin.poll_at(self.now);
-            self.event(Event::MembersChanged(self.report().members(self.leader)));
+            self.event(Event::MembersChanged(self.mark_duplicates(self.report().members(self.leader))));
         }
     }
 }

@@ -62,6 +62,13 @@ pub enum Misconfiguration {
         /// This node.
         node: NodeId,
     },
+    /// Two running processes use one node ID. The peers talk only to the newer one.
+    #[error("two running processes use the ID of node {node}; stop the one that was started by mistake")]
+    #[non_exhaustive]
+    DuplicateNode {
+        /// The node.
+        node: NodeId,
+    },
     /// Two empty nodes list different initial members.
     #[error(
         "cannot bootstrap: this node lists members {} but node {peer} lists {}; give all the same list",

@@ -219,6 +219,10 @@ impl Links for TransportLinks {
             && !addressed.read().unwrap_or_else(PoisonError::into_inner).contains(&node)
     }
 
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        self.groups.0.transport.duplicate_nodes()
+    }
+
     fn stop(&self) {
         let groups = &self.groups.0;
         groups.router.inboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&self.group);

@@ -73,6 +73,8 @@ pub struct Member {
     /// The application version that it last reported to the leader. `None` before format 2.1, if it has reported none,
     /// or if the list did not come from the leader.
     pub application_version: Option<u32>,
+    /// Whether two running processes use its ID. The other fields describe the one that the leader reaches.
+    pub duplicate: bool,
 }
 
 /// Whether a member votes.
@@ -102,13 +104,16 @@ impl Members {
 impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "version={}", self.version)?;
-        for Member { id, address, role, lag, changing, .. } in &self.nodes {
+        for Member { id, address, role, lag, changing, duplicate, .. } in &self.nodes {
             let lag = lag.map_or("unknown".to_owned(), |lag| lag.to_string());
             let leader = self.leader == Some(*id);
             write!(
                 f,
                 "\nid={id} role={role} leader={leader} lag={lag} changing={changing} address={address}"
             )?;
+            if *duplicate {
+                f.write_str(" duplicate=true")?;
+            }
         }
         Ok(())
     }
@@ -167,6 +172,7 @@ impl Report {
                     .revision
                     .and(self.replicas.get(&id))
                     .and_then(|it| it.application),
+                duplicate: false,
             }
         });
         let application_version = configuration.application_version();

@@ -6,12 +6,15 @@ use super::{Configuration, Goal, Report};
 
 impl Report {
     /// The next step towards the members' goals, if one is possible now.
-    pub(crate) fn next_configuration(&self, promote_replaced_disks: bool) -> Option<Configuration> {
+    pub(crate) fn next_configuration(
+        &self,
+        may_promote_disk: impl Fn(NodeId) -> bool,
+    ) -> Option<Configuration> {
         let current = &self.configuration;
         let mut next = if current.is_joint() {
             Configuration { outgoing: Default::default(), ..current.clone() }
         } else {
-            let replaced = self.with_replaced_disks().filter(|_| promote_replaced_disks);
+            let replaced = self.with_replaced_disks(may_promote_disk);
             let changes = current.members.values().filter_map(|member| self.with_change(member.pending?));
             // A joint configuration cannot be cancelled, so its new majority must be keeping up.
             let works = |next: &Configuration| next.has_quorum(|node| self.caught_up_store(node));
@@ -32,10 +35,10 @@ impl Report {
         self.replicas.get(&node).filter(|replica| replica.caught_up).map(|replica| replica.store)
     }
 
-    fn with_replaced_disks(&self) -> Option<Configuration> {
+    fn with_replaced_disks(&self, may_promote: impl Fn(NodeId) -> bool) -> Option<Configuration> {
         let mut next = self.configuration.clone();
         for (node, bound) in &mut next.voters {
-            *bound = self.caught_up_store(*node).or(*bound);
+            *bound = self.caught_up_store(*node).filter(|_| may_promote(*node)).or(*bound);
         }
         (next.voters != self.configuration.voters).then_some(next)
     }

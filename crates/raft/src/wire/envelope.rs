@@ -144,6 +144,10 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(20);
             out.put_u64_le(*bytes);
         }
+        Control::Duplicate(node) => {
+            out.put_u8(21);
+            out.put_u64_le(node.get());
+        }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -213,6 +217,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         4 => Control::Configure(Configuration::decode(reader)?),
         5 => Control::Transfer(reader.node()?),
         20 => Control::SnapshotWindow(reader.u64()?),
+        21 => Control::Duplicate(reader.node()?),
         6 => Control::Drain,
         7 => Control::Drained,
         8 => Control::TimeoutNow(reader.u64()?),

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::{Bytes, Change, Config, Memory, Node, Outcome, RestoreError, StateMachine};
+use quorate_raft::{
+    Bytes, Change, Config, Event, MemberRole, Memory, Misconfiguration, Node, Outcome, RestoreError,
+    StateMachine,
+};
 
 use super::fleet::soon;
 
@@ -110,4 +113,42 @@ async fn any_text_serves_as_the_address_of_a_peer_that_the_transport_knows() {
         nodes.push(start(quick(Config::new(id).members([(1, "one"), (2, "two")])), endpoint.clone()).await);
     }
     nodes[0].change_members(Change::new().add_learner(3, "three")).await.unwrap();
+}
+
+#[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_second_process_with_a_live_id_is_reported_and_gets_no_vote() {
+    for of_leader in [false, true] {
+        let endpoints = [bind(1).await, bind(2).await, bind(3).await];
+        let mut nodes = Vec::new();
+        for (id, endpoint) in (1..).zip(&endpoints) {
+            nodes.push(start(config(id, &endpoints), endpoint.clone()).await);
+        }
+        for node in &nodes {
+            node.propose("").await.unwrap();
+        }
+        let leader = nodes[0].status().leader.unwrap().get();
+        let id = if of_leader { leader } else { leader % 3 + 1 };
+        let (version, events) =
+            (nodes[0].members().await.unwrap().version, Vec::from_iter(nodes.iter().map(Node::events)));
+        let second = start(config(id, &endpoints), bind(id).await).await;
+        for mut events in events {
+            let clash = |event| matches!(event, Event::Misconfigured(Misconfiguration::DuplicateNode { node, .. }) if node.get() == id);
+            soon(async { while !clash(events.recv().await.unwrap()) {} }).await;
+        }
+        soon(second.wait(|status| status.applied > 0)).await.unwrap();
+        let promoted = tokio::time::timeout(Duration::from_secs(3), second.wait(|status| status.voter)).await;
+        assert!(promoted.is_err());
+        for node in nodes.iter().filter(|node| node.id().get() != id).chain([&second]) {
+            let members = node.members().await.unwrap();
+            let member = members.get(id).unwrap();
+            assert_eq!(
+                (member.duplicate, member.role, members.version),
+                (true, MemberRole::Learner, version)
+            );
+        }
+        drop(second);
+        soon(async { while nodes[id as usize - 1].read(|_| ()).await.is_err() {} }).await;
+        assert!(nodes[id as usize - 1].status().voter);
+    }
 }

@@ -149,6 +149,10 @@ impl Transport for Watched {
         self.inner.set_peer_address(peer, address)
     }
 
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        self.inner.duplicate_nodes()
+    }
+
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
         self.inner.check_peer_address(address)
     }
