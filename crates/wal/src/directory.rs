@@ -1,11 +1,13 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use self::inventory::Inventory;
 use crate::{Claim, Disk, File, Open};
 
+mod inventory;
 #[cfg_attr(unix, path = "directory/unix.rs")]
 #[cfg_attr(windows, path = "directory/windows.rs")]
 mod platform;
@@ -20,6 +22,9 @@ mod platform;
 ///
 /// The operating system releases the lock when the process dies, so a crash needs no cleanup.
 ///
+/// On Unix, all calls go through the open directory, so it can be renamed while in use. A directory or file that they
+/// create is accessible to its owner only. Windows refuses the rename, and new files inherit the directory's access list.
+///
 /// Use a local file system (NTFS on Windows). A log does not open on one that refuses to sync directories.
 /// Linux is tested; macOS and Windows are only compiled.
 #[derive(Clone, Debug)]
@@ -30,7 +35,8 @@ pub struct Directory {
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    directory: fs::File,
+    directory: platform::Handle,
+    inventory: Mutex<Inventory>,
     _lock: platform::Lock,
     /// Whether a log of this process is open here: the lock can't tell clones apart.
     claimed: Arc<AtomicBool>,
@@ -44,10 +50,14 @@ impl Directory {
     /// system's error.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
-        create_durably(&path)?;
-        let directory = platform::open_directory(&path)?;
-        let lock = platform::Lock::acquire(&path.join(LOCK))?;
-        Ok(Self { inner: Arc::new(Inner { path, directory, _lock: lock, claimed: Arc::default() }) })
+        create_durably(&path, &platform::private_directory())?;
+        let directory = platform::Handle::open(&path)?;
+        let lock = platform::Lock::acquire(&directory, LOCK)?;
+        let mut inventory = Inventory::default();
+        inventory.add(&directory, LOCK);
+        let inner =
+            Inner { path, directory, inventory: inventory.into(), _lock: lock, claimed: Arc::default() };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// The path that was passed to [`open`](Self::open).
@@ -55,48 +65,49 @@ impl Directory {
         &self.inner.path
     }
 
-    fn at(&self, name: &str) -> PathBuf {
-        self.inner.path.join(name)
+    fn inventory(&self) -> MutexGuard<'_, Inventory> {
+        self.inner.inventory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Disk for Directory {
     type File = fs::File;
 
+    /// Lists regular files, and anything else that has a name of the log, such as a symbolic link.
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(&self.inner.path)? {
-            let entry = entry?;
-            if let (Ok(name), true) = (entry.file_name().into_string(), entry.file_type()?.is_file()) {
-                names.push(name);
-            }
-        }
-        Ok(names)
+        self.inner.directory.list()
     }
 
     fn open(&self, name: &str, open: Open) -> io::Result<fs::File> {
-        let mut options = fs::File::options();
-        options.read(true).write(true);
-        if open == Open::Empty {
-            options.create(true).truncate(true);
-        }
-        options.open(self.at(name))
+        let file = self.inner.directory.open_file(name, open)?;
+        self.inventory().opened(&self.inner.directory, name);
+        Ok(file)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.at(from), self.at(to))
+        self.inventory().remove(from);
+        self.inner.directory.rename(from, to)?;
+        self.inventory().add(&self.inner.directory, to);
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.at(name))
+        self.inventory().remove(name);
+        self.inner.directory.remove(name)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        self.inner.directory.sync_all()
+        self.inner.directory.file().sync_all()
     }
 
     fn claim(&self) -> io::Result<Claim> {
-        Claim::take(&self.inner.claimed)
+        let claim = Claim::take(&self.inner.claimed)?;
+        self.inventory().reset(&self.inner.directory)?;
+        Ok(claim)
+    }
+
+    fn check_files(&self) -> io::Result<()> {
+        self.inventory().check(&self.inner.directory)
     }
 
     fn concurrent(&self) -> bool {
@@ -124,15 +135,15 @@ impl File for fs::File {
 
 /// Creates each missing directory and syncs its parent, so that the log's directory survives a crash. The parent of an
 /// existing directory is synced too: its creator may have been killed before that sync.
-fn create_durably(path: &Path) -> io::Result<()> {
+fn create_durably(path: &Path, builder: &fs::DirBuilder) -> io::Result<()> {
     if path.is_dir() {
         return sync_name(path);
     }
     let parent = parent(path);
     if !parent.is_dir() {
-        create_durably(parent)?;
+        create_durably(parent, &fs::DirBuilder::new())?;
     }
-    match fs::create_dir(path) {
+    match builder.create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => platform::open_directory(parent)?.sync_all(),
     }

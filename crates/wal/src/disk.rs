@@ -60,6 +60,16 @@ pub trait Disk: Clone + Send + 'static {
         Ok(Claim::unguarded())
     }
 
+    /// Checks that no other program has deleted or replaced a file of the log. The default finds nothing.
+    ///
+    /// The log calls it before each write and after each sync, so it must be cheap.
+    ///
+    /// # Errors
+    /// Any error stops the log with [`Error::Deleted`](crate::Error::Deleted).
+    fn check_files(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether the log may preallocate segments and close deleted ones on background threads. The default is `false`,
     /// which keeps the order of operations deterministic.
     fn concurrent(&self) -> bool {

@@ -56,7 +56,19 @@ pub enum Error {
         source: io::Error,
     },
 
-    /// The log stopped after an earlier [`Error::Write`] or a failed sync of a sealed file.
+    /// A file of the open log was deleted or replaced, or cannot be examined. The log has stopped, because what it
+    /// writes could not be recovered.
+    #[error(
+        "a file of the open log was deleted or replaced ({source}); the log has stopped; rebuild its directory from \
+         a replica or, if none is left, from a backup"
+    )]
+    #[non_exhaustive]
+    Deleted {
+        /// The file and what was found.
+        source: io::Error,
+    },
+
+    /// The log stopped after an earlier [`Error::Write`], [`Error::Deleted`] or failed sync of a sealed file.
     #[error("the log stopped after a failed write or sync; check the disk and reopen the log")]
     Failed,
 
@@ -273,11 +285,12 @@ pub enum Error {
 impl Error {
     /// Whether the call took effect.
     ///
-    /// [`Error::Write`] and [`Error::Failed`] give [`Outcome::Unknown`]: only reopening shows what reached the disk.
-    /// [`Error::Full`] and [`Error::Seal`] carry their outcome. The others give [`Outcome::NotDone`].
+    /// [`Error::Write`], [`Error::Deleted`] and [`Error::Failed`] give [`Outcome::Unknown`]: only reopening shows what
+    /// reached the disk. [`Error::Full`] and [`Error::Seal`] carry their outcome. The others give
+    /// [`Outcome::NotDone`].
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Write { .. } | Self::Failed => Outcome::Unknown,
+            Self::Write { .. } | Self::Deleted { .. } | Self::Failed => Outcome::Unknown,
             Self::Full { outcome, .. } | Self::Seal { outcome, .. } => *outcome,
             _ => Outcome::NotDone,
         }

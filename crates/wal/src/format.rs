@@ -47,6 +47,13 @@ impl SegmentHeader {
         bytes
     }
 
+    /// Whether a torn write can have left these bytes. All headers that a file ever has agree in the magic, version,
+    /// store and length, so a mix of two has them too.
+    pub(crate) fn may_be_torn(bytes: &[u8; SEGMENT_HEADER as usize], store: StoreId, length: u32) -> bool {
+        let spare = Self::spare(store, length).encode();
+        [0..8, 12..32, 36..40].into_iter().all(|field| bytes[field.clone()] == spare[field])
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> HeaderRead {
         if bytes.len() < SEGMENT_HEADER_USED
             || &bytes[..8] != SEGMENT_MAGIC

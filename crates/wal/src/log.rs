@@ -26,7 +26,8 @@ use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
 /// a segment boundary is split into several groups, so **a commit is not a transaction**. Recovery yields a prefix of
 /// the groups that includes the synced ones.
 ///
-/// A failed write or sync stops the log: see [`Error::Write`]. A full disk does not: see [`Error::Full`].
+/// A failed write or sync stops the log, and so does the loss of a file: see [`Error::Write`] and [`Error::Deleted`]. A
+/// full disk does not: see [`Error::Full`].
 ///
 /// ```
 /// # use quorate_wal::{Config, Log, SimulatedDisk};

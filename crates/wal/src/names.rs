@@ -23,9 +23,13 @@ pub(crate) fn sealed_name(file: &str) -> Option<&str> {
     file.strip_suffix(SEALED).filter(|name| sealed_file(name).is_some())
 }
 
+/// Whether this is one of the log's files under its final name.
+pub(crate) fn is_own(file: &str) -> bool {
+    file == STORE || segment_slot(file).is_some() || sealed_name(file).is_some()
+}
+
 /// Whether this is one of the log's files under its temporary name.
 pub(crate) fn is_temporary(file: &str) -> bool {
-    let is_own = |file| file == STORE || segment_slot(file).is_some() || sealed_name(file).is_some();
     file.strip_suffix(TEMPORARY).is_some_and(is_own)
 }
 

@@ -23,7 +23,7 @@ struct Found<F> {
     name: String,
     file: F,
     length: u32,
-    /// `None` if it is invalid.
+    /// `None` if it is torn.
     header: Option<SegmentHeader>,
 }
 
@@ -164,7 +164,14 @@ fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::Fil
     // Files get their name only when they are written full: a short one was shortened since.
     let expected = header.map_or(found.max(SEGMENT_HEADER.into()), |header| header.length.into());
     match u32::try_from(found) {
-        Ok(length) if found == expected => Ok(Found { name: name.to_owned(), file, length, header }),
+        Ok(length) if found == expected => {
+            let is_torn = || is_possible_length(length) && SegmentHeader::may_be_torn(&bytes, store, length);
+            if header.is_none() && !is_torn() {
+                // It may have been the newest segment.
+                return Err(Error::damaged(name, 0, "the segment header was overwritten"));
+            }
+            Ok(Found { name: name.to_owned(), file, length, header })
+        }
         _ => Err(Error::SegmentLength { file: name.to_owned(), found, expected }),
     }
 }
@@ -360,8 +367,7 @@ fn keep_spares<D: Disk>(
     surplus: Vec<Found<D::File>>,
     names: &[String],
 ) -> Result<(), Error> {
-    // No log made a file of an impossible length, whatever its name.
-    for found in surplus.into_iter().filter(|found| is_possible_length(found.length)) {
+    for found in surplus {
         if found.header.is_none() {
             let header = SegmentHeader::spare(log.store, found.length).encode();
             let written = found.file.write_at(&header, 0).and_then(|()| found.file.sync());

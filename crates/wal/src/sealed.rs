@@ -45,7 +45,8 @@ impl<D: Disk> Sealed<D> {
     ///
     /// # Errors
     /// After [`Error::SealedName`], [`Error::TooLarge`], [`Error::Full`] and [`Error::Failed`], the file is unchanged.
-    /// The outcome in [`Error::Seal`] says whether it may have been replaced. A failed sync also stops the log.
+    /// The outcome in [`Error::Seal`] says whether it may have been replaced. A failed sync also stops the log, as
+    /// [`Error::Deleted`] does.
     pub fn write(&self, name: &str, contents: &[u8]) -> Result<(), Error> {
         let file = file_name(name)?;
         let size = contents.len() as u64;
@@ -53,7 +54,8 @@ impl<D: Disk> Sealed<D> {
             return Err(Error::TooLarge { what: "a sealed file", bytes: size, max: self.bytes_max });
         }
         self.alive()?;
-        seal(&self.disk, &file, self.store, contents, &self.ended)
+        let sealed = seal(&self.disk, &file, self.store, contents, &self.ended);
+        self.files_present().and(sealed)
     }
 
     /// Returns the contents of a file, or `None` if it does not exist.
@@ -99,6 +101,22 @@ impl<D: Disk> Sealed<D> {
             names.iter().filter_map(|name| sealed_name(name)).map(str::to_owned).collect();
         names.sort();
         Ok(names)
+    }
+
+    /// Checks that the log has not stopped, and still has its files. Commits do this by themselves, so call it every
+    /// few seconds only to learn of a loss while the log is idle. It does not wait for a running commit.
+    ///
+    /// # Errors
+    /// [`Error::Deleted`], which stops the log, or [`Error::Failed`].
+    pub fn check(&self) -> Result<(), Error> {
+        self.files_present().and_then(|()| self.alive())
+    }
+
+    pub(crate) fn files_present(&self) -> Result<(), Error> {
+        self.disk.check_files().map_err(|source| {
+            self.ended.set();
+            Error::Deleted { source }
+        })
     }
 
     fn alive(&self) -> Result<(), Error> {

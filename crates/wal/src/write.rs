@@ -23,14 +23,16 @@ impl<D: Disk> Log<D> {
     /// one old group. On a full disk it may copy a whole segment.
     ///
     /// # Errors
-    /// After [`Error::Full`], the unwritten changes stay staged and the call can be repeated. After [`Error::Write`] or
-    /// [`Error::Failed`], the log must be reopened.
+    /// After [`Error::Full`], the unwritten changes stay staged and the call can be repeated. After [`Error::Write`],
+    /// [`Error::Deleted`] or [`Error::Failed`], the log must be reopened.
     pub fn write(&mut self) -> Result<(), Error> {
         self.alive()?;
         self.check_preparer()?;
         if self.stage.groups.is_empty() {
             return Ok(());
         }
+        // If the lock file is gone, another process may be writing to the segments.
+        self.sealed.files_present()?;
         if self.stage.refused_at.is_none() && self.stage.size > 0 {
             self.clean(CLEAN_BYTES.max(2 * self.stage.size));
         }
@@ -40,7 +42,7 @@ impl<D: Disk> Log<D> {
     /// Makes all written changes durable.
     ///
     /// # Errors
-    /// [`Error::Write`] or [`Error::Failed`]. A failed sync is not retried: the log must be reopened.
+    /// [`Error::Write`], [`Error::Deleted`] or [`Error::Failed`]. A failed sync is not retried: the log must be reopened.
     #[doc(alias("fsync", "fdatasync"))]
     pub fn sync(&mut self) -> Result<(), Error> {
         self.alive()?;
@@ -176,6 +178,7 @@ impl<D: Disk> Log<D> {
             None => Err(io::Error::other("the segment has no file")),
         };
         self.finally("sync", self.head, synced)?;
+        self.sealed.files_present()?;
         self.durable = self.written;
         while self.retiring.front().is_some_and(|(_, since)| *since <= self.durable) {
             self.retiring.pop_front();

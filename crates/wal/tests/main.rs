@@ -6,6 +6,7 @@ mod oracle;
 mod crash;
 mod damage;
 mod directory;
+mod files;
 mod full_disk;
 mod hostile;
 mod laws;
