@@ -114,7 +114,8 @@ pub(crate) fn start<S: StateMachine>(
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
-    Ok(Running { driver: builder.start(core, host, Disk(storage, snapshots)), status, token, events })
+    let disk = Disk::new(storage, snapshots, builder.inbox());
+    Ok(Running { driver: builder.start(core, host, disk), status, token, events })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -151,7 +152,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 cx.handle(EngineInput::Admin { id, request });
             }
             Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
-            Request::Backup(reply, permit) => self.ask(Job::Backup(cx.core().lineage(), reply, permit)),
+            Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
         }
     }
 

@@ -155,6 +155,10 @@ pub enum ReadError {
     /// forced recovery. Retrying with the same token fails again.
     #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]
     ForeignToken,
+    /// For [`Node::backup`](crate::Node::backup) only: the state machine returned an error or panicked while it wrote
+    /// its snapshot. The node runs on, and logs the cause.
+    #[error("no backup was made: the state cannot be encoded; the node's log names the cause")]
+    Unencodable,
 }
 
 impl ReadError {

@@ -96,7 +96,7 @@ pub use raft::Raft;
 pub use read_token::{ParseTokenError, ReadToken};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub use recovery::{Backup, RecoveryError, force_recover};
+pub use recovery::{Backup, BackupError, RecoveryError, force_recover};
 pub use session::SessionId;
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
@@ -109,8 +109,8 @@ pub use state_machine::{
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use storage::Log;
 pub use storage::{
-    HardState, Memory, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Standing, Storage, StorageError,
-    TermRun, Write, WriteId,
+    HardState, HealthCheck, Memory, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Standing, Storage,
+    StorageClaim, StorageError, TermRun, Write, WriteId,
 };
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]

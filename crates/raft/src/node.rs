@@ -1,4 +1,5 @@
 mod admin;
+mod backup;
 mod reads;
 mod sessions;
 
@@ -24,7 +25,7 @@ use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
-use crate::storage::{Recovered, Storage, StorageError};
+use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
@@ -88,6 +89,7 @@ struct Shared<S: StateMachine> {
     proposals_max: usize,
     proposal_bytes: Gauge,
     reads: Gauge,
+    _claim: StorageClaim,
 }
 
 /// The random values that a node needs at start. Tests can set them explicitly.
@@ -154,7 +156,7 @@ impl<S: StateMachine> Node<S> {
     /// As for [`start`](Node::start).
     pub async fn start_with(
         mut config: Config,
-        storage: impl Storage,
+        mut storage: impl Storage,
         machine: S,
         links: Arc<dyn Links>,
         draws: Draws,
@@ -165,6 +167,7 @@ impl<S: StateMachine> Node<S> {
             tracing::warn!("these links keep the cluster in format 1; see `Links::supports_envelopes`");
             config.format_version = 1;
         }
+        let claim = storage.claim()?;
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         if recovered.latest_membership().is_none() {
@@ -197,6 +200,7 @@ impl<S: StateMachine> Node<S> {
             proposals_max: config.proposals_max,
             proposal_bytes: Gauge::new(config.uncommitted_bytes_max),
             reads: Gauge::new(config.reads_max),
+            _claim: claim,
         }));
         node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;
         Ok(node)

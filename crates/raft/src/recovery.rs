@@ -1,12 +1,16 @@
 //! Disaster recovery. Both ways start a new cluster instance with one voter, which fences off the old one.
 
 mod backup;
+mod file;
+mod stream;
 
 use std::path::PathBuf;
 
 use quorate_core::{NodeId, Outcome, StoreId};
 
 pub use self::backup::Backup;
+pub use self::stream::BackupError;
+pub(crate) use self::stream::write_file;
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
@@ -30,9 +34,10 @@ use crate::storage::{HardState, Storage, StorageError, Write};
 ///
 /// # Errors
 ///
-/// [`RecoveryError`] if the storage is empty, belongs to another node, or fails.
+/// [`RecoveryError`] if the storage is empty or in use, belongs to another node, or fails.
 #[doc(alias("force new cluster", "quorum loss", "unsafe recovery"))]
 pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Result<EntryId, RecoveryError> {
+    let _claim = storage.claim()?;
     let (node, recovered) = (node.into(), storage.recover()?);
     Identity::check_owner(&recovered, node)?;
     let old = Configuration::from_membership(recovered.latest_membership().ok_or(RecoveryError::Empty)?)

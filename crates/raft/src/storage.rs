@@ -1,5 +1,7 @@
 //! The storage trait and its data types.
 
+mod claim;
+mod health;
 #[cfg(feature = "wal")]
 mod layout;
 #[cfg(feature = "wal")]
@@ -8,6 +10,8 @@ mod memory;
 mod outline;
 pub(crate) mod streams;
 
+pub use claim::StorageClaim;
+pub use health::HealthCheck;
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use log::Log;
@@ -91,6 +95,24 @@ pub trait Storage: Send + 'static {
     /// snapshot's [`Write`] holds only a short marker. The default is `None`: each snapshot is then one value in
     /// memory. Called once, after `recover`.
     fn snapshot_files(&self) -> Option<Arc<dyn SnapshotFiles>> {
+        None
+    }
+
+    /// Makes this handle the only user of the stored data, until the claim or the handle is dropped. `Node`, a restore
+    /// and a forced recovery call it before `recover`. It must not block.
+    ///
+    /// The default checks nothing, which suits a storage that cannot be opened twice. A wrapper should forward it.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Unavailable`] if the storage is in use.
+    fn claim(&mut self) -> Result<StorageClaim, StorageError> {
+        Ok(StorageClaim::default())
+    }
+
+    /// A periodic check that stops an idle node, for example when its files are deleted. The default is `None`. A
+    /// wrapper should forward it. Called once, after `recover`.
+    fn health_check(&self) -> Option<HealthCheck> {
         None
     }
 }
@@ -228,7 +250,7 @@ pub enum StorageError {
     /// the node.
     #[error("Raft storage failed, and unsynced writes may be lost (fix the cause and restart the node): {0}")]
     Failed(String),
-    /// The storage cannot be opened: it is locked, unreadable or misconfigured. Nothing was changed.
+    /// The storage cannot be opened: it is in use, unreadable or misconfigured. Nothing was changed.
     #[error("cannot open Raft storage: {0}")]
     Unavailable(String),
     /// The device is full, and the write may be partial. Free space and restart the node.

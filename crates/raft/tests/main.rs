@@ -9,6 +9,8 @@ mod coordination;
 mod core;
 #[cfg(feature = "driver")]
 mod driver;
+#[cfg(all(feature = "driver", feature = "wal"))]
+mod files;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod group;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]

@@ -20,7 +20,6 @@ use super::watchdog::Watchdog;
 use super::work::{Job, ReadJob, Replies};
 use crate::engine::{Answer, Applier, ApplyError, Input, Snapshots};
 use crate::error::{ProposeError, ReadError};
-use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
 
 /// Runs applies, reads, snapshots and restores in the engine's order.
@@ -140,11 +139,12 @@ impl<S: StateMachine> Worker<S> {
                 }
                 applier
             }
-            Job::Backup(lineage, reply, permit) => {
-                let (applier, view) = self.aside(applier, none, Applier::view).await?;
+            Job::Backup(lineage, job) => {
+                // A view changes nothing, so its failure fails only the backup.
+                let (applier, view) =
+                    self.aside(applier, none, |applier| Ok(guarded(|| applier.view()))).await?;
                 self.spawn_writer(move || {
-                    let data = view.writer.into_bytes().map_err(ApplyError::machine)?;
-                    drop((reply.send(Backup { last: view.last, lineage, data }), permit));
+                    job(lineage, view);
                     Ok(())
                 });
                 applier

@@ -1,11 +1,15 @@
-use tokio::sync::oneshot;
+use std::time::Duration;
 
-use super::{RaftHost, StopReason};
+use quorate_driver::Inbox;
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, spawn_blocking};
+
+use super::{RaftHost, Stop, StopReason};
 use crate::engine::io::{Input, LoadRequest};
 use crate::engine::{EngineInput, SnapshotReader, SnapshotTask, Snapshots};
 use crate::entry::Entry;
 use crate::state_machine::StateMachine;
-use crate::storage::{SnapshotMeta, Storage, Write};
+use crate::storage::{HealthCheck, SnapshotMeta, Storage, StorageError, Write};
 
 /// A storage operation.
 pub(crate) enum DiskJob {
@@ -16,7 +20,46 @@ pub(crate) enum DiskJob {
 }
 
 /// Runs storage operations, with group commit.
-pub(super) struct Disk(pub(super) Box<dyn Storage>, pub(super) Snapshots);
+pub(super) struct Disk(Box<dyn Storage>, Snapshots, Option<AbortHandle>);
+
+impl Disk {
+    /// Starts the storage's health check, if it has one.
+    pub(super) fn new<S: StateMachine>(
+        storage: Box<dyn Storage>,
+        snapshots: Snapshots,
+        inbox: &Inbox<RaftHost<S>>,
+    ) -> Self {
+        let monitor = storage.health_check().map(|check| {
+            let inbox = inbox.clone();
+            tokio::spawn(async move { inbox.stop(Stop::Failed(failure(check).await.into())) }).abort_handle()
+        });
+        Self(storage, snapshots, monitor)
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        self.2.iter().for_each(AbortHandle::abort);
+    }
+}
+
+/// Waits until a check fails. Of the nodes that share it, one runs it, and the others wait without a timer.
+async fn failure(check: HealthCheck) -> StorageError {
+    let mut failure = check.turn.lock().await;
+    loop {
+        if let Some(error) = &*failure {
+            return error.clone();
+        }
+        let check = check.clone();
+        match spawn_blocking(move || check.run()).await {
+            Ok(Err(error)) => *failure = Some(error),
+            Err(error) if error.is_panic() => {
+                *failure = Some(StorageError::Failed(format!("its health check: {error}")))
+            }
+            _ => tokio::time::sleep(CHECK_INTERVAL).await,
+        }
+    }
+}
 
 impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
     /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
@@ -25,7 +68,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         jobs: impl Iterator<Item = DiskJob>,
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
-        let Self(storage, snapshots) = self;
+        let Self(storage, snapshots, _) = self;
         let mut newest = None;
         let mut jobs = jobs.peekable();
         while let Some(mut job) = jobs.next() {
@@ -84,5 +127,6 @@ fn appends(job: &DiskJob, bytes_max: usize) -> bool {
         && cost(write) <= bytes_max
 }
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.
 const MERGED_BYTES_MAX: usize = 8 << 20;

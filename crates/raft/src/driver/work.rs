@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use quorate_core::Time;
 use tokio::sync::oneshot;
 
+use super::StopReason;
 use crate::engine::io::Committed;
-use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader};
+use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView};
 use crate::error::{AdminError, ReadError};
 use crate::identity::Instance;
 use crate::membership::Members;
-use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
 
 /// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
@@ -47,8 +47,11 @@ pub(crate) enum Request<S: StateMachine> {
     Local(ReadJob<S>),
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
-    Backup(oneshot::Sender<Backup>, Permit),
+    Backup(BackupJob),
 }
+
+/// Writes a backup and answers its caller. It gets the cluster's lineage, and a view or the reason why there is none.
+pub(crate) type BackupJob = Box<dyn FnOnce(Vec<Instance>, Result<SnapshotView, StopReason>) + Send>;
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
@@ -63,7 +66,7 @@ pub(crate) enum Job<S: StateMachine> {
     TakeSnapshot,
     Sync,
     Digest,
-    Backup(Vec<Instance>, oneshot::Sender<Backup>, Permit),
+    Backup(Vec<Instance>, BackupJob),
     Restore(oneshot::Receiver<SnapshotReader>),
 }
 

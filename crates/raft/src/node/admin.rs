@@ -8,9 +8,8 @@ use super::Node;
 use crate::driver::Request;
 use crate::engine::{AdminRequest, Event, Proposal};
 use crate::entry::EntryId;
-use crate::error::{AdminError, ProposeError, ReadError};
+use crate::error::{AdminError, ProposeError};
 use crate::membership::{Change, Members};
-use crate::recovery::Backup;
 use crate::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
@@ -80,28 +79,8 @@ impl<S: StateMachine> Node<S> {
         self.admin(AdminRequest::TransferLeadership(to.into())).await.map(drop)
     }
 
-    /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
-    ///
-    /// It costs one linearizable read and one snapshot, which is held in memory.
-    ///
-    /// # Cancel safety
-    ///
-    /// The call has no effect.
-    ///
-    /// # Errors
-    ///
-    /// As for [`read`](Node::read).
-    pub async fn backup(&self) -> Result<Backup, ReadError> {
-        self.read(|_| ()).await?;
-        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
-        self.ask(|reply| Request::Backup(reply, permit)).await.map_err(|error| match error {
-            AdminError::Overloaded => ReadError::Overloaded,
-            _ => ReadError::Stopped,
-        })
-    }
-
-    /// Takes a snapshot of all that this node knows to be committed, and discards that part of its log. Returns the last entry that
-    /// the snapshot covers, once it is durable. It needs no leader, and affects no other node.
+    /// Takes a snapshot of all that this node knows to be committed, and discards that part of its log. Returns the
+    /// last entry that the snapshot covers, once it is durable. It needs no leader, and affects no other node.
     ///
     /// # Cancel safety
     ///

@@ -1,22 +1,24 @@
-use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
-use std::{fmt, io};
+use std::{fmt, fs};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
 
+use super::file::NewFile;
 use super::{RecoveryError, new_cluster};
 use crate::entry::EntryId;
 use crate::identity::{Identity, Instance};
-use crate::storage::{Snapshot, SnapshotMeta, Storage, Write};
+use crate::storage::streams::import;
+use crate::storage::{Snapshot, SnapshotFiles, SnapshotMeta, Storage, Write};
 use crate::wire::configuration::put_instances;
 use crate::wire::reader::{Reader, ReaderExt};
 
 /// A consistent, checksummed copy of the state machine, from [`Node::backup`](crate::Node::backup).
 ///
 /// Use it when the whole cluster is lost. A single node needs no backup: start it with an empty directory.
-/// The methods that touch files or storage block.
+/// The methods that touch files or storage block. [`Node::backup_to`](crate::Node::backup_to) and
+/// [`restore_file`](Backup::restore_file) use the same files without holding the state in memory.
 ///
 /// ```no_run
 /// # #[cfg(feature = "wal")]
@@ -36,14 +38,19 @@ impl Backup {
         self.last
     }
 
-    /// Writes the backup to a new file and syncs it.
+    /// Writes the backup to a new file, and syncs it and its directory. On Unix, only its owner can read it.
+    ///
+    /// The file gets its name once it is complete. A crash may leave a `.quorate-*.partial` file beside it.
     ///
     /// # Errors
     ///
     /// [`RecoveryError::File`] if the file exists or cannot be written. No file is overwritten.
     pub fn save(&self, path: impl AsRef<Path>) -> Result<(), RecoveryError> {
         let path = path.as_ref();
-        write_new(path, &self.to_bytes()).map_err(|source| RecoveryError::File { path: path.into(), source })
+        let write = |mut new: NewFile| new.file.write_all(&self.to_bytes()).and_then(|()| new.finish());
+        NewFile::create(path)
+            .and_then(write)
+            .map_err(|source| RecoveryError::File { path: path.into(), source })
     }
 
     /// Reads and verifies a backup file.
@@ -58,15 +65,21 @@ impl Backup {
 
     /// The contents of a backup file.
     pub fn to_bytes(&self) -> Bytes {
-        let mut bytes = BytesMut::with_capacity(self.data.len() + 128);
-        bytes.put_slice(MAGIC);
-        bytes.put_u8(VERSION);
-        bytes.put_u64_le(self.last.term);
-        bytes.put_u64_le(self.last.index);
-        put_instances(&mut bytes, &self.lineage);
+        let mut bytes = Self::header(self.last, &self.lineage);
+        bytes.reserve(self.data.len() + size_of::<u32>());
         bytes.put_slice(&self.data);
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes.freeze()
+    }
+
+    /// What precedes the state in a file.
+    pub(super) fn header(last: EntryId, lineage: &[Instance]) -> BytesMut {
+        let mut bytes = BytesMut::from(MAGIC);
+        bytes.put_u8(VERSION);
+        bytes.put_u64_le(last.term);
+        bytes.put_u64_le(last.index);
+        put_instances(&mut bytes, lineage);
+        bytes
     }
 
     /// Verifies and decodes the contents of a backup file.
@@ -75,18 +88,23 @@ impl Backup {
     ///
     /// [`RecoveryError::InvalidBackup`] for damaged, truncated or unrelated bytes.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, RecoveryError> {
-        let (bytes, invalid): (Bytes, _) = (bytes.into(), RecoveryError::InvalidBackup);
+        let bytes: Bytes = bytes.into();
         let parts = bytes.split_last_chunk().filter(|(body, _)| body.starts_with(MAGIC));
-        let (body, checksum) = parts.ok_or(invalid("it is not a quorate-raft backup"))?;
+        let (body, checksum) = parts.ok_or(NOT_A_BACKUP)?;
         if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
-            return Err(invalid("it is damaged or truncated (checksum mismatch)"));
+            return Err(CHECKSUM_MISMATCH);
         }
-        let mut reader = Reader::new(bytes.slice(MAGIC.len()..body.len()));
+        Self::decode(bytes.slice_ref(body))
+    }
+
+    /// Decodes bytes that start with the magic prefix and lack the checksum.
+    pub(super) fn decode(body: Bytes) -> Result<Self, RecoveryError> {
+        let mut reader = Reader::new(body.slice(MAGIC.len()..));
         match (reader.u8(), reader.id(), reader.instances()) {
             (Ok(VERSION), Ok(last), Ok(lineage)) if (1..u64::MAX / 2).contains(&last.index) => {
                 Ok(Self { last, lineage, data: reader.rest() })
             }
-            _ => Err(invalid("this release does not know its format")),
+            _ => Err(RecoveryError::InvalidBackup("this release does not know its format")),
         }
     }
 
@@ -98,23 +116,8 @@ impl Backup {
     /// # Errors
     ///
     /// [`RecoveryError::NotEmpty`] if the storage holds a log, or the storage's error.
-    pub fn restore(&self, mut storage: impl Storage, node: impl Into<NodeId>) -> Result<(), RecoveryError> {
-        let (node, recovered) = (node.into(), storage.recover()?);
-        if recovered.latest_membership().is_some() {
-            return Err(RecoveryError::NotEmpty);
-        }
-        Identity::check_owner(&recovered, node)?;
-        let last = self.last;
-        let (hard, membership) =
-            new_cluster(node, String::new(), recovered.store, last, self.lineage.clone(), None)?;
-        let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data: self.data.clone() });
-        storage.write(&Write {
-            hard_state: Some(hard),
-            snapshot,
-            restart_after: Some(last),
-            ..Write::default()
-        })?;
-        Ok(storage.sync()?)
+    pub fn restore(&self, storage: impl Storage, node: impl Into<NodeId>) -> Result<(), RecoveryError> {
+        fill(storage, node.into(), self.last, self.lineage.clone(), |_| Ok(self.data.clone()))
     }
 }
 
@@ -124,15 +127,36 @@ impl fmt::Debug for Backup {
     }
 }
 
-fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut file = File::create_new(path)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).inspect_err(|_| drop(fs::remove_file(path)))?;
-    // Windows cannot open a directory as a file.
-    match std::path::absolute(path)?.parent() {
-        Some(directory) if cfg!(unix) => File::open(directory)?.sync_all(),
-        _ => Ok(()),
+/// Starts a new cluster in an empty storage, from a snapshot whose data or marker `store` returns.
+pub(super) fn fill(
+    mut storage: impl Storage,
+    node: NodeId,
+    last: EntryId,
+    lineage: Vec<Instance>,
+    store: impl FnOnce(Option<&dyn SnapshotFiles>) -> Result<Bytes, RecoveryError>,
+) -> Result<(), RecoveryError> {
+    let _claim = storage.claim()?;
+    let recovered = storage.recover()?;
+    if recovered.latest_membership().is_some() {
+        return Err(RecoveryError::NotEmpty);
     }
+    Identity::check_owner(&recovered, node)?;
+    let (hard, membership) = new_cluster(node, String::new(), recovered.store, last, lineage, None)?;
+    let files = storage.snapshot_files();
+    files.as_deref().map(import::clear).transpose()?;
+    let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data: store(files.as_deref())? });
+    storage.write(&Write {
+        hard_state: Some(hard),
+        snapshot,
+        restart_after: Some(last),
+        ..Write::default()
+    })?;
+    Ok(storage.sync()?)
 }
 
-const MAGIC: &[u8] = b"quorate-raft-backup\0";
+pub(super) const NOT_A_BACKUP: RecoveryError =
+    RecoveryError::InvalidBackup("it is not a quorate-raft backup");
+pub(super) const CHECKSUM_MISMATCH: RecoveryError =
+    RecoveryError::InvalidBackup("it is damaged or truncated (checksum mismatch)");
+pub(super) const MAGIC: &[u8] = b"quorate-raft-backup\0";
 const VERSION: u8 = 1;

@@ -1,19 +1,25 @@
 mod files;
+mod shared;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_wal::{Directory, Disk, Error as WalError, StreamId};
 
 use self::files::Files;
+use self::shared::{Shared, lock};
+use super::claim::Token;
 use super::layout::{
     ENTRY_HEAD_BYTES, decode_entry, decode_snapshot, decode_state, encode_entry, encode_snapshot,
     encode_state,
 };
 use super::outline::Outline;
 use super::streams::{IN_FILES, Manifest, is_marker};
-use super::{HardState, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageError, Write};
+use super::{
+    HardState, HealthCheck, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageClaim,
+    StorageError, Write,
+};
 use crate::entry::{Entry, EntryId, Index};
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
@@ -21,6 +27,9 @@ use crate::entry::{Entry, EntryId, Index};
 /// An ordinary append costs one write to a preallocated file, and a sync one `fdatasync`. A snapshot is an
 /// atomically replaced file beside the log, or a series of them if `Node` streams it. Log compaction
 /// frees disk space. [`group`](Log::group) shares the log with other groups.
+///
+/// The directory can be renamed under a running node. If it or a file in it is deleted, writes fail, and an idle node
+/// stops within a few seconds. On Unix, only the owner can read a new log.
 ///
 /// ```
 /// use quorate_raft::{Log, StorageError};
@@ -33,6 +42,8 @@ use crate::entry::{Entry, EntryId, Index};
 #[doc(alias("WAL", "write-ahead log"))]
 pub struct Log<D: Disk = Directory> {
     wal: Arc<Mutex<quorate_wal::Log<D>>>,
+    shared: Arc<Shared<D>>,
+    token: Token,
     group: u64,
     limits: Limits,
     hard: HardState,
@@ -72,7 +83,7 @@ impl Log {
         let config = quorate_wal::Config { sealed_bytes_max: SNAPSHOT_BYTES_MAX, ..Default::default() };
         let limits = Limits::of(&config);
         let wal = quorate_wal::Log::open_with(path, config).map_err(opening)?;
-        Ok(Self::on(Arc::new(Mutex::new(wal)), limits, 0))
+        Ok(Self::first(wal, limits, true))
     }
 }
 
@@ -86,17 +97,17 @@ impl<D: Disk> Log<D> {
     ///
     /// As for [`Log::open`].
     pub fn with_disk(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
-        let limits = Limits::of(&config);
+        let (limits, concurrent) = (Limits::of(&config), disk.concurrent());
         let wal = quorate_wal::Log::with_disk(disk, config).map_err(opening)?;
-        Ok(Self::on(Arc::new(Mutex::new(wal)), limits, 0))
+        Ok(Self::first(wal, limits, concurrent))
     }
 
     /// Returns the storage of another group on the same log. Keep only one for each group, because two would
-    /// not see each other's writes.
+    /// not see each other's writes. While a node runs on one, the others give [`StorageError::Unavailable`].
     ///
     /// Syncs are serialized, and each makes all groups' writes durable.
     pub fn group(&self, group: u64) -> Self {
-        Self::on(Arc::clone(&self.wal), self.limits, group)
+        Self::on(Arc::clone(&self.wal), Arc::clone(&self.shared), self.limits, group)
     }
 
     /// The groups that have stored data, in order.
@@ -109,9 +120,11 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     ///
-    /// [`StorageError`] if the disk fails.
+    /// [`StorageError::Unavailable`] if a node is running on the group, or another error if the disk fails.
     pub fn remove_group(&self, group: u64) -> Result<(), StorageError> {
-        self.group(group).guarded(|log, wal| {
+        let mut log = self.group(group);
+        let _claim = log.claim()?;
+        log.guarded(|log, wal| {
             // The hard state goes last: a snapshot without it would look like a store that never voted.
             let files = Files::new(wal.sealed(), group);
             log.snapshot_names(wal)?
@@ -122,9 +135,16 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    fn on(wal: Arc<Mutex<quorate_wal::Log<D>>>, limits: Limits, group: u64) -> Self {
+    fn first(wal: quorate_wal::Log<D>, limits: Limits, concurrent: bool) -> Self {
+        let shared = Arc::new(Shared::new(wal.sealed(), concurrent));
+        Self::on(Arc::new(Mutex::new(wal)), shared, limits, 0)
+    }
+
+    fn on(wal: Arc<Mutex<quorate_wal::Log<D>>>, shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
         Self {
             wal,
+            shared,
+            token: None,
             group,
             limits,
             hard: HardState::default(),
@@ -148,7 +168,10 @@ impl<D: Disk> Log<D> {
             return Err(failure.clone());
         }
         let wal = Arc::clone(&self.wal);
-        let result = work(self, &mut lock(&wal));
+        let mut wal = lock(&wal);
+        // Under the lock, so that a previous owner's last write comes before the next one's recovery.
+        self.shared.admit(self.group, &self.token)?;
+        let result = work(self, &mut wal);
         self.failure = result.as_ref().err().cloned();
         result
     }
@@ -411,12 +434,21 @@ impl<D: Disk> Storage for Log<D> {
     fn entry_bytes_max(&self) -> usize {
         self.limits.entry_bytes_max
     }
+
+    fn claim(&mut self) -> Result<StorageClaim, StorageError> {
+        self.shared.claim(self.group, &mut self.token)
+    }
+
+    fn health_check(&self) -> Option<HealthCheck> {
+        self.shared.health.0.clone()
+    }
 }
 
 /// Dropping a log's last storage marks its end as durable, so that recovery can tell corruption from a torn
 /// write. This costs one small write and a sync. It is skipped if the mark exists or writes are unsynced.
 impl<D: Disk> Drop for Log<D> {
     fn drop(&mut self) {
+        self.shared.release(self.group, &self.token);
         if self.failure.is_some() || std::thread::panicking() {
             return;
         }
@@ -436,10 +468,6 @@ impl<D: Disk> fmt::Debug for Log<D> {
             .field("snapshot", &self.snapshot.as_ref().map(|snapshot| snapshot.last))
             .finish_non_exhaustive()
     }
-}
-
-fn lock<D: Disk>(wal: &Mutex<quorate_wal::Log<D>>) -> MutexGuard<'_, quorate_wal::Log<D>> {
-    wal.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn damaged(what: &str, error: impl fmt::Display) -> StorageError {

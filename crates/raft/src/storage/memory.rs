@@ -4,14 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::StoreId;
 
+use super::claim::{Owner, Token};
 use super::outline::Outline;
-use super::{HardState, Recovered, Snapshot, Storage, StorageError, Write};
+use super::{HardState, Recovered, Snapshot, Storage, StorageClaim, StorageError, Write};
 use crate::entry::{Entry, EntryId, Index};
 
 /// In-memory [`Storage`], for tests and for groups that need no durability.
 ///
-/// Clones share the data. [`crash`](Memory::crash) simulates a power failure. Calls do no I/O, so the driver
-/// makes them inline.
+/// Clones share the data, and only one node can run on them at a time. [`crash`](Memory::crash) simulates a power
+/// failure. Calls do no I/O, so the driver makes them inline.
 ///
 /// ```
 /// use quorate_raft::{Memory, Storage, Write};
@@ -28,10 +29,12 @@ use crate::entry::{Entry, EntryId, Index};
 pub struct Memory {
     shared: Arc<Mutex<Shared>>,
     epoch: u64,
+    token: Token,
 }
 
 struct Shared {
     epoch: u64,
+    owner: Owner,
     store: StoreId,
     current: State,
     /// How to take back each unsynced write, oldest first.
@@ -64,13 +67,14 @@ impl Memory {
     pub fn new(store: impl Into<StoreId>) -> Self {
         let shared = Shared {
             epoch: 0,
+            owner: Owner::default(),
             store: store.into(),
             current: State::default(),
             unsynced: Vec::new(),
             failure: None,
             syncs: 0,
         };
-        Self { shared: Arc::new(Mutex::new(shared)), epoch: 0 }
+        Self { shared: Arc::new(Mutex::new(shared)), epoch: 0, token: None }
     }
 
     /// Drops all unsynced writes, and returns a handle for the restart. Storage calls on older handles fail.
@@ -85,8 +89,9 @@ impl Memory {
             shared.current.undo(undo);
         }
         shared.failure = None;
+        shared.owner = Owner::default();
         shared.epoch += 1;
-        Self { shared: Arc::clone(&self.shared), epoch: shared.epoch }
+        Self { shared: Arc::clone(&self.shared), epoch: shared.epoch, token: None }
     }
 
     /// Returns an independent, fully synced copy with the same store ID.
@@ -120,6 +125,10 @@ impl Memory {
         let shared = self.lock();
         if shared.epoch != self.epoch {
             return Err(StorageError::Failed("the process that held this storage has crashed".to_owned()));
+        }
+        // Other clones may inspect the storage of a running node.
+        if self.token.is_some() {
+            shared.owner.admit(&self.token)?;
         }
         match &shared.failure {
             Some(failure) => Err(failure.clone()),
@@ -182,6 +191,13 @@ impl Storage for Memory {
 
     fn blocks(&self) -> bool {
         false
+    }
+
+    fn claim(&mut self) -> Result<StorageClaim, StorageError> {
+        let mut token = None;
+        let claim = self.usable()?.owner.claim(&mut token)?;
+        self.token = token;
+        Ok(claim)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Snapshots as streams of parts. The log's storage then holds only a marker in place of the data.
 
 mod files;
+#[cfg(feature = "driver")]
+pub(crate) mod import;
 mod io;
 
 use std::collections::BTreeMap;

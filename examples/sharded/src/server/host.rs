@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use quorate_core::StoreId;
-use quorate_raft::{Entry, Index, Log, Recovered, Snapshot, SnapshotFiles, Storage, StorageError, Write};
+use quorate_raft::{
+    Entry, HealthCheck, Index, Log, Recovered, Snapshot, SnapshotFiles, Storage, StorageClaim, StorageError,
+    Write,
+};
 use quorate_wal::Disk;
 
 use crate::metadata::Metadata;
@@ -98,5 +101,13 @@ impl Storage for ReplicaStorage {
 
     fn entry_bytes_max(&self) -> usize {
         self.storage.entry_bytes_max()
+    }
+
+    fn claim(&mut self) -> Result<StorageClaim, StorageError> {
+        self.storage.claim()
+    }
+
+    fn health_check(&self) -> Option<HealthCheck> {
+        self.storage.health_check()
     }
 }

@@ -1,0 +1,96 @@
+//! Backups of a running [`Node`].
+
+use std::path::Path;
+
+use quorate_driver::Error as DriverError;
+use tokio::sync::oneshot;
+
+use super::Node;
+use crate::driver::{Request, StopReason, guarded};
+use crate::engine::SnapshotView;
+use crate::entry::EntryId;
+use crate::error::ReadError;
+use crate::identity::Instance;
+use crate::recovery::{Backup, BackupError, write_file};
+use crate::state_machine::StateMachine;
+
+impl<S: StateMachine> Node<S> {
+    /// Takes a backup that holds every command acknowledged before the call. Call it on any member.
+    ///
+    /// It costs one linearizable read and one snapshot, which is held in memory. For a large state, use
+    /// [`backup_to`](Node::backup_to).
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or panics. The
+    /// node runs on.
+    pub async fn backup(&self) -> Result<Backup, ReadError> {
+        let taken = self.with_view(|lineage, view, _| {
+            let data =
+                view.writer.into_bytes().map_err(|error| BackupError::Unencodable(error.to_string()))?;
+            Ok(Backup { last: view.last, lineage, data })
+        });
+        taken.await.map_err(|error| match error {
+            BackupError::Read(error) => error,
+            error => {
+                tracing::error!(node = %self.id(), "{error}");
+                ReadError::Unencodable
+            }
+        })
+    }
+
+    /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
+    ///
+    /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::SnapshotWriter) holds. The file
+    /// appears only once it is complete and durable, as with [`Backup::save`]. Restore it with
+    /// [`Backup::restore_file`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future ends the backup. It leaves a complete file or none.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`]. No file is overwritten, and the node runs on.
+    pub async fn backup_to(&self, path: impl AsRef<Path>) -> Result<EntryId, BackupError> {
+        let path = path.as_ref().to_owned();
+        self.with_view(move |lineage, view, is_wanted| write_file(&path, &lineage, view, is_wanted)).await
+    }
+
+    /// Runs `write` on a current view, beside the applies. Its last argument tells whether the caller still waits and
+    /// the node still runs.
+    async fn with_view<T: Send + 'static>(
+        &self,
+        write: impl FnOnce(Vec<Instance>, SnapshotView, &dyn Fn() -> bool) -> Result<T, BackupError>
+        + Send
+        + 'static,
+    ) -> Result<T, BackupError> {
+        self.read(|_| ()).await?;
+        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
+        let status = self.0.status.clone();
+        let request = |reply: oneshot::Sender<_>| {
+            let job = move |lineage, view: Result<SnapshotView, StopReason>| {
+                let is_wanted = || !reply.is_closed() && status.has_changed().is_ok();
+                let written = view.and_then(|view| guarded(|| Ok(write(lineage, view, &is_wanted))));
+                drop(permit);
+                drop(reply.send(written.unwrap_or_else(|reason| Err(unencodable(reason)))));
+            };
+            Request::Backup(Box::new(job))
+        };
+        self.0.driver.call(request).await.map_err(|error| match error {
+            DriverError::Full { .. } => ReadError::Overloaded,
+            _ => ReadError::Stopped,
+        })?
+    }
+}
+
+fn unencodable(reason: StopReason) -> BackupError {
+    BackupError::Unencodable(match reason {
+        StopReason::StateMachine(cause) => cause,
+        reason => reason.to_string(),
+    })
+}
