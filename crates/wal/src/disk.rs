@@ -71,7 +71,8 @@ pub trait Disk: Clone + Send + 'static {
     }
 
     /// Whether the log may preallocate segments and close deleted ones on background threads. The default is `false`,
-    /// which keeps the order of operations deterministic.
+    /// which keeps the order of operations deterministic. On a concurrent disk, the log also records its newest segment
+    /// in the name of an empty file.
     fn concurrent(&self) -> bool {
         false
     }

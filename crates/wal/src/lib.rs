@@ -42,6 +42,7 @@ mod error;
 mod format;
 mod log;
 mod names;
+mod newest;
 mod prepare;
 mod recover;
 mod rewrite;

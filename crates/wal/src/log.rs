@@ -57,6 +57,8 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     pub(crate) stage: Stage,
     /// The segment of the last written group.
     pub(crate) head: u32,
+    /// The segment that was last recorded as the newest, or zero.
+    pub(crate) newest: u32,
     pub(crate) chain: u32,
     pub(crate) epoch: u64,
     /// The last group that is written, and the last that is durable.

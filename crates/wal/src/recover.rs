@@ -10,6 +10,7 @@ use crate::error::is_full;
 use crate::format::{GROUP_HEADER, HeaderRead, SEGMENT_HEADER, SegmentHeader, salt};
 use crate::log::Segment;
 use crate::names::{STORE, TEMPORARY, is_temporary, sealed_name, segment_slot};
+use crate::newest::recorded;
 use crate::prepare::{Preparer, Spare};
 use crate::rewrite::write_again;
 use crate::scan::{End, NUMBER_END, Walker, Window, proof_of_damage, records};
@@ -65,7 +66,8 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
     if first_live == 0 || first_live > header.sequence {
         return Err(Error::damaged(&top.name, 0, "the oldest live segment is out of range"));
     }
-    if let Some(missing) = (first_live..=header.sequence).find(|sequence| !live.contains_key(sequence)) {
+    let last = header.sequence.max(newest(&names, store));
+    if let Some(missing) = (first_live..=last).find(|sequence| !live.contains_key(sequence)) {
         return Err(Error::SegmentMissing { sequence: missing.into() });
     }
     let needed = live.split_off(&first_live);
@@ -87,7 +89,8 @@ fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreI
         true => Error::Full { bytes: config.segment_length(1, 0).into(), outcome: Outcome::NotDone },
         false => Error::write("prepare", "the first segment", error),
     };
-    for name in leftovers.into_iter().chain(names.iter().filter(|name| is_temporary(name))) {
+    let stale = names.iter().filter(|name| is_temporary(name) || recorded(name, None).is_some());
+    for name in leftovers.into_iter().chain(stale) {
         disk.remove(name).map_err(failed)?;
     }
     let store = match config.store_id {
@@ -315,6 +318,7 @@ fn start_log<D: Disk>(
         preparer: Preparer::new(disk.clone(), store, next_slot(names)),
         first_live: segments.front().map_or(1, |segment| segment.sequence),
         head: segments.back().map_or(1, |segment| segment.sequence),
+        newest: newest(names, store),
         disk,
         config,
         store,
@@ -379,6 +383,10 @@ fn keep_spares<D: Disk>(
         let _ = log.disk.remove(name);
     }
     Ok(())
+}
+
+fn newest(names: &[String], store: StoreId) -> u32 {
+    names.iter().filter_map(|name| recorded(name, Some(store))).max().unwrap_or(0)
 }
 
 fn next_slot(names: &[String]) -> u32 {

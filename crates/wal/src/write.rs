@@ -180,6 +180,7 @@ impl<D: Disk> Log<D> {
         self.finally("sync", self.head, synced)?;
         self.sealed.files_present()?;
         self.durable = self.written;
+        self.record_newest();
         while self.retiring.front().is_some_and(|(_, since)| *since <= self.durable) {
             self.retiring.pop_front();
             if let Some(segment) = self.segments.pop_front() {

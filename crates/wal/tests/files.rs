@@ -116,3 +116,21 @@ fn only_the_owner_can_read_a_new_log() {
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0, "{file:?}");
     }
 }
+
+#[test]
+fn the_loss_of_the_newest_segment_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(filled(directory.path()));
+    fs::remove_file(segments(directory.path()).pop().unwrap()).unwrap();
+    assert!(matches!(open(directory.path()), Err(Error::SegmentMissing { sequence: 4 })));
+
+    // What is left of a log that was wiped does not count against the next.
+    let mut left = files(directory.path());
+    left.retain(|file| file.extension().is_some_and(|extension| extension == "newest"));
+    assert_eq!(left.len(), 1);
+    files(directory.path())
+        .iter()
+        .filter(|file| **file != left[0])
+        .for_each(|file| fs::remove_file(file).unwrap());
+    assert!(open(directory.path()).is_ok() && !left[0].exists());
+}
