@@ -14,6 +14,7 @@ use quorate_core::{Outcome, StoreId};
 
 use self::file::{BackupReader, BackupWriter};
 use crate::key::after;
+use crate::storage::file::{private, sync_name};
 use crate::storage::restored::{self, STATE_RESTORED};
 use crate::storage::shared::{Inner, Journal, WeakStorage};
 use crate::{Key, KeyspaceId, Storage, StorageError, Write};
@@ -123,8 +124,9 @@ impl Backup {
 
     fn save(&self, keyspaces: &[KeyspaceId], path: &Path) -> Result<(), BackupError> {
         let failed = BackupError::file(path);
-        let file = File::create_new(path).map_err(&failed)?;
-        let saved = self.copy(keyspaces, &file, path).and_then(|()| sync(&file, path).map_err(&failed));
+        let file = private().create_new(true).open(path).map_err(&failed)?;
+        let sync = |()| file.sync_all().and_then(|()| sync_name(path)).map_err(&failed);
+        let saved = self.copy(keyspaces, &file, path).and_then(sync);
         if saved.is_err() {
             // Best effort: `restore` rejects an incomplete file.
             let _ = std::fs::remove_file(path);
@@ -168,15 +170,6 @@ impl Drop for Backup {
         if let Some(shared) = self.storage.upgrade() {
             shared.lock().journal = None;
         }
-    }
-}
-
-/// Makes a new file durable. Only Unix can sync its directory.
-fn sync(file: &File, path: &Path) -> io::Result<()> {
-    file.sync_all()?;
-    match std::path::absolute(path)?.parent() {
-        Some(directory) if cfg!(unix) => File::open(directory)?.sync_all(),
-        _ => Ok(()),
     }
 }
 

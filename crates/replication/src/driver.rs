@@ -1,6 +1,7 @@
 //! What the three replication modes share to run on `quorate-driver`. It makes no protocol decision.
 
 pub(crate) mod alarms;
+pub(crate) mod health;
 pub(crate) mod host;
 pub(crate) mod network;
 mod stop;

@@ -1,4 +1,6 @@
 pub(crate) mod checksum;
+#[cfg(any(feature = "driver", feature = "redb"))]
+pub(crate) mod file;
 mod memory;
 pub(crate) mod owner;
 #[cfg(feature = "redb")]
@@ -72,6 +74,12 @@ pub trait Storage: Send + 'static {
     /// Whether calls may block on I/O, so that the driver must run them off the async threads. Default: `true`.
     fn blocks(&self) -> bool {
         true
+    }
+
+    /// Checks that the storage is still usable, for example that its file was not deleted. A node calls it every two
+    /// seconds, and stops on an error. The default finds nothing. A wrapper should forward it.
+    fn check_health(&self) -> Result<(), StorageError> {
+        Ok(())
     }
 }
 

@@ -9,6 +9,8 @@ mod converge;
 mod driver;
 #[cfg(feature = "driver")]
 mod faults;
+#[cfg(all(feature = "driver", feature = "redb"))]
+mod files;
 mod history;
 mod laws;
 #[cfg(feature = "driver")]

@@ -1,9 +1,11 @@
 //! A key-value store on redb, as an on-disk Raft state machine.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
 use quorate_raft::{ApplyContext, Checkpoint, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed};
+use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
 const DATA: TableDefinition<&[u8], &[u8]> = TableDefinition::new("data");
@@ -20,7 +22,15 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn open(path: impl AsRef<Path>, cache_bytes: usize) -> Result<Self, redb::Error> {
-        let database = Database::builder().set_cache_size(cache_bytes).create(path)?;
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let file = options.read(true).write(true).create(true).truncate(false).open(&path)?;
+        // redb syncs the file, but not its name.
+        #[cfg(unix)]
+        File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()?;
+        let database =
+            Database::builder().set_cache_size(cache_bytes).create_with_backend(FileBackend::new(file)?)?;
         let transaction = database.begin_write()?;
         drop((transaction.open_table(DATA)?, transaction.open_table(CHECKPOINT)?));
         transaction.commit()?;

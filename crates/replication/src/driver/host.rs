@@ -12,6 +12,7 @@ use quorate_transport::{ProtocolId, Transport};
 use tokio::sync::{oneshot, watch};
 
 use super::alarms::{Alarm, Events, Observer};
+use super::health::{HealthCheck, HealthChecks};
 use super::network::{Network, check_node, fit};
 use super::{Stop, StopReason, recover};
 use crate::io::Urgency;
@@ -94,6 +95,7 @@ impl<C: Hosted> Running<C> {
             requests: 0,
             status: watch::Sender::new(core.status()),
             is_status_due: false,
+            health: HealthChecks::default(),
         };
         let shared = SharedStorage::new(storage);
         let (status, storage) = (host.status.subscribe(), shared.downgrade());
@@ -133,12 +135,18 @@ struct WorkHost<C: Hosted> {
     status: watch::Sender<C::Status>,
     /// Set by ticks and events. Publishing in each turn would cost too much.
     is_status_due: bool,
+    health: HealthChecks,
+}
+
+enum Job {
+    Work(Work),
+    Check(HealthCheck),
 }
 
 impl<C: Hosted> Host for WorkHost<C> {
     type Core = C;
     type Request = (C::Request, Duration, oneshot::Sender<C::Reply>);
-    type Job = Work;
+    type Job = Job;
     type Error = Arc<StorageError>;
 
     fn timer() -> C::Input {
@@ -155,7 +163,7 @@ impl<C: Hosted> Host for WorkHost<C> {
     fn output(&mut self, output: C::Output, cx: &mut Context<'_, Self>) {
         match C::effect(output) {
             Effect::Send { to, head, slices, urgency } => self.network.send(to, head, slices, urgency),
-            Effect::Work(work) => cx.submit(work),
+            Effect::Work(work) => cx.submit(Job::Work(work)),
             Effect::Reply { id, reply } => {
                 if let Some(waiting) = self.waiting.remove(&id) {
                     let _ = waiting.send(reply);
@@ -170,6 +178,9 @@ impl<C: Hosted> Host for WorkHost<C> {
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
         self.is_status_due = true;
+        if let Some(check) = self.health.due(cx.now()) {
+            cx.submit(Job::Check(check));
+        }
         if let Some(wall) = C::wall(self.wall.reading()) {
             cx.handle(wall);
         }
@@ -192,14 +203,17 @@ impl<C: Hosted> quorate_driver::Storage<WorkHost<C>> for SharedStorage {
     /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
     fn run(
         &mut self,
-        jobs: impl Iterator<Item = Work>,
+        jobs: impl Iterator<Item = Job>,
         mut complete: impl FnMut(C::Input),
     ) -> Result<(), Arc<StorageError>> {
         let mut newest = None;
         for job in jobs {
-            match job.carry_out(self)? {
-                Finished::Persisted(id) => newest = Some(id),
-                read => complete(C::finished(read)),
+            match job {
+                Job::Work(work) => match work.carry_out(self)? {
+                    Finished::Persisted(id) => newest = Some(id),
+                    read => complete(C::finished(read)),
+                },
+                Job::Check(check) => check.run(self)?,
             }
         }
         if let Some(newest) = newest {

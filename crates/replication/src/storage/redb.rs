@@ -1,13 +1,16 @@
+use std::fs::File;
 use std::io;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
+use redb::backends::FileBackend;
 use redb::{Database, Durability, Error, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 
+use super::file::{private, sync_name};
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
@@ -36,33 +39,72 @@ pub struct Redb {
     database: Option<Database>,
     /// A read transaction that lasts until the next write or sync.
     snapshot: OnceLock<Records>,
+    /// `None` for a database that the caller opened.
+    file: Option<Watched>,
     store: StoreId,
     /// Whether there is a batch that no sync has covered.
     is_dirty: bool,
     has_failed: bool,
 }
 
+#[derive(Debug)]
+struct Watched {
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix counts a file's names"))]
+    file: File,
+    path: PathBuf,
+}
+
+impl Watched {
+    /// Whether the file still has a name. On Unix, that may be a new one.
+    fn check(&self) -> Result<(), Error> {
+        #[cfg(unix)]
+        let exists = std::os::unix::fs::MetadataExt::nlink(&self.file.metadata()?) > 0;
+        #[cfg(not(unix))]
+        let exists = self.path.try_exists()?;
+        let deleted =
+            || format!("{} was deleted while it was open; replace this node's disk", self.path.display());
+        if exists { Ok(()) } else { Err(Error::Io(io::Error::new(io::ErrorKind::NotFound, deleted()))) }
+    }
+}
+
 impl Redb {
     /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat as wiped.
+    ///
+    /// On Unix, only the owner can read a new file. The file can be renamed while it is open. If it is deleted, syncs
+    /// fail, and an idle node stops within a few seconds.
     ///
     /// # Errors
     ///
     /// Fails if the file cannot be opened, is in use, or is [corrupt](Self#corruption).
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        let create = || Ok(Database::builder().set_check_integrity_on_open(true).create(&path)?);
-        guarded("opening", create).and_then(Self::verified).map_err(|error| at_path(error, path.as_ref()))
+        let path = path.as_ref();
+        let create = || {
+            let file = private().read(true).create(true).truncate(false).open(path)?;
+            // Also for an existing file: its creator may have been killed before this sync.
+            sync_name(path)?;
+            let watched = Watched { file: file.try_clone()?, path: path.canonicalize()? };
+            Ok((
+                Database::builder()
+                    .set_check_integrity_on_open(true)
+                    .create_with_backend(FileBackend::new(file)?)?,
+                watched,
+            ))
+        };
+        let opened =
+            guarded("opening", create).and_then(|(database, file)| Self::verified(database, Some(file)));
+        opened.map_err(|error| at_path(error, path))
     }
 
-    /// Uses an open database, which must hold no other data.
+    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed.
     ///
     /// # Errors
     ///
     /// Fails if the database cannot be read or is [corrupt](Self#corruption).
     pub fn new(mut database: Database) -> Result<Self, StorageError> {
-        Self::verified(guarded("opening", move || Ok(database.check_integrity().map(|_| database)?))?)
+        Self::verified(guarded("opening", move || Ok(database.check_integrity().map(|_| database)?))?, None)
     }
 
-    fn verified(database: Database) -> Result<Self, StorageError> {
+    fn verified(database: Database, file: Option<Watched>) -> Result<Self, StorageError> {
         let draw = || {
             let halves = [getrandom::u64(), getrandom::u64()];
             let [Ok(high), Ok(low)] = halves else {
@@ -78,6 +120,7 @@ impl Redb {
         Ok(Self {
             database: Some(database),
             snapshot: OnceLock::new(),
+            file,
             store,
             is_dirty: false,
             has_failed: false,
@@ -198,7 +241,8 @@ impl Storage for Redb {
         }
         let result = caught(|| {
             self.snapshot.take();
-            Ok(self.database().begin_write()?.commit()?)
+            self.database().begin_write()?.commit()?;
+            self.file.as_ref().map_or(Ok(()), Watched::check)
         });
         self.has_failed = result.is_err();
         self.is_dirty = false;
@@ -208,6 +252,10 @@ impl Storage for Redb {
             reason: error.to_string(),
             outcome: Outcome::Unknown,
         })
+    }
+
+    fn check_health(&self) -> Result<(), StorageError> {
+        guarded("checking its file", || self.file.as_ref().map_or(Ok(()), Watched::check))
     }
 }
 

@@ -95,6 +95,10 @@ impl Storage for SharedStorage {
     fn blocks(&self) -> bool {
         self.lock().storage.blocks()
     }
+
+    fn check_health(&self) -> Result<(), StorageError> {
+        self.lock().storage.check_health()
+    }
 }
 
 const JOURNAL_BYTES_MAX: usize = 256 << 20;

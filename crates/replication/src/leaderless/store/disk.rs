@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::Time;
 
 use super::host::StoreHost;
+use crate::driver::health::HealthCheck;
 use crate::leaderless::hints::{Due, Shelf};
 use crate::leaderless::io::{Input, Output};
 use crate::{Storage, StorageError};
@@ -37,7 +38,11 @@ pub(crate) enum Job {
     /// A storage output of the core.
     Output(Output),
     /// Replays the hints that are due at this node time and wall clock.
-    Hints { now: Time, wall: Time },
+    Hints {
+        now: Time,
+        wall: Time,
+    },
+    Check(HealthCheck),
 }
 
 impl Disk {
@@ -61,6 +66,10 @@ impl quorate_driver::Storage<StoreHost> for Disk {
             is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
             let job = match job {
                 Job::Output(job) => job,
+                Job::Check(check) => {
+                    check.run(storage.as_ref())?;
+                    continue;
+                }
                 Job::Hints { now, wall } => {
                     (*shelf_now, *shelf_wall) = (now, wall);
                     let before = shelf.expired();

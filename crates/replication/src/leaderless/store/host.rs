@@ -13,6 +13,7 @@ use super::Detector;
 use super::commands::{Command, Commands};
 use super::disk::{Job, SharedHintCounts};
 use crate::driver::alarms::{Alarm, Events};
+use crate::driver::health::HealthChecks;
 use crate::driver::network::Network;
 use crate::driver::{Stop, StopReason};
 use crate::leaderless::io::{Event, Input, Output};
@@ -43,6 +44,7 @@ pub(crate) struct StoreHost {
     waiting: BTreeMap<OperationId, Reply>,
     operations: u64,
     commands: Commands,
+    health: HealthChecks,
     hints: SharedHintCounts,
     /// When the hint queue was last given the time.
     hints_timed: Option<Time>,
@@ -78,6 +80,7 @@ impl StoreHost {
             waiting: BTreeMap::new(),
             operations: 0,
             commands: Commands::default(),
+            health: HealthChecks::default(),
             hints_timed: None,
             published: (status.epoch, status.is_full, status.filled),
             status: watch::Sender::new(status),
@@ -192,6 +195,9 @@ impl Host for StoreHost {
         }
         if self.hints.get().queued > 0 {
             self.time_hints(wall, cx);
+        }
+        if let Some(check) = self.health.due(cx.now()) {
+            cx.submit(Job::Check(check));
         }
         self.poll_liveness(cx);
     }
