@@ -151,3 +151,16 @@ async fn pruning_forgets_only_old_ids_of_one_inbox() {
     assert_eq!(inbox.process("m", |_| Ok(())).await.unwrap(), Some(()));
     assert_eq!(other.process("m", |_| Ok(())).await.unwrap(), None);
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn no_transaction_succeeds_on_a_deleted_file() {
+    for name in ["view.db", "view.db-wal"] {
+        let directory = tempfile::tempdir().unwrap();
+        let database = Database::open(directory.path().join("view.db")).await.unwrap();
+        database.transaction(|sql| Ok(sql.execute_batch(SCHEMA)?)).await.unwrap();
+        std::fs::remove_file(directory.path().join(name)).unwrap();
+        let error = database.transaction(|sql| add(sql, 1)).await.unwrap_err();
+        assert!(matches!(error, Error::Storage { .. }), "{error}");
+    }
+}

@@ -12,8 +12,10 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
+use self::files::Files;
 use crate::{BoxError, Error};
 
+mod files;
 mod inbox;
 mod view;
 
@@ -25,10 +27,11 @@ pub use view::View;
 /// A SQLite connection whose calls run on Tokio's blocking threads, one at a time. Clones share the connection.
 ///
 /// It adds the tables `quorate_checkpoints_v1` and `quorate_inbox_v1` to the database. A call that is cancelled after
-/// it has started still runs to its end.
+/// it has started still runs to its end. Transactions fail once the database file is deleted or moved.
 #[derive(Clone, Debug)]
 pub struct Database {
     connection: Arc<Mutex<Connection>>,
+    files: Arc<Files>,
 }
 
 impl Database {
@@ -38,10 +41,12 @@ impl Database {
     pub async fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
         let (path, start) = (path.as_ref().to_owned(), Instant::now());
         let connection = blocking(move || Connection::open(path).map_err(not_done)).await?;
-        let database = Self { connection: Arc::new(Mutex::new(connection)) };
+        let shared = Arc::new(Mutex::new(connection));
         loop {
-            let connection = database.connection.clone().lock_owned().await;
-            let set_up = blocking(move || Ok(connection.execute_batch(&format!("{PRAGMAS}{TABLES}"))));
+            let connection = shared.clone().lock_owned().await;
+            let set_up = blocking(move || {
+                Ok(connection.execute_batch(&format!("{PRAGMAS}{TABLES}")).map(|()| Files::of(&connection)))
+            });
             match set_up.await? {
                 // SQLite does not wait for the lock if two connections switch a new file to WAL mode at once.
                 Err(error)
@@ -50,7 +55,7 @@ impl Database {
                 {
                     sleep(BUSY_PAUSE).await;
                 }
-                result => return result.map(|()| database).map_err(not_done),
+                result => return Ok(Self { connection: shared, files: Arc::new(result.map_err(not_done)?) }),
             }
         }
     }
@@ -58,7 +63,7 @@ impl Database {
     /// Takes over a connection with its settings. It blocks while it creates the tables.
     pub fn new(connection: Connection) -> Result<Self, Error> {
         connection.execute_batch(TABLES).map_err(not_done)?;
-        Ok(Self { connection: Arc::new(Mutex::new(connection)) })
+        Ok(Self { files: Arc::new(Files::of(&connection)), connection: Arc::new(Mutex::new(connection)) })
     }
 
     /// Runs a closure in a transaction, which is committed if it returns `Ok` and rolled back otherwise.
@@ -93,10 +98,12 @@ impl Database {
         body: impl FnOnce(&Transaction<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let mut connection = self.connection.clone().lock_owned().await;
+        let files = Arc::clone(&self.files);
         blocking(move || {
             let transaction = connection.transaction_with_behavior(behavior).map_err(not_done)?;
             let result = body(&transaction)?;
             transaction.commit().map_err(|error| convert(Outcome::Unknown, error))?;
+            files.check().map_err(|error| Error::storage(Outcome::Unknown, error))?;
             Ok(result)
         })
         .await
