@@ -90,7 +90,7 @@ async fn a_moved_directory_keeps_every_acknowledged_write() {
     let node = written(Log::open(&path).unwrap()).await;
     fs::rename(&path, &moved).and_then(|()| fs::create_dir(&path)).unwrap();
     for _ in 0..8 {
-        node.propose(command(&"x".repeat(200 << 10))).await.unwrap();
+        node.propose(command("x".repeat(200 << 10))).await.unwrap();
     }
     node.shutdown().await;
     assert_eq!(written(Log::open(moved).unwrap()).await.read(|journal| journal.0.len()).await, Ok(10));

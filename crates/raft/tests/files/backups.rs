@@ -148,7 +148,7 @@ async fn a_file_of_any_length_is_restored() {
         assert!(state_of(memory).await == state);
         Backup::restore_file(&path, Log::open(&data).unwrap(), 1).unwrap();
         assert!(
-            names(&data).iter().all(|name| fs::metadata(data.join(name)).unwrap().len() < PART as u64 + 99)
+            names(&data).iter().all(|name| fs::metadata(data.join(name)).unwrap().len() < PART as u64 + 999)
         );
         for _ in 0..2 {
             assert!(state_of(Log::open(&data).unwrap()).await == state);

@@ -75,7 +75,7 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn acquire(directory: &Handle, name: &str) -> io::Result<Self> {
-        let file = directory.open_with(name, OFlags::WRONLY | OFlags::CREATE)?;
+        let file = directory.open_with(name, OFlags::RDWR | OFlags::CREATE)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Self { file, process: std::process::id() })
     }
