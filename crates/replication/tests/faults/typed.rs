@@ -42,12 +42,12 @@ const OLD: Old = Old { balance: 70, limit: 500, last: OldEntry::Withdraw };
 const NEW: New = New { balance: 70, limit: 500, notes: Vec::new(), last: NewEntry::Withdraw };
 
 fn bincode(value: &impl Serialize) -> Bytes {
-    Bincode::default().encode(value).unwrap()
+    Bincode::default().encode(value).expect("serializable")
 }
 
 async fn writes_bincode(store: &Store) -> bool {
-    names(store).typed().put("probe", &OLD).await.unwrap();
-    names(store).get("probe").await.unwrap() == Some(bincode(&OLD))
+    names(store).typed().put("probe", &OLD).await.expect("a quorum is up");
+    names(store).get("probe").await == Ok(Some(bincode(&OLD)))
 }
 
 fn founder(node: u64, nodes: u64) -> Config {

@@ -20,7 +20,7 @@ enum Command {
 
 #[track_caller]
 fn refused<T: DeserializeOwned + Debug>(value: &impl Serialize, words: &str) {
-    let error = convert::<T>(value).unwrap_err().to_string();
+    let error = convert::<T>(value).expect_err("the types differ").to_string();
     assert!(error.contains(words), "{error}");
 }
 

@@ -3,7 +3,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use super::*;
 
 fn digest(value: &(impl Serialize + ?Sized)) -> u64 {
-    CODEC.digest(value).unwrap()
+    CODEC.digest(value).expect("serializable")
 }
 
 #[test]

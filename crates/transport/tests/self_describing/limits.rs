@@ -10,18 +10,18 @@ fn deepest<T: Serialize + DeserializeOwned + Send>(mut value: T, levels: usize, 
         for _ in 0..levels {
             value = nest(value);
         }
-        CODEC.decode::<T>(&encode(&value)).unwrap();
-        CODEC.decode::<IgnoredAny>(&encode(&value)).unwrap();
-        CODEC.digest(&value).unwrap();
+        CODEC.decode::<T>(&encode(&value)).expect("within the limit");
+        CODEC.decode::<IgnoredAny>(&encode(&value)).expect("within the limit");
+        CODEC.digest(&value).expect("within the limit");
 
         value = nest(value);
-        let bytes = CODEC.depth_max(600).encode(&value).unwrap();
+        let bytes = CODEC.depth_max(600).encode(&value).expect("within the limit");
         let errors =
             [CODEC.encode(&value).err(), CODEC.digest(&value).err(), CODEC.decode_stored::<T>(&bytes).err()];
         assert_eq!(errors, [const { Some(CodecError::TooDeep { max: 512 }) }; 3]);
     };
     std::thread::scope(|scope| {
-        std::thread::Builder::new().stack_size(2 << 20).spawn_scoped(scope, check).unwrap();
+        std::thread::Builder::new().stack_size(2 << 20).spawn_scoped(scope, check).expect("a thread");
     });
 }
 

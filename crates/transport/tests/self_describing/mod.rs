@@ -19,7 +19,7 @@ const CODEC: SelfDescribing = SelfDescribing::new();
 const PREFIX: &[u8] = b"\xFFQSD\x01\xFE\xFD\xFF";
 
 fn encode(value: &impl Serialize) -> Bytes {
-    CODEC.encode(value).unwrap()
+    CODEC.encode(value).expect("serializable")
 }
 
 fn convert<T: DeserializeOwned>(value: &impl Serialize) -> Result<T, CodecError> {
