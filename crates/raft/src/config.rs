@@ -54,6 +54,8 @@ pub struct Config {
     pub format_revision: u8,
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
+    /// The largest command that they can hold.
+    pub(crate) entry_bytes_max: usize,
 
     /// The shortest election timeout. Each timeout is random, between this and `election_timeout_max`.
     /// Default 300 ms.
@@ -99,8 +101,8 @@ pub struct Config {
     /// How long a read waits for confirmation and for this node to catch up. Default 5 s.
     pub read_timeout: Duration,
 
-    /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. Default
-    /// 1 MiB.
+    /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. A `Typed`
+    /// command also passes if it fits in bincode, and takes at most eight times the limit with its names. Default 1 MiB.
     pub command_bytes_max: usize,
     /// The most pending proposals on this node; more are refused. Default 16,384.
     pub proposals_max: usize,
@@ -191,6 +193,7 @@ impl Config {
             format_version: 2,
             format_revision: 1,
             configuration_bytes_max: 15 << 10,
+            entry_bytes_max: usize::MAX,
             election_timeout_min: Duration::from_millis(300),
             election_timeout_max: Duration::from_millis(600),
             heartbeat_interval: Duration::from_millis(60),

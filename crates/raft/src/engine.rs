@@ -403,7 +403,7 @@ impl Engine {
             Input::Message { from, message } => self.receive(from, message.into()),
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {
-                self.propose(id, EncodedCommand { bytes: command, conditions: None })
+                self.propose(id, EncodedCommand { bytes: command, conditions: None, growth: 0 })
             }
             Input::Read { id } => self.read(id, ReadLevel::Linearizable),
             Input::Persisted(id) => {

@@ -24,7 +24,7 @@ use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
-use crate::state_machine::StateMachine;
+use crate::state_machine::{Command, StateMachine};
 use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
@@ -227,7 +227,12 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
-        EncodedCommand::new::<S>(&command, &self.status())
+        let mut encoded = EncodedCommand::new::<S>(&command, &self.status())?;
+        if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
+            encoded.growth =
+                command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
+        }
+        Ok(encoded)
     }
 
     async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
@@ -378,6 +383,7 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
             config.format_version = 1;
         }
     }
+    config.entry_bytes_max = entry_bytes_max.min(room);
     config.command_bytes_max = config.command_bytes_max.min(entry_bytes_max);
     for limit in
         [&mut config.command_bytes_max, &mut config.append_bytes_max, &mut config.snapshot_chunk_bytes]

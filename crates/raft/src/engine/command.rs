@@ -14,6 +14,8 @@ pub struct EncodedCommand {
     pub(super) bytes: Bytes,
     /// `None` if the cluster is known to accept `bytes`.
     pub(super) conditions: Option<Box<Conditions>>,
+    /// By how many bytes it exceeds its bincode form, if that matters for the size limit.
+    pub(crate) growth: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -39,7 +41,11 @@ impl EncodedCommand {
         };
         let application = S::required_version(command);
         let is_conditional = fallback.is_some() || application > status.application_version;
-        Ok(Self { bytes, conditions: is_conditional.then(|| Box::new(Conditions { application, fallback })) })
+        Ok(Self {
+            bytes,
+            growth: 0,
+            conditions: is_conditional.then(|| Box::new(Conditions { application, fallback })),
+        })
     }
 
     /// Makes the command part of a proposal, such as [`Proposal::Command`].
@@ -51,12 +57,9 @@ impl EncodedCommand {
         Self { bytes: proposal(self.bytes).encode(), ..self }
     }
 
-    /// The size of its shortest encoding.
+    /// The size that counts against `command_bytes_max`.
     pub(crate) fn len(&self) -> usize {
-        match self.conditions.as_deref() {
-            Some(Conditions { fallback: Some(Ok(bytes)), .. }) => bytes.len().min(self.bytes.len()),
-            _ => self.bytes.len(),
-        }
+        self.bytes.len() - self.growth
     }
 }
 
@@ -67,7 +70,7 @@ impl From<Proposal> for EncodedCommand {
             let error = ProposeError::Unsupported("it needs format 2.1; upgrade all nodes");
             Box::new(Conditions { application: 0, fallback: Some(Err(error)) })
         });
-        Self { bytes: proposal.encode(), conditions }
+        Self { bytes: proposal.encode(), conditions, growth: 0 }
     }
 }
 

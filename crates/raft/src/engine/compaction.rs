@@ -165,6 +165,8 @@ impl Engine {
         if matches!(&self.role, Role::Leader(leader) if leader.peers.values().any(needs)) {
             return false;
         }
+        let snapshot = self.applying.snapshot.index;
+        let through = through.max(self.compaction.discard_through(&self.config, snapshot).min(snapshot));
         self.outbox.discard(through + 1);
         self.discard_log(through);
         self.dirty = true;

@@ -1,6 +1,8 @@
 //! Removes a node's bincode data once the cluster has reached format 2.1: a snapshot replaces it, and the log is
 //! discarded through the last bincode command.
 
+use quorate_core::Time;
+
 use super::io::Committed;
 use super::{Engine, Proposal, extended};
 use crate::entry::{EntryPayload, Index};
@@ -11,8 +13,9 @@ pub(super) struct Conversion {
     pub(super) is_bincode: Option<fn(&[u8]) -> bool>,
     /// The last bincode command that was applied. One that was in flight can follow the change of format.
     last: Index,
-    /// The snapshots that were taken for this purpose.
-    snapshots: u8,
+    /// The snapshots that were started for this purpose, and the earliest time for another.
+    snapshots: u32,
+    next_snapshot: Time,
     /// The write after which no bincode data is left.
     clean_at: Option<u64>,
 }
@@ -33,6 +36,13 @@ impl Conversion {
 }
 
 impl Engine {
+    /// The largest stored command. One that fitted in bincode may be larger with names.
+    pub(super) fn entry_bytes_max(&self) -> usize {
+        let has_names = self.conversion.is_bincode.is_some() && self.configuration().revision.is_some();
+        let factor = if has_names { 8 } else { 1 };
+        self.config.command_bytes_max.saturating_mul(factor).min(self.config.entry_bytes_max)
+    }
+
     pub(super) fn has_bincode_data(&self) -> bool {
         let is_clean = self.conversion.clean_at.is_some_and(|write| self.outbox.is_persisted(write));
         self.conversion.is_bincode.is_some() && !is_clean
@@ -51,11 +61,22 @@ impl Engine {
         self.conversion.clean_at = None;
         if self.applying.snapshot.index >= through {
             self.discard_unless_needed(through);
-        } else if self.conversion.snapshots < SNAPSHOTS_MAX && self.applying.dispatched >= through {
-            self.conversion.snapshots += u8::from(self.start_snapshot());
+        } else if self.conversion.next_snapshot <= self.now
+            && self.applying.dispatched >= through
+            && self.start_snapshot()
+        {
+            // Without a backoff, a driver that proposes only bincode would cause a snapshot for each command.
+            let backoff = self
+                .config
+                .election_timeout_max
+                .saturating_mul(4u32.saturating_pow(self.conversion.snapshots));
+            self.conversion.next_snapshot = self.now + backoff;
+            self.conversion.snapshots += 1;
         }
     }
-}
 
-/// A driver that proposes only bincode must not cause a snapshot for each command.
-const SNAPSHOTS_MAX: u8 = 4;
+    /// Whether the node should stay awake to finish. It gives that up once the backoff is long.
+    pub(super) fn is_converting(&self) -> bool {
+        self.has_bincode_data() && self.configuration().revision.is_some() && self.conversion.snapshots < 4
+    }
+}

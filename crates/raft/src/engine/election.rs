@@ -374,6 +374,7 @@ impl Engine {
         })));
         self.set_leader(Some(self.config.node));
         self.start_stamping();
+        self.poll_profiles();
         let id = EntryId::new(self.hard.term, first);
         self.append_entry(Entry { id, payload: EntryPayload::Blank });
         self.date_round();

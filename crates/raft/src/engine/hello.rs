@@ -46,6 +46,13 @@ impl Engine {
         is_missing || self.is_ahead_of_cluster() || self.clocks.is_in_doubt()
     }
 
+    /// On a leader that waits for its peers' versions or clocks: asks now, before the group can fall asleep.
+    pub(super) fn poll_profiles(&mut self) {
+        if matches!(self.role, Role::Leader(_)) && self.needs_profile(self.config.node) {
+            self.hello_deadline = self.now;
+        }
+    }
+
     /// Tells a candidate this node's clock, which it needs for its first stamp.
     pub(super) fn send_profile(&mut self, to: NodeId) {
         if self.managed && (self.configuration().revision.is_some() || self.reads_format_2_1(to)) {
@@ -124,6 +131,7 @@ impl Engine {
         }
         if !hello.is_reply {
             self.verification.peer_restarted(from);
+            self.poll_profiles();
         }
         let contact = self.contacts.heard(from, store, false);
         let kept = contact.profile.filter(|_| hello.format >= Hello::FORMAT_2_1);

@@ -112,9 +112,10 @@ impl Proposals {
 
 impl Engine {
     pub(super) fn propose(&mut self, id: ProposalId, command: EncodedCommand) {
-        let (len, max) = (command.len(), self.config.command_bytes_max);
-        let EncodedCommand { bytes: command, conditions } = command;
-        if len > max {
+        let (counted, EncodedCommand { bytes: command, conditions, .. }) = (command.len(), command);
+        let stored = conditions.is_none().then(|| (command.len(), self.entry_bytes_max()));
+        let mut limits = [(counted, self.config.command_bytes_max)].into_iter().chain(stored);
+        if let Some((len, max)) = limits.find(|(len, max)| len > max) {
             let error = ProposeError::TooLarge { len, max };
             return self.outbox.push(Output::ProposalFailed { id, error });
         }
@@ -168,7 +169,7 @@ impl Engine {
     /// Gives each conditional proposal its encoding, or fails it. Returns false if the cluster's format and version are
     /// not known yet.
     fn decide_conditions(&mut self) -> bool {
-        let ((revision, is_current), max) = (self.known_revision(), self.config.command_bytes_max);
+        let ((revision, is_current), max) = (self.known_revision(), self.entry_bytes_max());
         if !is_current && !self.proposals.undecided.values().all(|conditions| conditions.are_met(revision)) {
             self.ask_for_revision();
             return false;
@@ -295,7 +296,7 @@ impl Engine {
         commands: Vec<Bytes>,
     ) {
         self.call_forwarded(from);
-        let max = self.config.command_bytes_max;
+        let max = self.entry_bytes_max();
         let uncommitted_max = self.config.uncommitted_bytes_max;
         let last_index = self.log.last();
         let is_member = self.configuration().members.contains_key(&from);

@@ -51,6 +51,7 @@ impl Engine {
                 self.begin_handover(successor);
             }
         } else if let Some(next) = self.raised_configuration() {
+            self.wake(false);
             self.append_configuration(next);
         } else if self.has_membership_work() {
             let may_promote = |node| self.may_promote_disks() && !self.may_be_duplicate(node);
@@ -125,7 +126,13 @@ impl Engine {
         {
             member.address = self.config.addresses.get(node).cloned().unwrap_or_default();
         }
-        let own = Replica { store: self.store(), lag: None, caught_up: true, application: self.versions.own };
+        let version = |node| configuration.revision.and(self.reported_version(node));
+        let own = Replica {
+            store: self.store(),
+            lag: None,
+            caught_up: true,
+            application: version(self.config.node),
+        };
         let mut replicas = BTreeMap::from([(self.config.node, own)]);
         let Role::Leader(leader) = &self.role else {
             return Report { configuration, replicas };
@@ -133,7 +140,7 @@ impl Engine {
         replicas.insert(self.config.node, Replica { lag: Some(0), ..own });
         for (node, peer) in leader.peers.iter().filter(|(_, peer)| peer.counts) {
             let lag = self.is_reachable(peer).then(|| self.commit.saturating_sub(peer.matched));
-            let (caught_up, application) = (self.is_caught_up(peer), self.reported_version(*node));
+            let (caught_up, application) = (self.is_caught_up(peer), version(*node));
             replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up, application })));
         }
         Report { configuration, replicas }

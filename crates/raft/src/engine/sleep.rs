@@ -60,7 +60,10 @@ impl Engine {
 
     fn has_no_work(&self) -> bool {
         let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        calls == [None; 3] && self.commit == self.log.last() && self.log.stable() == self.commit
+        calls == [None; 3]
+            && !self.is_converting()
+            && self.commit == self.log.last()
+            && self.log.stable() == self.commit
     }
 
     /// Handles a peer's message, and sleeps or wakes accordingly.
@@ -110,6 +113,7 @@ impl Engine {
         self.sleep.active = now;
         let Some(since) = self.sleep.since.take() else { return };
         self.hello_deadline = now + self.config.election_timeout_min;
+        self.poll_profiles();
         if let Role::Leader(leader) = &mut self.role {
             (leader.heartbeat_deadline, leader.quorum_deadline) =
                 (now, now + self.config.election_timeout_max);

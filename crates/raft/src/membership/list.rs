@@ -168,10 +168,7 @@ impl Report {
                 role: if votes || leaving { MemberRole::Voter } else { MemberRole::Learner },
                 lag: self.replicas.get(&id).and_then(|replica| replica.lag),
                 changing: record.pending.is_some() || leaving || votes != (record.goal == Goal::Voter),
-                application_version: configuration
-                    .revision
-                    .and(self.replicas.get(&id))
-                    .and_then(|it| it.application),
+                application_version: self.replicas.get(&id).and_then(|replica| replica.application),
                 duplicate: false,
             }
         });

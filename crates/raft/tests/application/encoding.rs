@@ -71,6 +71,20 @@ async fn serde_attributes_and_deep_trees_survive_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_command_that_fits_the_limit_in_bincode_is_accepted() {
+    #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+    struct Point {
+        x: u8,
+        y: u8,
+    }
+
+    let group = Group::new(|config| config.command_bytes_max = 2_100, |_| Register::<Vec<Point>>(None)).await;
+    let points = |count| vec![Point { x: 200, y: 200 }; count];
+    assert_eq!(group[2].propose(points(1_000)).await.unwrap().len(), 1_000);
+    assert!(matches!(group[2].propose(points(1_050)).await, Err(ProposeError::TooLarge { .. })));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_state_may_grow_deeper_than_any_command() {
     #[derive(Serialize, Deserialize, Default)]
     struct Forest(Tree);

@@ -98,3 +98,43 @@ fn an_ignored_error_does_not_shift_the_values_that_follow() {
     }
     refused::<(Lenient, u64)>(&(Some(7),), "ignored an error");
 }
+
+#[test]
+fn a_visitor_that_takes_only_sequences_gets_its_fields_by_name() {
+    use serde::de::{Deserializer, SeqAccess, Visitor};
+
+    #[derive(PartialEq, Debug)]
+    struct Span(u8, u8);
+
+    impl<'de> Visitor<'de> for Span {
+        type Value = Self;
+        fn expecting(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
+            f.write_str("a span")
+        }
+        fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Self, A::Error> {
+            Ok(Self(fields.next_element()?.unwrap_or(0), fields.next_element()?.unwrap_or(0)))
+        }
+    }
+
+    impl<'de> Deserialize<'de> for Span {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            deserializer.deserialize_struct("Span", &["start", "end"], Self(0, 0))
+        }
+    }
+
+    #[derive(Serialize)]
+    struct Same {
+        start: u8,
+        end: u8,
+    }
+    #[derive(Serialize)]
+    struct Swapped {
+        end: u8,
+        start: u8,
+    }
+
+    use quorate_transport::Codec;
+    let codec = quorate_transport::SelfDescribing::new();
+    assert_eq!(codec.decode(&codec.encode(&Same { start: 1, end: 2 }).unwrap()), Ok(Span(1, 2)));
+    assert!(codec.decode::<Span>(&codec.encode(&Swapped { end: 2, start: 1 }).unwrap()).is_err());
+}

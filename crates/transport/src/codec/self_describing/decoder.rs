@@ -13,7 +13,17 @@ use super::token::{self, NAME_MAX, Reader, Token};
 
 /// Returns the value and the number of bytes that follow it.
 pub(super) fn decode<'de, T: Deserialize<'de>>(input: &'de [u8], depth_max: usize) -> Result<(T, usize)> {
-    let mut decoder = Decoder { reader: Reader::new(input), depth: Depth::new(depth_max), text: "" };
+    // A visitor that was written for bincode may accept a struct only as a sequence.
+    decode_as(input, depth_max, false).or_else(|error| decode_as(input, depth_max, true).map_err(|_| error))
+}
+
+fn decode_as<'de, T: Deserialize<'de>>(
+    input: &'de [u8],
+    depth_max: usize,
+    in_order: bool,
+) -> Result<(T, usize)> {
+    let mut decoder =
+        Decoder { reader: Reader::new(input), depth: Depth::new(depth_max), text: "", in_order };
     let value = T::deserialize(&mut decoder)?;
     decoder.depth.finish()?;
     Ok((value, decoder.reader.finish()?))
@@ -24,6 +34,8 @@ struct Decoder<'de> {
     depth: Depth,
     /// The last short string. Errors name it if it was a map key, as the fields of a struct with `flatten` are.
     text: &'de str,
+    /// Whether structs are presented as sequences. Their stored names must then be the expected ones, in order.
+    in_order: bool,
 }
 
 impl<'de> Decoder<'de> {
@@ -78,6 +90,12 @@ impl<'de> Decoder<'de> {
         let mut result = visitor.visit_map(&mut items);
         items.close(&mut result);
         result
+    }
+
+    fn fields<V: Visitor<'de>>(&mut self, names: &'static [&'static str], visitor: V) -> Result<V::Value> {
+        let mut fields = Fields { decoder: self, names };
+        let value = visitor.visit_seq(&mut fields)?;
+        fields.decoder.close(false).map(|()| value)
     }
 
     /// Presents a variant as a map with one entry, which is the form that serde's buffered content expects.
@@ -256,10 +274,11 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
         match self.token()? {
+            Token::Map if self.in_order => self.fields(fields, visitor),
             Token::Map => self.map(true, visitor),
             other => Err(mismatch(other, &visitor)),
         }
@@ -337,6 +356,25 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         seed.deserialize(&mut *self.decoder).map_err(|error| error.within(self.key))
+    }
+}
+
+/// The values of a struct that has exactly these fields left.
+struct Fields<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    names: &'static [&'static str],
+}
+
+impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let stored = self.decoder.name()?;
+        let Some((_, rest)) = self.names.split_first().filter(|(name, _)| **name == stored) else {
+            return Err(Error::new("the stored fields differ from the type's"));
+        };
+        self.names = rest;
+        seed.deserialize(&mut *self.decoder).map(Some)
     }
 }
 
