@@ -37,7 +37,9 @@ struct Gap {
 
 impl Readiness {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
-        *self = Self { removed: self.removed.filter(|_| leader.is_none()), ..Self::default() };
+        if leader.is_some() {
+            *self = Self::default();
+        }
     }
 
     pub(super) fn leader_has_committed(&mut self, index: Index) {
@@ -116,7 +118,12 @@ impl Engine {
     fn is_far_behind(&self, timeout: Duration) -> bool {
         let Some(Gap { from, to, since }) = self.readiness.gap else { return false };
         let (done, total) =
-            self.incoming.as_ref().map_or((self.commit - from, to - from), |it| it.progress());
+            self.incoming.as_ref().map_or((self.commit.min(to) - from, to - from), |it| it.progress());
+        // On a slow link, one large append can delay the heartbeats until this node forgets the leader.
+        let follows = |node: NodeId| self.recent_hello(node).is_some_and(|hello| hello.has_leader);
+        if self.leader.is_none() && !self.peers().into_iter().any(follows) {
+            return false;
+        }
         let elapsed = self.now.since(since);
         let observation = if done == 0 { timeout / 3 } else { timeout / 5 };
         let remaining = elapsed.as_millis().saturating_mul(total.saturating_sub(done).into());
