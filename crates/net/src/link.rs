@@ -56,6 +56,8 @@ struct State {
     /// Of the task that serves the link, and the same once it is due to be woken.
     waker: Option<Waker>,
     due: Option<Waker>,
+    /// The connection's task, while it yields to gather messages.
+    gathering: Option<Waker>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,6 +131,7 @@ impl Link {
             readdressed: false,
             met: false,
             waker: None,
+            gathering: None,
             due: None,
         };
         Self { state: Mutex::new(state), body_max: config.body_max }
@@ -143,9 +146,21 @@ impl Link {
         if let Err(refused) = state.admit(&message, self.body_max, &mut left) {
             return Err(refused.with(message));
         }
+        if message.lane == Lane::Control {
+            state.due = state.gathering.take();
+        }
         state.queues.push(Queued { message, expires, call: None }, &mut left);
         state.wake();
         Ok(())
+    }
+
+    /// Yields so that other tasks can queue more. Only the same Tokio worker resumes a task that has yielded, and it may
+    /// be blocked, so a control message wakes the task too.
+    pub(crate) async fn gather(&self) {
+        let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        self.lock().gathering = Some(task);
+        tokio::task::yield_now().await;
+        self.lock().gathering = None;
     }
 
     /// Queues a request.

@@ -173,7 +173,7 @@ impl<'a> Connection<'a> {
                     // Unless it is the one call of one caller, others are about to send as well.
                     let is_alone = signal == Signal::SendAlone && self.crowd <= 1;
                     if !is_alone && self.outbox.pending() == 0 {
-                        tokio::task::yield_now().await;
+                        self.link.gather().await;
                     }
                     self.speak();
                 }

@@ -8,6 +8,7 @@ use quorate_raft::{
     Bytes, Change, Config, Event, MemberRole, Memory, Misconfiguration, Node, Outcome, RestoreError,
     StateMachine,
 };
+use quorate_transport::{MemoryNetwork, Transport};
 
 use super::fleet::soon;
 
@@ -41,7 +42,7 @@ pub(super) fn config(id: u64, endpoints: &[Arc<Endpoint>]) -> Config {
     Config::new(id).members((1u64..).zip(endpoints.iter().map(|endpoint| endpoint.local_addr())))
 }
 
-pub(super) async fn start(config: Config, endpoint: Arc<Endpoint>) -> Node<Slow> {
+pub(super) async fn start(config: Config, endpoint: Arc<dyn Transport>) -> Node<Slow> {
     let disk = Memory::new(u128::from(config.node.get()));
     Node::start(config, disk, Slow, endpoint).await.expect("the node starts")
 }
@@ -150,5 +151,31 @@ async fn a_second_process_with_a_live_id_is_reported_and_gets_no_vote() {
         drop(second);
         soon(async { while nodes[id as usize - 1].read(|_| ()).await.is_err() {} }).await;
         assert!(nodes[id as usize - 1].status().voter);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_slow_apply_does_not_stall_the_transport_on_a_shared_runtime() {
+    for (is_tcp, callers) in [(false, 0), (false, 8), (true, 8)] {
+        let (network, mut nodes) = (MemoryNetwork::new(1.into()), Vec::new());
+        let endpoints = [bind(1).await, bind(2).await, bind(3).await];
+        for (id, endpoint) in (1u64..).zip(&endpoints) {
+            let transport: Arc<dyn Transport> =
+                if is_tcp { endpoint.clone() } else { Arc::new(network.join(id.into())) };
+            nodes.push(start(config(id, &endpoints), transport).await);
+        }
+        nodes[0].propose("").await.unwrap();
+        let before = nodes[0].status();
+        let leader = &nodes[before.leader.unwrap().get() as usize - 1];
+        let mut load = tokio::task::JoinSet::new();
+        for node in vec![leader.clone(); callers] {
+            load.spawn(async move { while node.propose("").await.is_ok() {} });
+        }
+        leader.propose(vec![0; 1_500]).await.unwrap();
+        for node in &nodes {
+            soon(node.read(|_| ())).await.unwrap();
+            assert_eq!(node.status().term, before.term, "TCP: {is_tcp}, {callers} more callers");
+        }
     }
 }

@@ -1,6 +1,9 @@
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -100,7 +103,7 @@ async fn run(link: Arc<Link>, network: std::sync::Weak<Shared>) {
                 deliver(&link, &network, letter, &mut calls);
             }
             // Yield per batch: yielding per message would cost a full scheduler round each.
-            tokio::task::yield_now().await;
+            yield_to_others().await;
             // Reap finished calls even if the queue never empties.
             while calls.try_join_next().is_some() {}
             link.take(&mut letters);
@@ -111,6 +114,23 @@ async fn run(link: Arc<Link>, network: std::sync::Weak<Shared>) {
             Some(_) = calls.join_next() => {}
         }
     }
+}
+
+/// Only the same worker resumes a task after `yield_now`, and a task that the delivery woke may block that worker. A
+/// task that wakes itself can move to another.
+async fn yield_to_others() {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        return tokio::task::yield_now().await;
+    }
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 fn deliver(link: &Arc<Link>, network: &std::sync::Weak<Shared>, letter: Letter, calls: &mut JoinSet<()>) {
