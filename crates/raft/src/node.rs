@@ -227,7 +227,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
-        let mut encoded = EncodedCommand::new::<S>(&command, &self.status())?;
+        let mut encoded = EncodedCommand::with_status::<S>(&command, || self.status())?;
         if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
             encoded.growth =
                 command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));

@@ -32,15 +32,24 @@ impl EncodedCommand {
     ///
     /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
     pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
+        Self::with_status::<S>(command, || *status)
+    }
+
+    /// Reads the status only if the command depends on it, because a node's handles share it behind a lock.
+    pub(crate) fn with_status<S: StateMachine>(
+        command: &S::Command,
+        status: impl Fn() -> Status,
+    ) -> Result<Self, ProposeError> {
         let (bytes, fallback) = match command.encode_self_describing() {
             None => (checked::<S>(command.encode())?, None),
             Some(encoded) => {
                 let fallback = || checked::<S>(command.encode()).map_err(needs_format_2_1);
-                (checked::<S>(encoded)?, (status.format_revision == 0).then(fallback))
+                (checked::<S>(encoded)?, (status().format_revision == 0).then(fallback))
             }
         };
         let application = S::required_version(command);
-        let is_conditional = fallback.is_some() || application > status.application_version;
+        let is_conditional =
+            fallback.is_some() || (application > 0 && application > status().application_version);
         Ok(Self {
             bytes,
             growth: 0,
