@@ -31,18 +31,18 @@ async fn catch_up(mut fleet: Fleet, faults: Faults) -> (Duration, f64) {
     fleet.kill(behind);
     let values = Vec::from_iter((0..24).map(|byte| Bytes::from(vec![byte; 4 * chunk])));
     for value in &values {
-        fleet[leader].propose(value.clone()).await.unwrap();
+        fleet[leader].propose(value.clone()).await.expect("the write succeeds");
     }
-    let commit = soon(fleet[leader].wait(|status| status.first > 24)).await.unwrap().commit;
+    let commit = soon(fleet[leader].wait(|status| status.first > 24)).await.expect("the node runs").commit;
     pass(1).await;
     fleet.start([behind]).await;
     fleet.links[&leader].faulty.set_peer(behind.into(), faults);
     fleet.links[&behind].faulty.set(faults);
     fleet.links[&leader].sent.store(0, Ordering::Relaxed);
     let began = Instant::now();
-    soon(fleet[behind].wait(|status| status.applied >= commit)).await.unwrap();
+    soon(fleet[behind].wait(|status| status.applied >= commit)).await.expect("the node runs");
     let took = began.elapsed();
-    assert!(fleet[behind].local(move |journal| journal.0 == values).await.unwrap());
+    assert!(fleet[behind].local(move |journal| journal.0 == values).await.expect("the node runs"));
     (took, fleet.links[&leader].sent.load(Ordering::Relaxed) as f64 / (96 * chunk) as f64)
 }
 
