@@ -433,6 +433,7 @@ impl Engine {
         if self.stopped {
             return;
         }
+        self.note_replay();
         self.announce_configuration();
         self.poll_admin();
         self.reconfigure();

@@ -95,7 +95,7 @@ pub enum ProposeError {
     /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.
     #[error(
         "not committed: the command needs application version {required}, but the cluster has {current}; upgrade or \
-         remove the older members"
+         remove the older members, which `Node::members` shows"
     )]
     #[non_exhaustive]
     VersionRequired {

@@ -115,7 +115,9 @@ pub enum RecoveryError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The backup file cannot be read or written.
-    #[error("cannot access backup file {path:?}: {source}; check the path (`save` needs a new file)")]
+    #[error(
+        "cannot access backup file {path:?}: {source}; check the path (a backup is never written over a file)"
+    )]
     #[non_exhaustive]
     File {
         /// The file.

@@ -72,15 +72,20 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, CommandErro
 }
 
 pub(crate) fn invalid(error: CodecError) -> CommandError {
-    CommandError(error.to_string())
+    CommandError(cause(&error))
+}
+
+/// An error without the codec's advice, which is meant for messages.
+pub(crate) fn cause(error: &CodecError) -> String {
+    match error {
+        CodecError::Decode(cause) => cause.clone(),
+        error => error.to_string(),
+    }
 }
 
 /// Says why stored bytes do not decode, and which program can read them.
 pub(crate) fn explain(error: &CodecError, bytes: &[u8]) -> String {
-    let cause = match error {
-        CodecError::Decode(cause) => cause.clone(),
-        error => error.to_string(),
-    };
+    let cause = cause(error);
     if SelfDescribing::has_prefix(bytes) {
         format!("{cause} (the stored value does not fit this program's type)")
     } else {

@@ -84,7 +84,7 @@ pub enum CodecError {
         count: usize,
     },
     /// The value is nested too deeply.
-    #[error("value is nested more than {max} levels deep; flatten it or raise `depth_max`")]
+    #[error("value is nested more than {max} levels deep; store it with less nesting")]
     TooDeep {
         /// The limit in levels.
         max: usize,

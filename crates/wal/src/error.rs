@@ -59,8 +59,8 @@ pub enum Error {
     /// A file of the open log was deleted or replaced, or cannot be examined. The log has stopped, because what it
     /// writes could not be recovered.
     #[error(
-        "a file of the open log was deleted or replaced ({source}); the log has stopped; rebuild its directory from \
-         a replica or, if none is left, from a backup"
+        "a file of the open log was deleted or replaced ({source}); the log has stopped; start again with an empty \
+         directory to catch up from the replicas or, if none is left, restore a backup"
     )]
     #[non_exhaustive]
     Deleted {

@@ -33,6 +33,7 @@ struct Call {
     greeted: Option<(Vec<NodeId>, Time)>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "it is never stored")]
 enum Step {
     Wait,
     Send(Control),
@@ -201,7 +202,13 @@ impl Engine {
         for mut call in std::mem::take(&mut self.admin.calls) {
             let step = (sequence >= call.first_query)
                 .then(|| call.step(report, leader, self.config.configuration_bytes_max));
-            match step.unwrap_or(Ok(Step::Wait)) {
+            let checked = |step| match &step {
+                Step::Send(Control::Configure(next)) if call.sent.is_none() => {
+                    self.check_new_members(next).map(|()| step)
+                }
+                _ => Ok(step),
+            };
+            match step.unwrap_or(Ok(Step::Wait)).and_then(checked) {
                 Ok(Step::Wait) => self.admin.calls.push(call),
                 // The report proves that no earlier request of this call can still take effect.
                 Ok(Step::Send(Control::Configure(next)))

@@ -226,10 +226,16 @@ impl<S: StateMachine> Applier<S> {
 
     fn collect(&self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
         // Copy, so that a retained command does not pin a whole message or read buffer.
-        pending
-            .commands
-            .push(S::Command::decode(Bytes::copy_from_slice(bytes)).map_err(|error| at(id, error))?);
-        pending.contexts.push(self.checkpoint.ledger.context(id.index));
+        let command = S::Command::decode(Bytes::copy_from_slice(bytes)).map_err(|error| at(id, error))?;
+        let context = self.checkpoint.ledger.context(id.index);
+        let is_too_new = S::required_version(&command) > context.application_version;
+        if is_too_new && S::Command::IS_BINCODE.is_some_and(|is_bincode| is_bincode(bytes)) {
+            let text = "it is bincode and decodes as a command that did not exist yet; run the older types until \
+                        `Status::has_bincode_data` is false";
+            return Err(at(id, text));
+        }
+        pending.commands.push(command);
+        pending.contexts.push(context);
         Ok(())
     }
 

@@ -52,7 +52,9 @@ impl Engine {
         if self.conversion.is_bincode.is_none() {
             return;
         }
-        let Some(revision) = self.configuration_at(self.commit).revision else { return };
+        // After a start the commit index is unknown, but a cluster that began in format 2.1 needs none.
+        let original = self.configuration().revision.filter(|revision| revision.since == 0);
+        let Some(revision) = self.configuration_at(self.commit).revision.or(original) else { return };
         let through = revision.since.max(self.conversion.last);
         if self.log.before().index >= through {
             self.conversion.clean_at.get_or_insert(self.outbox.sequence());

@@ -73,7 +73,7 @@ impl Engine {
 
     fn hello(&self, to: NodeId, is_reply: bool, format_2_1: bool) -> Hello {
         let (node, configuration, format) = (self.config.node, self.configuration(), self.ready_format());
-        let profile = Profile { application: self.versions.own.unwrap_or(0), wall: self.wall_clock() };
+        let profile = Profile { application: self.declared_version(), wall: self.wall_clock() };
         // A peer could not take back an address from an entry that is later overwritten.
         let previous = self.configuration_at(configuration.version.saturating_sub(1).max(self.commit));
         let records = configuration.members.get(&node).zip(previous.members.get(&node));

@@ -31,15 +31,20 @@ impl Engine {
 
     /// Sends the heartbeats of the timer. If the group is idle, they are the last.
     pub(super) fn send_periodic_heartbeats(&mut self) {
-        if let Some(idle) = self.config.sleep_after {
-            // A shorter time would answer each `Wake` at once with another last heartbeat.
-            let idle = idle.max(self.config.heartbeat_interval);
-            let sleeps = self.now.since(self.sleep.active) >= idle && self.is_settled();
+        if self.config.sleep_after.is_some() {
+            let sleeps = self.is_idle() && self.is_settled();
             self.sleep.since = sleeps.then_some(self.now);
             self.sleep.pulse = if sleeps { Pulse::Last } else { Pulse::Periodic };
         }
         self.broadcast_heartbeat();
         self.sleep.pulse = Pulse::None;
+    }
+
+    /// Whether the last call is long enough ago to sleep.
+    pub(super) fn is_idle(&self) -> bool {
+        // A shorter time would answer each `Wake` at once with another last heartbeat.
+        let idle = self.config.sleep_after.map(|idle| idle.max(self.config.heartbeat_interval));
+        idle.is_some_and(|idle| self.now.since(self.sleep.active) >= idle)
     }
 
     /// Whether the leader has nothing to do. A peer that is down may lag, because its return wakes the group.
@@ -53,6 +58,7 @@ impl Engine {
             && !configuration.is_format_1()
             && leader.handover.is_none()
             && leader.reading.is_none()
+            && !self.is_verifying()
             && !self.has_membership_work()
             && leader.peers.iter().all(is_done)
             && self.quorum_value(1, |peer| self.is_reachable(peer).into()) == 1

@@ -24,7 +24,11 @@ pub(super) struct Verification {
     round: Option<Box<Round>>,
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
+    /// The index of the last round.
+    last: Index,
+    /// The earliest time for the next round by the config, and by the cost of a digest.
     next_round: Time,
+    affordable: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -71,13 +75,11 @@ impl Engine {
         let Some(round) = self.verification.round.as_ref().filter(|round| round.term == self.hard.term)
         else {
             let (state, index) = (&self.verification, self.log.last());
-            let is_unverified =
-                |(node, peer)| self.is_reachable(peer) && state.verified.get(node) != Some(&index);
-            let is_due = state.next_round.max(self.started + interval) <= self.now && !self.is_asleep();
-            if is_due
-                && leader.peers.iter().any(is_unverified)
-                && self.configuration_at(self.commit).revision.is_some()
-            {
+            // A group that is about to sleep has no later chance.
+            let is_due = state.next_round.max(self.started + interval) <= self.now
+                || (state.last != index && self.is_idle());
+            if is_due && state.affordable <= self.now && !self.is_asleep() && self.has_unverified_peer() {
+                self.verification.last = index;
                 let (term, began, digests) = (self.hard.term, self.now, BTreeMap::new());
                 self.verification.round = Some(Box::new(Round { term, index, began, took: None, digests }));
                 self.broadcast(Control::Verify(index));
@@ -96,10 +98,30 @@ impl Engine {
         let pause = if outliers.is_empty() { interval } else { interval.max(PAUSE_AFTER_ALARM) };
         self.verification.verified = round.digests().map(|(node, _)| (node, index)).collect();
         self.verification.round = None;
-        self.verification.next_round = self.now + pause.max(took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX));
+        self.verification.next_round = self.now + pause;
+        self.verification.affordable = self.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
         for node in outliers {
             self.wake(false);
             self.broadcast(Control::Diverged(index, node));
+        }
+    }
+
+    fn has_unverified_peer(&self) -> bool {
+        let (Role::Leader(leader), last) = (&self.role, self.log.last()) else { return false };
+        let is_unverified =
+            |(node, peer)| self.is_reachable(peer) && self.verification.verified.get(node) != Some(&last);
+        leader.peers.iter().any(is_unverified) && self.configuration_at(self.commit).revision.is_some()
+    }
+
+    /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is stuck.
+    pub(super) fn is_verifying(&self) -> bool {
+        let state = &self.verification;
+        let Some(interval) = self.config.divergence_check_interval.filter(|_| state.is_enabled) else {
+            return false;
+        };
+        match state.round.as_ref().filter(|round| round.term == self.hard.term) {
+            Some(round) => self.now.since(round.began) < interval,
+            None => state.last != self.log.last() && self.has_unverified_peer(),
         }
     }
 

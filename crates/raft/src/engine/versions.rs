@@ -5,13 +5,15 @@ use quorate_core::{NodeId, Time};
 use super::{Engine, EngineOutput, Role};
 use crate::entry::{Index, Term};
 use crate::envelope::Hello;
-use crate::error::Misconfiguration;
+use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Configuration, Revision};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
     /// The state machine's application version. `None` for a driver without an applier.
     pub(super) own: Option<u32>,
+    /// The end of the log at the start, until it is applied.
+    pub(super) replaying: Option<Index>,
     /// The version of a leader's configuration, from its hello in that term.
     pub(super) of_leader: Option<(Term, Index)>,
     /// The earliest time to ask the leader for a hello again.
@@ -33,9 +35,27 @@ impl Engine {
         hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
     }
 
+    /// The application version that this node reports. A program that cannot read the node's data must not raise the
+    /// cluster's, because that would also lock out the program that can.
+    pub(super) fn declared_version(&self) -> u32 {
+        let own = self.versions.own.unwrap_or(0);
+        self.versions.replaying.map_or(own, |_| own.min(self.configuration().application_version()))
+    }
+
+    pub(super) fn note_replay(&mut self) {
+        let applied = self.applying.applied;
+        if self.versions.replaying.take_if(|end| applied >= self.log.last().min(*end)).is_some()
+            && self.is_ahead_of_cluster()
+        {
+            self.poll_profiles();
+            self.versions.next_inquiry = self.now;
+            self.ask_for_revision();
+        }
+    }
+
     pub(super) fn reported_version(&self, node: NodeId) -> Option<u32> {
         if node == self.config.node {
-            return Some(self.versions.own.unwrap_or(0));
+            return Some(self.declared_version());
         }
         Some(self.contacts.get(node)?.profile?.1.application)
     }
@@ -63,7 +83,7 @@ impl Engine {
         if !self.is_ahead_of_cluster() || current.is_joint() {
             return None;
         }
-        let mut application = self.versions.own?;
+        let mut application = self.declared_version();
         for node in current.members.keys().filter(|node| **node != self.config.node) {
             // An older report may come from a process that has since been rolled back.
             let (at, profile) = self.contacts.get(*node)?.profile?;
@@ -89,7 +109,8 @@ impl Engine {
     pub(super) fn known_revision(&self) -> (Option<Revision>, bool) {
         if let Role::Leader(leader) = &self.role {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
-            return (self.configuration().revision, self.commit >= leader.first);
+            let may_rise = self.versions.replaying.is_some() && self.is_ahead_of_cluster();
+            return (self.configuration().revision, self.commit >= leader.first && !may_rise);
         }
         let committed = self.configuration_at(self.commit);
         let is_informed = |(term, version)| term == self.hard.term && version <= committed.version;
@@ -111,6 +132,21 @@ impl Engine {
             Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses to add an empty node that has reported an older version than the cluster's.
+    pub(super) fn check_new_members(&self, next: &Configuration) -> Result<(), AdminError> {
+        let required = next.application_version();
+        for &node in next.members.keys().filter(|node| !self.configuration().members.contains_key(node)) {
+            let profile =
+                self.recent_hello(node).filter(|hello| hello.version == 0).and_then(|hello| hello.profile);
+            if let Some(version) =
+                profile.map(|profile| profile.application).filter(|version| *version < required)
+            {
+                return Err(AdminError::ApplicationTooOld { node, version, required });
+            }
+        }
+        Ok(())
     }
 
     /// Stops a node that has learned of a newer version, before it acknowledges that and could get a vote.

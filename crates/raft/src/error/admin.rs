@@ -90,7 +90,20 @@ pub enum AdminError {
     /// The node stopped during the call.
     #[error("outcome unknown: the node stopped during the call; check the member list on another member")]
     Stopped,
-    /// The state has no encoding, so the node took no snapshot and kept its log.
+    /// A new member runs an older [application version](crate::StateMachine::application_version) than the cluster.
+    #[error(
+        "not done: node {node} has application version {version}, but the cluster needs {required}; upgrade it first"
+    )]
+    #[non_exhaustive]
+    ApplicationTooOld {
+        /// The new member.
+        node: NodeId,
+        /// Its version.
+        version: u32,
+        /// The cluster's version.
+        required: u32,
+    },
+    /// The node could not catch up, or its state has no encoding. It took no snapshot and kept its log.
     #[error("no snapshot was taken: {0}")]
     SnapshotFailed(String),
 }

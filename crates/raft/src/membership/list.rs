@@ -104,13 +104,17 @@ impl Members {
 impl fmt::Display for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "version={}", self.version)?;
-        for Member { id, address, role, lag, changing, duplicate, .. } in &self.nodes {
+        let uses_versions = self.nodes.iter().any(|member| member.application_version > Some(0));
+        for Member { id, address, role, lag, changing, duplicate, application_version } in &self.nodes {
             let lag = lag.map_or("unknown".to_owned(), |lag| lag.to_string());
             let leader = self.leader == Some(*id);
             write!(
                 f,
                 "\nid={id} role={role} leader={leader} lag={lag} changing={changing} address={address}"
             )?;
+            if let Some(version) = application_version.filter(|_| uses_versions) {
+                write!(f, " application_version={version}")?;
+            }
             if *duplicate {
                 f.write_str(" duplicate=true")?;
             }

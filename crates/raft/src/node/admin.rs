@@ -79,8 +79,8 @@ impl<S: StateMachine> Node<S> {
         self.admin(AdminRequest::TransferLeadership(to.into())).await.map(drop)
     }
 
-    /// Takes a snapshot of all that this node knows to be committed, and discards that part of its log. Returns the
-    /// last entry that the snapshot covers, once it is durable. It needs no leader, and affects no other node.
+    /// Takes a snapshot that holds every command acknowledged before the call, and discards that part of this node's log.
+    /// Returns the last entry that the snapshot covers, once it is durable. It affects no other node.
     ///
     /// # Cancel safety
     ///
@@ -88,10 +88,11 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`AdminError::SnapshotFailed`] if a serde state has no encoding, and [`AdminError::TimedOut`] after
-    /// `change_timeout`.
+    /// [`AdminError::SnapshotFailed`] if this node cannot [`read`](Node::read) or a serde state has no encoding, and
+    /// [`AdminError::TimedOut`] after `change_timeout`.
     #[doc(alias("compact", "trigger snapshot"))]
     pub async fn snapshot(&self) -> Result<EntryId, AdminError> {
+        self.read(|_| ()).await.map_err(|error| AdminError::SnapshotFailed(error.to_string()))?;
         let taken = tokio::time::timeout(self.0.change_timeout, self.admin(AdminRequest::Snapshot)).await;
         taken.unwrap_or(Err(AdminError::TimedOut)).map(|_| self.status().snapshot)
     }

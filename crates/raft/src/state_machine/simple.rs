@@ -129,8 +129,9 @@ impl<T: SerdeStateMachine> StateMachine for T {
 /// Writes an encoded state only if it decodes, because the log is compacted afterwards.
 fn checked<T: DeserializeOwned>(encoded: Result<Bytes, CodecError>, hint: &'static str) -> SnapshotWriter {
     SnapshotWriter::new(move |out| {
-        let unencodable =
-            |what, error| io::Error::other(Unencodable(format!("the state {what} ({error}){hint}")));
+        let unencodable = |what, error| {
+            io::Error::other(Unencodable(format!("the state {what} ({}){hint}", typed::cause(&error))))
+        };
         let bytes = encoded.map_err(|error| unencodable("does not encode", error))?;
         at_any_depth(|codec| codec.decode_stored::<T>(&bytes).map(drop))
             .map_err(|error| unencodable("does not decode from its own snapshot", error))?;

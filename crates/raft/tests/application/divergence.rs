@@ -71,3 +71,20 @@ async fn a_replica_is_checked_when_it_returns_to_an_idle_cluster() {
             .any(|event| matches!(event, Event::Diverged { node, .. } if node.get() == 3))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_group_checks_its_last_write_before_it_sleeps() {
+    let sleeps =
+        |config: &mut quorate_raft::Config| config.sleep_after = Some(std::time::Duration::from_millis(200));
+    let group = Group::new(sleeps, |id| Jobs { first: u64::from(id == 3), ..Jobs::default() }).await;
+    let mut events = group[2].events();
+    for command in [Command::Add(0), Command::Add(1), Command::TakeFirst] {
+        pass(1).await;
+        group[1].propose(command).await.unwrap();
+    }
+    pass(2).await;
+    assert!(matches!(drain(&mut events)[..], [Event::Diverged { node, .. }] if node.get() == 3));
+    let sent = group.hub.sent();
+    pass(60).await;
+    assert_eq!(group.hub.sent(), sent);
+}

@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 
 use quorate_raft::{
-    ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError, SerdeStateMachine,
-    StartError, StopReason,
+    AdminError, ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError,
+    SerdeStateMachine, StartError, StopReason,
 };
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +128,7 @@ async fn a_new_command_waits_for_all_members_and_the_state_is_migrated_once() {
         assert_eq!(error.outcome(), Outcome::NotDone);
     }
     let members = two.members().await.unwrap();
+    assert!(members.to_string().ends_with("application_version=0"), "{members}");
     let versions: Vec<_> = members.nodes.iter().map(|member| member.application_version).collect();
     assert_eq!((members.application_version, versions), (0, vec![Some(3), Some(2), Some(0)]));
 
@@ -167,7 +168,12 @@ async fn a_node_can_go_back_only_until_the_version_is_committed() {
     );
 
     group.start(4, Old::default()).await.unwrap();
+    let refused = one.change_members(Change::new().add_voter(4, "")).await.unwrap_err();
+    assert!(matches!(refused, AdminError::ApplicationTooOld { version: 0, required: 1, .. }), "{refused}");
+    group.stop(4).await;
+    pass(1).await;
     one.change_members(Change::new().add_learner(4, "")).await.unwrap();
+    group.start(4, Old::default()).await.unwrap();
     assert!(matches!(soon(group[4].stopped()).await, StopReason::Misconfigured(it) if too_old(it.clone())));
     assert_eq!(one.propose(Command::Refund(1)).await, Ok(Reply::Refunded { version: 1 }));
 }
@@ -255,4 +261,54 @@ async fn a_change_that_the_data_does_not_fit_is_an_error_that_names_the_field() 
     assert!(error.contains("missing field `limit`"), "{error}");
     group.start(2, Old::default()).await.unwrap();
     assert_eq!(group[2].read(|account| account.balance).await, Ok(100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_cannot_replay_the_log_does_not_lock_out_the_one_that_can() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Renamed;
+
+    #[derive(Serialize, Deserialize)]
+    enum Command {
+        Credit(u64),
+    }
+
+    impl SerdeStateMachine for Renamed {
+        type Command = Command;
+        type Response = ();
+        const APPLICATION_VERSION: u32 = 1;
+        fn apply(&mut self, _: Command, _: &ApplyContext) {}
+    }
+
+    let (mut group, mut nodes) = (funded(|_| {}).await, Vec::new());
+    for id in 1..=3 {
+        group.stop(id).await;
+    }
+    for id in 1..=3 {
+        nodes.push(group.launch(id, Renamed, |_| {}).await.unwrap());
+    }
+    pass(5).await;
+    for (id, node) in (1..).zip(nodes) {
+        node.shutdown().await;
+        group.start(id, Old::default()).await.unwrap();
+    }
+    assert_eq!(group[1].read(|account| account.balance).await, Ok(100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn bincode_that_decodes_as_a_newer_command_stops_the_node() {
+    let mut group = funded(|config| config.format_revision = 0).await;
+    group[3].propose(OldCommand::Withdraw(30)).await.unwrap();
+    let reason = soon(upgrade::<1>(&mut group, 3).await.stopped()).await.to_string();
+    assert!(reason.contains("has_bincode_data"), "{reason}");
+    group.start(3, Old::default()).await.unwrap();
+    assert_eq!(group[3].read(|account| account.balance).await, Ok(70));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_right_after_a_restart_covers_the_log() {
+    let mut group = funded(|_| {}).await;
+    group.stop(2).await;
+    group.start(2, Old::default()).await.unwrap();
+    assert_eq!(group[2].snapshot().await, Ok(group[1].status().last));
 }

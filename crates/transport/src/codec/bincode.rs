@@ -56,7 +56,13 @@ impl Bincode {
         watch.depth_max = depth_max.max(DEPTH_MAX);
         let seed = Guard(PhantomData::<T>, &watch);
         let (value, used) = ::bincode::serde::seed_decode_from_slice(seed, bytes, Self::config())
-            .map_err(|error| CodecError::Decode(error.to_string()))?;
+            .map_err(|error| match error {
+                ::bincode::error::DecodeError::UnexpectedEnd { .. } => {
+                    "the bytes end before the value does".to_owned()
+                }
+                error => error.to_string(),
+            })
+            .map_err(CodecError::Decode)?;
         match bytes.len() - used {
             0 => Ok(value),
             count => Err(CodecError::Trailing { count }),

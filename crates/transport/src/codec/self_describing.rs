@@ -34,7 +34,8 @@ fn collection_name<T>() -> &'static str {
 /// - `T` changes to `Option<T>`, unless `T` is an `Option`.
 ///
 /// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
-/// another, so keep the old name as `#[serde(alias)]`. Tuple fields have no names, so keep their order.
+/// another, so keep the stored name with `#[serde(rename)]`. Tuple fields have no names, so keep their order and do
+/// not skip any.
 ///
 /// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms, such as
 /// `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not canonical: compare

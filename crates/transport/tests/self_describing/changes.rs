@@ -133,8 +133,31 @@ fn a_visitor_that_takes_only_sequences_gets_its_fields_by_name() {
         start: u8,
     }
 
-    use quorate_transport::Codec;
-    let codec = quorate_transport::SelfDescribing::new();
+    let codec = SelfDescribing::new();
     assert_eq!(codec.decode(&codec.encode(&Same { start: 1, end: 2 }).unwrap()), Ok(Span(1, 2)));
     assert!(codec.decode::<Span>(&codec.encode(&Swapped { end: 2, start: 1 }).unwrap()).is_err());
+}
+
+#[test]
+fn a_unit_variant_may_gain_fields_with_defaults() {
+    #[derive(Serialize)]
+    enum Old {
+        Reset,
+    }
+    #[derive(Deserialize, PartialEq, Debug)]
+    enum New {
+        Reset {
+            #[serde(default)]
+            to: u8,
+        },
+    }
+    #[derive(Deserialize, PartialEq, Debug)]
+    enum Strict {
+        Reset { to: u8 },
+    }
+
+    let codec = SelfDescribing::new();
+    let stored = codec.encode(&Old::Reset).unwrap();
+    assert_eq!(codec.decode(&stored), Ok(New::Reset { to: 0 }));
+    assert!(codec.decode::<Strict>(&stored).is_err());
 }

@@ -2,7 +2,7 @@
 //!
 //! The functions that recurse hold few locals, because a debug build gives each local its own place on the stack.
 
-use serde::de::value::{BorrowedStrDeserializer, SeqDeserializer};
+use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, SeqDeserializer};
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess,
     Unexpected, VariantAccess, Visitor,
@@ -125,6 +125,11 @@ fn scalar<'de, V: Visitor<'de>>(token: Token<'de>, visitor: V) -> Result<V::Valu
         Token::None => visitor.visit_none(),
         Token::Some | Token::Sequence | Token::Map | Token::Variant => Err(mismatch(token, &visitor)),
     }
+}
+
+/// Lets a unit variant gain fields with defaults.
+fn no_fields<'de, V: Visitor<'de>>(visitor: V) -> Result<V::Value> {
+    visitor.visit_map(MapDeserializer::new(std::iter::empty::<((), ())>()))
 }
 
 /// Lets a `Vec<u8>` read what was stored as a byte string.
@@ -448,6 +453,9 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
+        if !self.has_data {
+            return no_fields(visitor).map_err(|error| error.within(self.name));
+        }
         self.data(|decoder| decoder.deserialize_struct("", fields, visitor))
     }
 }
