@@ -31,7 +31,7 @@ fn collection_name<T>() -> &'static str {
 /// - A field is added with `#[serde(default)]` or as an `Option`, is removed, or is moved.
 /// - A variant is inserted or moved.
 /// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
-/// - `T` changes to `Option<T>`, unless `T` is an `Option`.
+/// - `T` changes to `Option<T>`, unless `T` is an `Option`. The older type can still read `Some`.
 ///
 /// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
 /// another, so keep the stored name with `#[serde(rename)]`. Tuple fields have no names, so keep their order and do

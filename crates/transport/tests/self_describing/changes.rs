@@ -96,7 +96,7 @@ fn an_ignored_error_does_not_shift_the_values_that_follow() {
             Ok(u64::deserialize(deserializer).map_or(Self, |_| Self))
         }
     }
-    refused::<(Lenient, u64)>(&(Some(7),), "ignored an error");
+    refused::<(Lenient, u64)>(&(Some(Some(7)),), "ignored an error");
 }
 
 #[test]
@@ -160,4 +160,12 @@ fn a_unit_variant_may_gain_fields_with_defaults() {
     let stored = codec.encode(&Old::Reset).unwrap();
     assert_eq!(codec.decode(&stored), Ok(New::Reset { to: 0 }));
     assert!(codec.decode::<Strict>(&stored).is_err());
+}
+
+#[test]
+fn an_older_type_reads_a_value_that_was_wrapped_in_some() {
+    let codec = SelfDescribing::new();
+    let stored = codec.encode(&(Some(2u8), Some(true), Some("a"), Some(vec![1u8, 2]))).unwrap();
+    assert_eq!(codec.decode(&stored), Ok((2u8, true, "a".to_owned(), vec![1u8, 2])));
+    assert!(codec.decode::<u32>(&codec.encode(&None::<u32>).unwrap()).is_err());
 }

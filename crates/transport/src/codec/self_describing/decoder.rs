@@ -51,6 +51,13 @@ impl<'de> Decoder<'de> {
         Ok(token)
     }
 
+    /// Reads the token of a type that is no `Option`. A newer program may have stored it inside `Some`.
+    #[inline]
+    fn required(&mut self) -> Result<Token<'de>> {
+        self.reader.skip(token::SOME);
+        self.token()
+    }
+
     fn name(&mut self) -> Result<&'de str> {
         match self.token()? {
             Token::Text(name) => Ok(name),
@@ -159,8 +166,17 @@ where
 macro_rules! integers {
     ($($method:ident $visit:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-            let number = integer(self.token()?, &visitor)?;
+            let number = integer(self.required()?, &visitor)?;
             visitor.$visit(number)
+        }
+    )*};
+}
+
+macro_rules! scalars {
+    ($($method:ident),*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            self.reader.skip(token::SOME);
+            self.deserialize_any(visitor)
         }
     )*};
 }
@@ -168,7 +184,9 @@ macro_rules! integers {
 impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     type Error = Error;
 
-    serde::forward_to_deserialize_any!(bool str bytes unit unit_struct identifier ignored_any);
+    serde::forward_to_deserialize_any!(unit unit_struct identifier ignored_any);
+
+    scalars!(deserialize_bool, deserialize_str, deserialize_bytes);
 
     integers!(deserialize_u16 visit_u16, deserialize_u32 visit_u32, deserialize_u64 visit_u64);
     integers!(deserialize_i8 visit_i8, deserialize_i16 visit_i16, deserialize_i32 visit_i32);
@@ -188,21 +206,21 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     fn deserialize_u8<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let byte = match self.reader.run_byte() {
             Some(byte) => byte,
-            None => integer(self.token()?, &visitor)?,
+            None => integer(self.required()?, &visitor)?,
         };
         visitor.visit_u8(byte)
     }
 
     // Serde's own visitors would round an integer or an `f64`.
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::F32(number) => visitor.visit_f32(number),
             other => Err(mismatch(other, &visitor)),
         }
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::F32(number) => visitor.visit_f64(number.into()),
             Token::F64(number) => visitor.visit_f64(number),
             other => Err(mismatch(other, &visitor)),
@@ -210,7 +228,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let token = self.token()?;
+        let token = self.required()?;
         match if let Token::Text(text) = token { text.parse().ok() } else { None } {
             Some(value) => visitor.visit_char(value),
             None => Err(mismatch(token, &visitor)),
@@ -218,14 +236,14 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::Text(text) => visitor.visit_string(text.into()),
             other => scalar(other, visitor),
         }
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::Bytes(bytes) => visitor.visit_byte_buf(bytes.into()),
             Token::Sequence => self.sequence(visitor),
             other => scalar(other, visitor),
@@ -250,7 +268,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::Sequence => self.sequence(visitor),
             other => bytes_as_sequence(other, visitor),
         }
@@ -270,7 +288,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::Map => self.map(false, visitor),
             other => Err(mismatch(other, &visitor)),
         }
@@ -282,7 +300,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        match self.token()? {
+        match self.required()? {
             Token::Map if self.in_order => self.fields(fields, visitor),
             Token::Map => self.map(true, visitor),
             other => Err(mismatch(other, &visitor)),
@@ -295,7 +313,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        let (name, has_data) = match self.token()? {
+        let (name, has_data) = match self.required()? {
             Token::Text(name) => (name, false),
             Token::Variant => (self.name()?, true),
             other => return Err(mismatch(other, &visitor)),
