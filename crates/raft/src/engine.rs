@@ -485,6 +485,7 @@ impl Core for Engine {
             EngineInput::DuplicateNode(node) => self.duplicate_seen(node),
             EngineInput::Unsent(envelope) => self.unsent(&envelope),
             EngineInput::Admin { id, request } => self.admin_requested(id, request),
+            EngineInput::Stranger { dialled, found } => self.stranger_found(dialled, found),
             EngineInput::Propose { id, command } => self.propose(id, command),
             EngineInput::Read { id, level } => self.read(id, level),
             EngineInput::WallClock(time) => self.set_wall_clock(time),

@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 mod heartbeats;
 mod memory;
+mod strangers;
 mod transport;
 mod tunnel;
 

@@ -56,6 +56,13 @@ pub enum EngineInput {
         /// How recent the state must be.
         level: ReadLevel,
     },
+    /// Another node answered at a peer's address. Optional: it lets a returning cluster find a restored successor there.
+    Stranger {
+        /// The peer.
+        dialled: NodeId,
+        /// The node that answered.
+        found: NodeId,
+    },
     /// A proposal that depends on the cluster's format or application version, answered like [`Input::Propose`].
     Propose {
         /// Chosen by the driver, and unique within the process incarnation.

@@ -26,6 +26,8 @@ pub(super) struct Takeover {
     first_term: Term,
     leaderless_since: Time,
     claim: Option<Claim>,
+    /// A node that is no member, but answers at a voter's address.
+    stranger: Option<NodeId>,
 }
 
 /// What is known of a working cluster that was restored from this one.
@@ -59,7 +61,25 @@ impl Engine {
             return Vec::new();
         }
         let listed = self.config.addresses.keys().copied().chain(self.config.initial_members());
-        listed.filter(|node| *node != self.config.node && !current.members.contains_key(node)).collect()
+        listed
+            .chain(self.takeover.stranger)
+            .filter(|node| *node != self.config.node && !current.members.contains_key(node))
+            .collect()
+    }
+
+    pub(super) fn stranger_found(&mut self, dialled: NodeId, found: NodeId) {
+        let current = self.configuration();
+        let is_new = found != self.config.node && !current.members.contains_key(&found);
+        if is_new
+            && current.voters.contains_key(&dialled)
+            && self.has_returned_by(self.now)
+            && self.sends_hellos()
+        {
+            let address = self.contacts.address(dialled).to_owned();
+            self.takeover.stranger = Some(found);
+            self.set_address(found, 0, &address);
+            self.send_hello(found, false);
+        }
     }
 
     /// Takes in the hello of a working cluster that was restored from this one.

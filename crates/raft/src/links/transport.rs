@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,10 +10,12 @@ use quorate_transport::{
     AddressError, Body, Handler, Incoming, Lane, Message as Carried, NodeIdentity, ProtocolId, Registration,
     Transport,
 };
+use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
-use super::{Inbox, Links};
+use super::{Inbox, Links, strangers};
 use crate::config::Config;
+use crate::engine::EngineInput;
 use crate::envelope::{Envelope, Pulse};
 use crate::error::StartError;
 use crate::message::{Message, Payload};
@@ -75,10 +77,25 @@ struct Groups {
     coalesces: AtomicBool,
     /// The peers whose address a group has set.
     addressed: RwLock<BTreeSet<NodeId>>,
+    /// The task that follows the transport's events. Dropping the set ends it.
+    strangers: OnceLock<JoinSet<()>>,
     _registration: Registration,
 }
 
 impl Groups {
+    fn follow_strangers(&self) -> JoinSet<()> {
+        let (router, mut task) = (Arc::clone(&self.router), JoinSet::new());
+        task.spawn(strangers::follow(
+            Arc::downgrade(&self.transport),
+            self.transport.events(),
+            move |dialled, found| {
+                let inboxes = router.inboxes.read().unwrap_or_else(PoisonError::into_inner);
+                inboxes.values().for_each(|inbox| inbox.0.notify(EngineInput::Stranger { dialled, found }));
+            },
+        ));
+        task
+    }
+
     fn send_batches(&self, batches: impl IntoIterator<Item = (NodeId, Bytes)>) {
         for (to, batch) in batches {
             // A refused batch counts as message loss.
@@ -123,6 +140,7 @@ impl TransportGroups {
             router,
             coalesces: false.into(),
             addressed: RwLock::default(),
+            strangers: OnceLock::new(),
             _registration: registration,
         })))
     }
@@ -160,6 +178,7 @@ impl Links for TransportLinks {
         }
         self.groups.0.router.heartbeats.down().into_iter().for_each(|node| inbox.liveness(node, false));
         inboxes.insert(self.group, inbox);
+        self.groups.0.strangers.get_or_init(|| self.groups.0.follow_strangers());
         Ok(())
     }
 

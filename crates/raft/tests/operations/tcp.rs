@@ -179,3 +179,41 @@ async fn a_slow_apply_does_not_stall_the_transport_on_a_shared_runtime() {
         }
     }
 }
+
+#[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn old_nodes_find_a_restore_under_a_new_id_at_a_voters_address() {
+    let (endpoints, disks) = ([bind(1).await, bind(2).await, bind(3).await], [1, 2, 3].map(Memory::new));
+    let mut nodes = Vec::new();
+    for (id, (endpoint, disk)) in (1..).zip(endpoints.iter().zip(&disks)) {
+        let config = quick(config(id, &endpoints));
+        nodes.push(Node::start(config, disk.clone(), Slow, endpoint.clone()).await.unwrap());
+    }
+    let backup = nodes[0].backup().await.unwrap();
+    for node in &nodes {
+        soon(node.read(|_| ())).await.unwrap();
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+
+    // Node 1's address in the old nodes' lists now leads to node 4.
+    let (endpoints, disk) = ([bind(4).await, bind(2).await, bind(3).await], Memory::new(4));
+    backup.restore(disk.clone(), 4).unwrap();
+    let alone = quick(Config::new(4).members([(4, endpoints[0].local_addr())]));
+    let restored = Node::start(alone, disk, Slow, endpoints[0].clone()).await.unwrap();
+    restored.propose("").await.unwrap();
+    let mut old = Vec::new();
+    for at in [1, 2] {
+        let config = config(at as u64 + 1, &endpoints);
+        old.push(Node::start(config, disks[at].clone(), Slow, endpoints[at].clone()).await.unwrap());
+    }
+    for node in old {
+        let reason = soon(node.stopped()).await;
+        assert!(
+            matches!(reason, quorate_raft::StopReason::Misconfigured(Misconfiguration::Fenced)),
+            "{reason}"
+        );
+    }
+    restored.propose("").await.unwrap();
+}
