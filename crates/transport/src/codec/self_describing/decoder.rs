@@ -2,12 +2,12 @@
 //!
 //! The functions that recurse hold few locals, because a debug build gives each local its own place on the stack.
 
-use serde::de::value::{BorrowedStrDeserializer, MapDeserializer, SeqDeserializer};
-use serde::de::{
-    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess,
-    Unexpected, VariantAccess, Visitor,
-};
+mod access;
 
+use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::{Deserialize, Deserializer, Error as _, Expected, Visitor};
+
+use self::access::{Fields, Items, Variant, VariantEntry};
 use super::error::{Depth, Error, Result};
 use super::token::{self, NAME_MAX, Reader, Token};
 
@@ -319,161 +319,5 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             other => return Err(mismatch(other, &visitor)),
         };
         visitor.visit_enum(Variant { decoder: self, name, has_data })
-    }
-}
-
-/// An open sequence or map.
-struct Items<'a, 'de> {
-    decoder: &'a mut Decoder<'de>,
-    ended: bool,
-    /// Keys must be names. A derived visitor would take an integer for the position of a field.
-    named: bool,
-    key: &'de str,
-}
-
-impl Items<'_, '_> {
-    #[inline]
-    fn has_ended(&mut self) -> bool {
-        self.ended = self.ended || self.decoder.reader.skip(token::END);
-        self.ended
-    }
-
-    fn close<T>(self, result: &mut Result<T>) {
-        if result.is_ok() {
-            if let Err(error) = self.decoder.close(self.ended) {
-                *result = Err(error);
-            }
-        }
-    }
-}
-
-impl<'de> SeqAccess<'de> for Items<'_, 'de> {
-    type Error = Error;
-
-    #[inline]
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        if self.has_ended() { Ok(None) } else { seed.deserialize(&mut *self.decoder).map(Some) }
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        self.decoder.reader.run_len()
-    }
-}
-
-impl<'de> MapAccess<'de> for Items<'_, 'de> {
-    type Error = Error;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        if self.has_ended() {
-            return Ok(None);
-        }
-        self.decoder.text = "";
-        let key = if self.named {
-            seed.deserialize(BorrowedStrDeserializer::new(self.decoder.name()?))
-        } else {
-            seed.deserialize(&mut *self.decoder)
-        };
-        self.key = self.decoder.text;
-        key.map(Some)
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        seed.deserialize(&mut *self.decoder).map_err(|error| error.within(self.key))
-    }
-}
-
-/// The values of a struct that has exactly these fields left.
-struct Fields<'a, 'de> {
-    decoder: &'a mut Decoder<'de>,
-    names: &'static [&'static str],
-}
-
-impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
-    type Error = Error;
-
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let stored = self.decoder.name()?;
-        let Some((_, rest)) = self.names.split_first().filter(|(name, _)| **name == stored) else {
-            return Err(Error::new("the stored fields differ from the type's"));
-        };
-        self.names = rest;
-        seed.deserialize(&mut *self.decoder).map(Some)
-    }
-}
-
-struct VariantEntry<'a, 'de> {
-    decoder: &'a mut Decoder<'de>,
-    name: &'de str,
-    key_read: bool,
-}
-
-impl<'de> MapAccess<'de> for VariantEntry<'_, 'de> {
-    type Error = Error;
-
-    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        if std::mem::replace(&mut self.key_read, true) {
-            return Ok(None);
-        }
-        seed.deserialize(BorrowedStrDeserializer::new(self.name)).map(Some)
-    }
-
-    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        let variant = Variant { decoder: self.decoder, name: self.name, has_data: true };
-        variant.newtype_variant_seed(seed)
-    }
-}
-
-struct Variant<'a, 'de> {
-    decoder: &'a mut Decoder<'de>,
-    name: &'de str,
-    has_data: bool,
-}
-
-impl<'de> Variant<'_, 'de> {
-    fn data<T>(self, read: impl FnOnce(&mut Decoder<'de>) -> Result<T>) -> Result<T> {
-        if !self.has_data {
-            return Err(
-                Error::invalid_type(Unexpected::UnitVariant, &"a variant with data").within(self.name)
-            );
-        }
-        let result = read(self.decoder);
-        self.decoder.leave(&result);
-        result.map_err(|error| error.within(self.name))
-    }
-}
-
-impl<'de> EnumAccess<'de> for Variant<'_, 'de> {
-    type Error = Error;
-    type Variant = Self;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self)> {
-        Ok((seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?, self))
-    }
-}
-
-impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
-    type Error = Error;
-
-    fn unit_variant(self) -> Result<()> {
-        if self.has_data { self.data(|decoder| <()>::deserialize(decoder)) } else { Ok(()) }
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
-        self.data(|decoder| seed.deserialize(decoder))
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
-        self.data(|decoder| decoder.deserialize_seq(visitor))
-    }
-
-    fn struct_variant<V: Visitor<'de>>(
-        self,
-        fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value> {
-        if !self.has_data {
-            return no_fields(visitor).map_err(|error| error.within(self.name));
-        }
-        self.data(|decoder| decoder.deserialize_struct("", fields, visitor))
     }
 }
