@@ -5,7 +5,7 @@ use std::hash::Hasher;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::{BootId, Fingerprint, NodeId, Rng, StoreId};
-use quorate_raft::wire::{WireError, decode, encode};
+use quorate_raft::wire::{WireError, decode, decode_envelope, encode, encode_envelope};
 use quorate_raft::{
     Entry, EntryId, EntryPayload, Membership, Message, Payload, SnapshotMeta, SnapshotProgress, Standing,
 };
@@ -149,6 +149,29 @@ proptest! {
         let bytes = Bytes::from(bytes);
         if let Ok(message) = decode(bytes.clone()) {
             prop_assert_eq!(bytes_of(&message), bytes);
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn the_control_messages_of_format_2_1_decode_as_they_were_encoded(a: u64, b: u64, version: u32, wall: bool) {
+        let [a, b, version] = [&a.to_le_bytes()[..], &b.to_le_bytes(), &version.to_le_bytes()].map(<[u8]>::to_vec);
+        let clock = if wall { [&[1][..], &b].concat() } else { vec![0; 9] };
+        let controls = [
+            [&[11, 1, 3][..], &a, &[0; 24], &version, &clock].concat(),
+            [&[12][..], &a].concat(),
+            [&[13][..], &a, &[0]].concat(),
+            [&[13][..], &a, &[1], &version, &b].concat(),
+            [&[14][..], &a, &b].concat(),
+            [&[20][..], &a].concat(),
+            [&[21][..], &a].concat(),
+        ];
+        for control in controls {
+            // An empty header, term and store.
+            let bytes = Bytes::from([&[2, 1][..], &[0; 56], &control].concat());
+            prop_assert_eq!(&encode_envelope(&decode_envelope(bytes.clone()).unwrap()).0, &bytes);
+            prop_assert!((0..bytes.len()).all(|cut| decode_envelope(bytes.slice(..cut)).is_err()));
         }
     }
 }

@@ -40,7 +40,7 @@ struct Claim {
     token: Option<u64>,
 }
 
-/// A log entry. Repeating one is harmless, so retries need no session. Add variants at the end.
+/// A log entry. Repeating one is harmless, so retries need no session. Add variants at the end, and rename nothing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Adds a claim, or renews it if it exists.
@@ -260,5 +260,28 @@ mod tests {
         let queues = [number(1), text(b'a'), number(1), claim, seconds(7), vec![1], token.clone()].concat();
         let snapshot = [first_variant, queues, number(1), token, number(1), seconds(2), seconds(7)];
         assert_eq!(table.snapshot(), snapshot.concat());
+    }
+
+    #[test]
+    fn the_stored_names_are_frozen() {
+        let mut table = LockTable::default();
+        let (name, id) = ("a".to_owned(), 7);
+        let requests = [
+            acquire("a", id, true),
+            Request::Renew { name: name.clone(), id },
+            Request::Release { name, id },
+            Request::Tick,
+        ];
+        let reply = apply(&mut table, requests[0].clone(), 2);
+        let stored = crate::typed::encode(&(table, requests, reply)).unwrap();
+        let frozen = b"\
+            \xffQSD\x01\xfe\xfd\xff\xeb\xec\xe9\x07version\xe9\x02V1\xe9\x06queues\xecAa\xeb\xec\xe9\x02id\
+            \x07\xe9\x05valueAv\xe9\x03ttl\xec\xe9\x04secs\x05\xe9\x05nanos\x00\xee\xe9\x07expires\xec\x86\
+            \x07\x87\x00\xee\xe9\x05token\xe4bAB\x0f\xee\xee\xee\xe9\x06claims\x01\xe9\nlast_tokenbAB\x0f\
+            \xe9\thandovers\x01\xe9\x03now\xec\x86\x02\x87\x00\xee\xe9\x0bnext_expiry\xec\x86\x07\x87\x00\
+            \xee\xee\xeb\xed\xe9\x07Acquire\xec\xe9\x04nameAa\x83\x07\x84Av\x85\xec\x86\x05\x87\x00\xee\xe9\
+            \x04wait\xe2\xee\xed\xe9\x05Renew\xec\x90Aa\x83\x07\xee\xed\xe9\x07Release\xec\x90Aa\x83\x07\xee\
+            \xe9\x04Tick\xee\xed\xe9\x04Held\xec\x89bAB\x0f\xee\xee";
+        assert_eq!(stored, frozen[..]);
     }
 }
