@@ -9,7 +9,7 @@ use super::scenario::Cluster;
 
 /// What a host runs. The first program holds the cluster in format 2.0.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Program(u8);
+pub(super) struct Program(u8);
 
 impl Program {
     pub(super) const CURRENT: Self = Self(1);
@@ -20,7 +20,7 @@ impl Program {
     }
 
     /// Its application version.
-    pub fn version(self) -> u32 {
+    pub(super) fn version(self) -> u32 {
         self.0.saturating_sub(1).into()
     }
 }
