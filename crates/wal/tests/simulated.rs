@@ -242,3 +242,17 @@ fn a_log_on_a_disk_that_fails_by_chance_keeps_what_it_acknowledged() {
     }
     assert!(failed > 100, "{failed} runs failed");
 }
+
+#[test]
+fn a_crash_never_gives_a_renamed_files_name_to_an_older_file() {
+    for seed in 0..64 {
+        let disk = SimulatedDisk::new(seed);
+        disk.put("temporary", b"old");
+        let file = disk.open("temporary", Open::Empty).unwrap();
+        file.write_at(b"new", 0).unwrap();
+        file.sync().unwrap();
+        disk.rename("temporary", "final").unwrap();
+        disk.crash(CrashFates::Random);
+        assert_ne!(disk.contents("final"), Some(b"old".to_vec()));
+    }
+}

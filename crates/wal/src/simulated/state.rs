@@ -52,7 +52,7 @@ struct Write {
 #[derive(Clone, Debug)]
 enum NameChange {
     Create(String, u64),
-    Rename(String, String),
+    Rename(String, String, u64),
     Remove(String),
 }
 
@@ -118,7 +118,7 @@ impl State {
         if std::mem::take(&mut self.fail_next_rename) {
             return Err(io::Error::other("injected rename failure"));
         }
-        self.change(NameChange::Rename(from.to_owned(), to.to_owned()));
+        self.change(NameChange::Rename(from.to_owned(), to.to_owned(), self.names[from]));
         Ok(())
     }
 
@@ -327,10 +327,11 @@ impl NameChange {
             Self::Create(name, id) => {
                 names.insert(name.clone(), *id);
             }
-            // The file may be missing if its creation was undone.
-            Self::Rename(from, to) => {
-                if let Some(id) = names.remove(from) {
-                    names.insert(to.clone(), id);
+            // If the file's creation was undone, its name is missing or leads to an older file.
+            Self::Rename(from, to, id) => {
+                if names.get(from) == Some(id) {
+                    names.remove(from);
+                    names.insert(to.clone(), *id);
                 }
             }
             Self::Remove(name) => {
