@@ -59,10 +59,12 @@ impl Hosts {
     }
 
     async fn serve_with(&mut self, program: &str, id: u64, peers: &str) {
+        self.spawn(id, program, &self.serve_words(id, peers)).await;
+    }
+
+    fn serve_words(&self, id: u64, peers: &str) -> String {
         let listen = self.ports[&id].local_addr().unwrap();
-        let words =
-            format!("serve --id {id} --dir {id} --peers {peers} --listen {listen} --redis 127.0.0.1:0");
-        self.spawn(id, program, &words).await;
+        format!("serve --id {id} --dir {id} --peers {peers} --listen {listen} --redis 127.0.0.1:0")
     }
 
     async fn stop(&mut self, id: u64, how: &str) {
@@ -190,7 +192,8 @@ async fn a_rolling_upgrade_from_0_1_1_loses_nothing_and_can_be_undone() {
     assert_eq!(ask(hosts.load.port(1), "SET session 1 EX 1000").await, "+OK");
     for (id, program) in [(1, PROGRAM), (2, PROGRAM), (3, PROGRAM), (1, &released)] {
         hosts.stop(id, "TERM").await;
-        hosts.serve_with(program, id, &peers).await;
+        let flag = if id == 2 { " --keep-format" } else { "" };
+        hosts.spawn(id, program, &(hosts.serve_words(id, &peers) + flag)).await;
         hosts.load.progress().await;
         assert_eq!(ask(hosts.load.port(id), "PERSIST session").await, ":1");
         assert_eq!(ask(hosts.load.port(id), "EXPIRE session 1000").await, ":1");

@@ -37,6 +37,9 @@ pub(crate) struct Options {
     /// The cluster's ID in hexadecimal. Nodes with another ID cannot connect
     #[arg(long, default_value = "1", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     cluster: u64,
+    /// Keep the cluster in the format of release 0.1.1, so that an upgrade can be undone
+    #[arg(long)]
+    keep_format: bool,
     /// This node's certificate (PEM), for mutual TLS between nodes
     #[arg(long, requires_all = ["tls_key", "tls_ca"])]
     tls_cert: Option<PathBuf>,
@@ -57,8 +60,11 @@ pub(super) async fn run(options: Options) -> Result<String, Failure> {
     let Options { id, redis, .. } = &options;
     let clients = TcpListener::bind(redis).await.map_err(|error| format!("--redis {redis}: {error}"))?;
     let endpoint = Arc::new(endpoint(&options).await?);
-    let node =
-        Replicated::start(Config::new(*id).members(peers), options.dir.clone(), endpoint.clone()).await?;
+    let mut config = Config::new(*id).members(peers);
+    if options.keep_format {
+        config.format_revision = 0;
+    }
+    let node = Replicated::start(config, options.dir.clone(), endpoint.clone()).await?;
     Console::default().line(format_args!(
         "node={id} listen={} redis={}",
         endpoint.local_addr(),
