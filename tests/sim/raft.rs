@@ -111,7 +111,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["a703cd23d6276e8e", "2455f080f1ee7727", "ae0806b5c1947339", "4516e7c15f077d79"];
+const GOLDEN: [&str; 4] = ["a703cd23d6276e8e", "2455f080f1ee7727", "0aff18a99d4f5952", "4516e7c15f077d79"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -73,7 +73,7 @@ use self::takeover::Takeover;
 use self::verification::Verification;
 use self::versions::Versions;
 use crate::config::Config;
-use crate::entry::{Entry, EntryId, EntryPayload, Index, Term};
+use crate::entry::{Entry, EntryId, Index, Term};
 use crate::error::{ConfigError, Misconfiguration, StartError};
 use crate::identity::Identity;
 use crate::membership::{Configuration, Members};
@@ -357,9 +357,7 @@ impl Engine {
     }
 
     fn append_entries(&mut self, entries: Vec<Entry>) {
-        if entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Command(_))) {
-            self.clocks.command_appended(self.now);
-        }
+        self.clocks.entries_appended(&entries, self.now);
         self.log.extend(&entries);
         self.outbox.extend(entries);
     }

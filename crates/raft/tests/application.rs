@@ -1,4 +1,5 @@
 //! The application's types, versions and clocks change while the cluster keeps its data.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 mod clocks;
 mod divergence;

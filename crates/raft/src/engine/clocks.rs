@@ -7,14 +7,17 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::{NodeId, Time};
 
-use super::extended::Stamp;
+use super::extended::{Stamp, is_stamped};
 use super::{Engine, Event, Role};
+use crate::entry::{Entry, EntryPayload};
 use crate::state_machine::{nanos, unix_nanos};
 
 /// A wall clock is kept as its distance from this node's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Clocks {
     own: Option<i128>,
+    /// Whether the state machine uses time, or the log has gained a stamp.
+    pub(super) are_used: bool,
     /// On a leader: the wall clock to stamp. `None` leaves the replicated clock where it is.
     agreed: Option<i128>,
     /// Whether [`Event::ClockAhead`] was emitted, and the clock has been ahead since.
@@ -34,6 +37,15 @@ impl Clocks {
         self.counted_to = now;
     }
 
+    pub(super) fn entries_appended(&mut self, entries: &[Entry], now: Time) {
+        for entry in entries {
+            if let EntryPayload::Command(command) = &entry.payload {
+                self.are_used = self.are_used || is_stamped(command);
+                self.command_appended(now);
+            }
+        }
+    }
+
     /// The log has gained a stamp, which cannot be later than `now`.
     pub(super) fn command_appended(&mut self, now: Time) {
         (self.unstamped, self.counted_to) = (Duration::ZERO, now);
@@ -51,8 +63,9 @@ impl Engine {
         self.compare_clocks();
     }
 
+    /// The clock for a hello. A cluster without stamps sends none, so its messages are the same in each run.
     pub(super) fn wall_clock(&self) -> Option<u64> {
-        self.clocks.own.map(|own| reading(own, self.now))
+        self.clocks.own.filter(|_| self.clocks.are_used).map(|own| reading(own, self.now))
     }
 
     pub(super) fn start_stamping(&mut self) {

@@ -73,6 +73,7 @@ impl Engine {
     ) -> Result<Snapshots, Misconfiguration> {
         let (applied, files) = (applier.applied(), storage.snapshot_files());
         self.versions.own = Some(applier.application_version);
+        self.clocks.are_used |= applier.machine().uses_time();
         self.versions.replaying = Some(self.log.last()).filter(|end| *end > 0);
         self.check_application_version()?;
         let is_from_backup = self.is_newly_recovered() && self.applying.snapshot.index == self.log.last();

@@ -47,6 +47,7 @@ impl Engine {
         if self.versions.replaying.take_if(|end| applied >= self.log.last().min(*end)).is_some()
             && self.is_ahead_of_cluster()
         {
+            self.wake(true);
             self.poll_profiles();
             self.versions.next_inquiry = self.now;
             self.ask_for_revision();
