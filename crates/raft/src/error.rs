@@ -148,13 +148,13 @@ pub enum ReadError {
     /// and the log give the details.
     #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
     Misconfigured,
-    /// This node is too far behind the leader to answer within `read_timeout`.
-    #[error("read refused: this node is still catching up with the leader; retry later or on another node")]
-    CatchingUp,
     /// The [`ReadToken`](crate::ReadToken) comes from another cluster, or from this one before a restore or
     /// forced recovery. Retrying with the same token fails again.
     #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]
     ForeignToken,
+    /// This node is too far behind the leader to answer within `read_timeout`.
+    #[error("read refused: this node is still catching up with the leader; retry later or on another node")]
+    CatchingUp,
     /// For [`Node::backup`](crate::Node::backup) only: the state machine returned an error or panicked while it wrote
     /// its snapshot. The node runs on, and logs the cause.
     #[error("no backup was made: the state cannot be encoded; the node's log names the cause")]
