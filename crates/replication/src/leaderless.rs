@@ -9,6 +9,7 @@ mod coordinator;
 mod hinted_handoff;
 mod membership;
 mod peers;
+pub(crate) mod procedure;
 mod record_repair;
 mod replica;
 pub(crate) mod scan;

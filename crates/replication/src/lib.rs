@@ -94,6 +94,9 @@ pub use leaderless::node::{Node, Status};
 pub use leaderless::operation::{
     Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success,
 };
+pub use leaderless::procedure::types::{
+    Completed, MemberChange, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress,
+};
 pub use leaderless::progress::Progress;
 pub use leaderless::session::{Dependencies, Token};
 pub use leaderless::staleness::AnswerTimes;
@@ -129,3 +132,7 @@ pub use {
 #[cfg(all(doctest, feature = "driver"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+#[cfg(all(doctest, feature = "driver", feature = "redb"))]
+#[doc = include_str!("../docs/operations.md")]
+struct Operations;

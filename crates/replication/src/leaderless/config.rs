@@ -125,6 +125,15 @@ impl Config {
         }
     }
 
+    /// Creates the configuration of a cluster that starts with this node alone, and keeps three replicas once it has grown.
+    ///
+    /// On new storage, it bootstraps that cluster. Give all other nodes the same and `Builder::seeds`, which makes them
+    /// join instead.
+    pub fn single_node(member: impl Into<crate::Member>) -> Self {
+        let member = member.into();
+        Self { start: Start::Found, ..Self::new(member.node, View::new(3, [member])) }
+    }
+
     /// Adds a keyspace.
     #[must_use]
     pub fn keyspace(mut self, id: KeyspaceId, keyspace: Keyspace) -> Self {
@@ -134,9 +143,9 @@ impl Config {
 
     /// How long a message can be that holds a record.
     #[cfg(feature = "driver")]
-    pub(crate) fn message_bytes_max(&self) -> usize {
+    pub(crate) fn message_bytes_max(&self, replicas: u8) -> usize {
         let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner == Manner::Causal);
-        let times = if has_causal { unions(self.view.replicas) } else { 1 };
+        let times = if has_causal { unions(replicas) } else { 1 };
         self.record_bytes_max.saturating_mul(times).saturating_add(Key::BYTES_MAX + 1024)
     }
 

@@ -1,5 +1,6 @@
 //! The state that all components of a node share: its configuration, cluster view, clocks and outbox.
 
+pub(super) mod losses;
 pub(super) mod metadata;
 mod outbox;
 mod time;
@@ -8,10 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{BootId, NodeId, Rng, StoreId, Time};
 
+use self::losses::Losses;
 use self::metadata::{Leftovers, Standing};
 pub(super) use self::outbox::{Deferred, Outbox};
 use super::layout::Layout;
+use super::membership::message::Control;
+use super::peers::message::Extension;
 use super::version::Ordinals;
+use super::view::{Plan, PlannedView};
 use crate::clock::StampClock;
 use crate::{
     Answer, Ask, Body, CallId, Config, Epoch, Event, Key, KeyspaceId, Manner, Message, Output, Owners,
@@ -31,17 +36,21 @@ pub(super) struct Ctx {
     pub(super) clock: StampClock,
     pub(super) ordinals: Ordinals,
     pub(super) view: View,
-    /// A submitted view that waits for its members to catch up. It is stored with the current one.
+    pub(super) plan: Option<Plan>,
+    /// A submitted view that waits for its members to catch up or to agree. It is stored with the current one.
     pub(super) pending_view: Option<View>,
     pub(super) layout: Layout,
     pub(super) roster: Roster,
     pub(super) epoch: Epoch,
     pub(super) standing: Standing,
+    pub(super) losses: Losses,
     pub(super) suspected: BTreeSet<NodeId>,
     /// For each peer, the local time of the last handshake and the peer's wall clock then.
     pub(super) peer_clocks: BTreeMap<NodeId, (Time, Time)>,
     pub(super) outbox: Outbox,
     pub(super) counts: Progress,
+    /// The pages that state transfer and the storage scan have handled.
+    pub(super) pages: u64,
 }
 
 impl Ctx {
@@ -66,13 +75,32 @@ impl Ctx {
         self.standing.filled > 0 || self.standing.leftovers == Leftovers::Everything
     }
 
+    pub(super) fn planned_view(&self) -> PlannedView {
+        PlannedView { view: self.view.clone(), plan: self.plan.clone() }
+    }
+
+    /// The replication factor once the change in progress, if any, is complete.
+    pub(super) fn next_replicas(&self) -> u8 {
+        self.plan.as_ref().map_or(self.view.replicas, |plan| plan.replicas)
+    }
+
+    /// The view that completes the change in progress.
+    pub(super) fn completed_view(&self) -> View {
+        View { replicas: self.next_replicas(), ..self.view.complete() }
+    }
+
     pub(super) fn owners(&self, key: &Key) -> Owners {
-        self.view.owners(&*self.config.strategy, key)
+        self.view.owners(&*self.config.strategy, key, self.next_replicas())
     }
 
     /// Whether this node is a current or joining replica of the key, and whether it is a current one.
     pub(super) fn owns(&self, key: &Key) -> (bool, bool) {
-        self.view.owns(&*self.config.strategy, key, self.config.node)
+        if self.view.next.is_none() && self.view.members.len() <= usize::from(self.view.replicas) {
+            let is_member = self.is_member();
+            return (is_member, is_member);
+        }
+        let owners = self.owners(key);
+        (owners.has(self.config.node), owners.has_current(self.config.node))
     }
 
     pub(super) fn manner_of(&self, keyspace: KeyspaceId) -> Option<Manner> {
@@ -134,7 +162,15 @@ impl Ctx {
     }
 
     pub(super) fn send_view(&mut self, to: NodeId) {
-        self.send(to, Body::View(self.view.clone()), Urgency::Normal);
+        if self.plan.is_some() {
+            self.send_control(to, Control::View(self.planned_view()));
+        } else {
+            self.send(to, Body::View(self.view.clone()), Urgency::Normal);
+        }
+    }
+
+    pub(super) fn send_control(&mut self, to: NodeId, control: Control) {
+        self.send(to, Extension::Control(Box::new(control)).encode(), Urgency::Normal);
     }
 
     /// Sends the roster once it is durable, because an initial member that finds itself in it relies on that.

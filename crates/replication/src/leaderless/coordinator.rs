@@ -127,7 +127,8 @@ impl Coordinator {
         pending.epoch = cx.epoch;
         let earlier = std::mem::take(&mut pending.round.tally);
         let tally = earlier.again(level, cx.epoch, pending.attempt).unwrap_or_else(|| {
-            Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt).sized_for(&cx.view)
+            Tally::new(&pending.owners, level, cx.zone(), cx.epoch, pending.attempt)
+                .sized_for(&cx.view, cx.next_replicas())
         });
         let mut round = round::Round::new(tally, asks);
         round.resend_at = cx.now + round.resend_delay(cx.config.resend_after);

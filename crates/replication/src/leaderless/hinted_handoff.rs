@@ -13,11 +13,15 @@ use super::config::reply_timeout;
 use super::context::Ctx;
 use super::message::{Reply, Request};
 use super::peers::Peers;
-use crate::{Answer, Ask, CallId, Delivery, HandOff, HintId, Key, Manner, Output, Refusal, Urgency};
+use crate::{Answer, Ask, CallId, Delivery, HandOff, HintId, Key, Manner, Member, Output, Refusal, Urgency};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct HintedHandoff {
     last_hint: u64,
+    /// The latest hint that the driver has stored or rejected.
+    last_answered: u64,
+    /// The length of the driver's queue, if no hint was added since it reported that.
+    queued: Option<usize>,
     /// The requests to answer when the driver has stored their hints.
     storing: BTreeMap<HintId, (NodeId, CallId)>,
     /// Writes that become hints at the given time, by operation number.
@@ -40,8 +44,8 @@ pub(super) struct PartialWrite {
 #[derive(Clone, Debug)]
 struct Replay {
     id: HintId,
-    /// The recipients that have not answered.
-    owners: Vec<NodeId>,
+    /// The recipients that have not answered. One of each set must store the hint.
+    sets: Vec<Vec<NodeId>>,
     until: Time,
     /// Until then, the wait is extended while the link is busy.
     deadline: Time,
@@ -50,6 +54,19 @@ struct Replay {
 impl HintedHandoff {
     pub(super) fn deadline(&self) -> Option<Time> {
         self.timers.first().map(|(time, _)| *time)
+    }
+
+    pub(super) fn queued(&self) -> Option<usize> {
+        self.queued
+    }
+
+    pub(super) fn set_queued(&mut self, count: usize) {
+        self.queued = (self.unstored() == 0).then_some(count);
+    }
+
+    /// How many hints the driver has yet to store or reject.
+    pub(super) fn unstored(&self) -> usize {
+        self.last_hint.saturating_sub(self.last_answered) as usize
     }
 
     /// Stores a hint for a coordinator that cannot reach `owner`.
@@ -71,13 +88,14 @@ impl HintedHandoff {
     }
 
     fn store(&mut self, cx: &mut Ctx, owner: NodeId, key: Key, record: Bytes) -> HintId {
-        self.last_hint += 1;
+        (self.last_hint, self.queued) = (self.last_hint + 1, None);
         let id = HintId(self.last_hint);
         cx.outbox.push(Output::KeepHint { id, owner, key, record });
         id
     }
 
     pub(super) fn stored(&mut self, cx: &mut Ctx, id: HintId, kept: bool) {
+        self.last_answered = self.last_answered.max(id.0);
         let Some((to, call)) = self.storing.remove(&id) else { return };
         cx.reply(to, call, if kept { Answer::Done } else { Answer::Refused(Refusal::Overloaded) });
     }
@@ -91,20 +109,21 @@ impl HintedHandoff {
         if self.replays.len() >= REPLAYS_MAX {
             return cx.outbox.push(Output::Replayed { id, delivered: Delivery::Unanswered });
         }
-        // The hint may be the only copy. If its target no longer replicates the key, the current replicas get it.
-        let current = cx.owners(key);
-        let owners = if current.has(owner) {
-            vec![owner]
-        } else {
-            current.all().iter().map(|member| member.node).collect()
+        // The hint may be the only copy. It must outlast a change in progress, whichever way that ends, and it must not
+        // keep a removed node waiting for its target.
+        let is_listed = cx.view.member(cx.config.node).is_some();
+        let recipients = |set: &[Member]| {
+            let set: Vec<NodeId> = set.iter().map(|member| member.node).collect();
+            if is_listed && set.contains(&owner) { vec![owner] } else { set }
         };
+        let sets: Vec<_> = cx.owners(key).sets().map(recipients).collect();
         let call = cx.new_call();
-        for owner in &owners {
+        for owner in sets.iter().flatten().collect::<BTreeSet<_>>() {
             cx.send_bulk_request(*owner, call, key, manner, Ask::Write { record: record.clone() });
         }
         let until = cx.now + reply_timeout(cx.config.resend_after, record.len());
         let deadline = cx.now + cx.config.operation_max;
-        self.replays.insert(call.operation, Replay { id, owners, until, deadline });
+        self.replays.insert(call.operation, Replay { id, sets, until, deadline });
         self.timers.insert((until, call.operation));
     }
 
@@ -120,14 +139,15 @@ impl HintedHandoff {
     /// Handles a reply to a replay or a partial write. Returns the response time of the latter.
     pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Duration> {
         let (from, number) = (reply.from, reply.call.operation);
-        if let Some(replay) = self.replays.get_mut(&number).filter(|replay| replay.owners.contains(&from)) {
-            replay.owners.retain(|owner| *owner != from);
+        if let Some(replay) = self.replays.get_mut(&number) {
             let delivered = match answer {
                 Answer::Done => Delivery::Done,
                 Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
                 _ => Delivery::Unanswered,
             };
-            if delivered == Delivery::Done || replay.owners.is_empty() {
+            replay.sets.retain(|set| delivered != Delivery::Done || !set.contains(&from));
+            replay.sets.iter_mut().for_each(|set| set.retain(|owner| *owner != from));
+            if replay.sets.is_empty() || replay.sets.iter().any(Vec::is_empty) {
                 cx.outbox.push(Output::Replayed { id: replay.id, delivered });
                 self.timers.remove(&(replay.until, number));
                 self.replays.remove(&number);
@@ -148,7 +168,9 @@ impl HintedHandoff {
             self.timers.remove(&(time, number));
             if let Some(replay) = self.replays.remove(&number) {
                 let may_wait = cx.now < replay.deadline;
-                if may_wait && replay.owners.iter().any(|owner| peers.probe(cx, *owner, Urgency::Bulk)) {
+                if may_wait
+                    && replay.sets.iter().flatten().any(|owner| peers.probe(cx, *owner, Urgency::Bulk))
+                {
                     let until = cx.now + cx.config.resend_after.saturating_mul(5);
                     self.timers.insert((until, number));
                     self.replays.insert(number, Replay { until, ..replay });

@@ -67,11 +67,10 @@ pub enum Input {
         /// The record.
         record: Bytes,
     },
-    /// A new membership view; older views are ignored. A view that completes a change takes effect once all its members
-    /// have caught up.
+    /// A new membership view; older views are ignored. [`View`] says when it takes effect.
     View(View),
-    /// Stop waiting for state transfer from a node that also lost its storage. Writes that only these two nodes held
-    /// are lost, even if a quorum acknowledged them.
+    /// Stop waiting for a node that is dead or has also lost its storage, as `Store::forsake` does. Writes that only the
+    /// lost nodes held are given up, even if a quorum acknowledged them.
     Forsake(NodeId),
     /// The failure detector's verdict on a node changed.
     Suspicion {
@@ -175,6 +174,14 @@ pub(crate) const STATE_FILLING: StateName = StateName(8);
 pub(crate) const STATE_MARKS: StateName = StateName(9);
 /// Present, and empty, once all members were found to read self-describing values.
 pub(crate) const STATE_ENCODING: StateName = StateName(10);
+/// The plan of the latest view that had one, after that view's epoch.
+pub(crate) const STATE_PLAN: StateName = StateName(11);
+/// This node's votes on the next view.
+pub(crate) const STATE_VOTES: StateName = StateName(12);
+/// The losses that the operator has accepted.
+pub(crate) const STATE_LOSSES: StateName = StateName(13);
+/// The addresses that peers have advertised.
+pub(crate) const STATE_ADDRESSES: StateName = StateName(14);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -43,10 +43,10 @@ impl Entry {
 
 impl Layout {
     /// Recomputes the fingerprints for a view that the strategy is prepared for.
-    pub(crate) fn update(&mut self, config: &Config, view: &View) {
+    pub(crate) fn update(&mut self, config: &Config, view: &View, next_replicas: u8) {
         self.joint.clear();
         for (&keyspace, settings) in &config.keyspaces {
-            let [current, joint] = placements(config, view, keyspace);
+            let [current, joint] = placements(config, view, next_replicas, keyspace);
             let entry = Entry { keyspace, manner: settings.manner, placement: current };
             self.current.entry(keyspace).or_insert((entry, false)).0 = entry;
             self.joint.push(Entry { placement: joint, ..entry });
@@ -98,12 +98,12 @@ impl Layout {
 }
 
 /// Hashes the replicas of sample keys: the current ones, then those and the joining ones.
-fn placements(config: &Config, view: &View, keyspace: KeyspaceId) -> [u64; 2] {
+fn placements(config: &Config, view: &View, next_replicas: u8, keyspace: KeyspaceId) -> [u64; 2] {
     let sample = || {
         let (mut current, mut joint) = (Vec::new(), Vec::new());
         for sample in 1..=SAMPLES {
             let key = format!("{:032x}", sample.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
-            let owners = view.owners(&*config.strategy, &Key::new(keyspace, key));
+            let owners = view.owners(&*config.strategy, &Key::new(keyspace, key), next_replicas);
             // Only the sets matter, not their order.
             let set = |members: &[Member]| {
                 let mut nodes: Vec<u64> = members.iter().map(|member| member.node.get()).collect();

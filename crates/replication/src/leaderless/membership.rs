@@ -1,35 +1,37 @@
-//! Membership changes. A view that completes a change waits until its members have caught up, because former replicas
-//! delete their copies when they adopt it.
+//! Decides when to adopt a view. Former replicas delete their copies when they adopt the view that completes a change, so
+//! its members must have caught up, and the current members must have agreed on it.
 
+pub(super) mod agreement;
+pub(super) mod message;
 pub(super) mod roster;
+mod submitted;
 
 use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, StoreId, Time};
 
+use self::agreement::Agreement;
+use self::message::Votes;
+use self::submitted::{Submitted, begins_change};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
+use super::peers::{Peers, Witness};
+use super::view::PlannedView;
 use crate::{Body, Epoch, Roster, Urgency, View};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Membership {
-    /// At most two: the very next view, and the latest one received.
+    submitted: Submitted,
+    pub(super) agreement: Agreement,
+    /// Views from peers that are not known to be reliable. At most two: the very next view, and the latest one.
     waiting: Vec<WaitingView>,
     /// The latest view epoch for which each peer reports that it has caught up.
     caught_up: BTreeMap<NodeId, u64>,
 }
 
-/// What to do with a view.
-pub(super) enum Follow {
-    Adopt(View),
-    /// It waits, and may be complete already.
-    Queued,
-    Ignored,
-}
-
 #[derive(Clone, Debug)]
 struct WaitingView {
-    view: View,
+    value: PlannedView,
     /// The epoch for which its members must have caught up.
     begun: u64,
     /// How many of them may lag.
@@ -58,33 +60,62 @@ impl WaitingView {
 }
 
 impl Membership {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.waiting.iter().map(|waiting| waiting.poll_at).min()
+    pub(super) fn new(votes: Votes) -> Self {
+        let (submitted, waiting, caught_up) = Default::default();
+        Self { submitted, agreement: Agreement::new(votes), waiting, caught_up }
     }
 
-    /// Queues a view if adopting it could delete records that no other node has yet, or if it may be foreign.
-    pub(super) fn follow(&mut self, cx: &mut Ctx, view: View, from: NodeId) -> Follow {
-        let (this, current) = (cx.config.node, &cx.view);
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let waiting = self.waiting.iter().map(|waiting| waiting.poll_at);
+        waiting.chain(self.submitted.deadline()).chain(self.agreement.deadline()).min()
+    }
+
+    /// Queues a view of the application. An old or malformed one is ignored.
+    pub(super) fn submit(&mut self, cx: &mut Ctx, view: View) -> Result<(), &'static str> {
+        if view.epoch <= cx.view.epoch || view.validate().is_err() {
+            return Ok(());
+        }
+        self.submitted.add(cx, view)
+    }
+
+    /// Returns a peer's view if it may be adopted now. Queues it if it may be foreign, or if the peer may have been given
+    /// it too early.
+    pub(super) fn follow(
+        &mut self,
+        cx: &mut Ctx,
+        value: PlannedView,
+        from: NodeId,
+        witness: Witness,
+    ) -> Option<PlannedView> {
+        let (view, current) = (&value.view, &cx.view);
+        if view.epoch == current.epoch {
+            // A view from the configuration lacks its plan.
+            return (value.plan.is_some() && cx.plan.is_none()).then_some(value);
+        }
+        match witness {
+            Witness::Known => return Some(value),
+            Witness::Configured => return begins_change(cx, view).then_some(value),
+            Witness::Older if !view.may_follow(current) => {
+                cx.refuse(from, "the view cannot follow the current one");
+                return None;
+            }
+            Witness::Older | Witness::Unknown => {}
+        }
         let is_next = view.epoch == current.epoch.saturating_add(1);
         let has_our_next = current.next.as_ref() == Some(&view.members);
         let has_records = cx.standing.is_full || cx.standing.filled >= current.epoch;
-        let moves_keys = current.members != view.members && (has_records || (is_next && has_our_next));
-        let is_valid = view.epoch > current.epoch && view.validate().is_ok() && view.may_follow(current);
+        let is_same = current.members == view.members && current.replicas == view.replicas;
+        let moves_keys = !is_same && (has_records || (is_next && has_our_next));
         let knows_peers = cx.peers().into_iter().any(|node| cx.roster.known(node).is_some());
-        let is_trusted = is_next || !knows_peers || view.nodes() == [this];
-        if current.epoch == 0 || !is_valid || (is_trusted && !moves_keys) {
-            return Follow::Adopt(view);
+        let is_trusted = is_next || !knows_peers || view.nodes() == [cx.config.node];
+        if is_trusted && !moves_keys {
+            return Some(value);
         }
         // Other nodes have completed the change. A member that has lost its storage since catches up in the new view.
-        let is_completed = !is_next || from != this;
-        let spare = match (moves_keys, is_completed) {
-            (false, _) => usize::MAX,
-            (true, true) => view.members.len().min(view.replicas.into()) / 2,
-            (true, false) => 0,
-        };
+        let spare = if moves_keys { view.members.len().min(view.replicas.into()) / 2 } else { usize::MAX };
         // The change began in the previous view, or in the one before that if another change has begun.
         let mut begun = view.epoch.saturating_sub(if view.next.is_some() { 2 } else { 1 });
-        if from != this && has_our_next {
+        if has_our_next {
             // The sender has completed this node's change, and later ones were aborted.
             begun = begun.min(current.epoch);
         }
@@ -97,35 +128,35 @@ impl Membership {
         let is_rival = |other: &WaitingView| (other.provenance == Provenance::Next) == is_next;
         if let Some(at) = self.waiting.iter().position(is_rival) {
             let other = &self.waiting[at];
-            let is_later = other.is_trusted() && other.view.epoch > view.epoch;
-            if is_later || (other.view == view && other.spare >= spare && other.begun <= begun) {
-                return Follow::Ignored;
+            let is_later = other.is_trusted() && other.value.view.epoch > view.epoch;
+            if is_later || (other.value == value && other.spare >= spare && other.begun <= begun) {
+                return None;
             }
             self.waiting.remove(at);
         }
-        if is_next {
-            cx.pending_view = (spare == 0).then(|| view.clone());
-            cx.write_view();
-        }
-        self.waiting.push(WaitingView { view, begun, spare, poll_at: cx.now, provenance });
-        Follow::Queued
+        self.waiting.push(WaitingView { value, begun, spare, poll_at: cx.now, provenance });
+        None
     }
 
-    /// Returns a view that may be adopted now, and the nodes to send it to. Polls the members of the other due views.
-    pub(super) fn next_completed(&mut self, cx: &mut Ctx) -> Option<(View, Vec<NodeId>)> {
+    /// Returns a view that may be adopted now, and the nodes to send it to. Works on the other due views.
+    pub(super) fn next_view(&mut self, cx: &mut Ctx, peers: &Peers) -> Option<(PlannedView, Vec<NodeId>)> {
+        self.agreement.wake(cx, peers);
+        let decided = self.poll_submitted(cx, peers).map(PlannedView::from);
+        if let Some(value) = decided.or_else(|| self.agreement.take_chosen()) {
+            // Leaving nodes may hear of it from no one else.
+            let peers = if value.view.epoch > cx.view.epoch { cx.peers() } else { Vec::new() };
+            return Some((value, peers));
+        }
         while let Some(at) = self.waiting.iter().position(|waiting| waiting.poll_at <= cx.now) {
             let mut waiting = self.waiting.remove(at);
-            let (this, lagging) = (cx.config.node, self.lagging(cx, &waiting));
+            let lagging = self.lagging(cx, &waiting.value.view, waiting.begun);
             if lagging.len() > waiting.spare {
-                for node in lagging.into_iter().filter(|node| *node != this) {
-                    cx.send(node, Body::Standing { filled: caught_up(cx), asks: true }, Urgency::Normal);
-                }
+                ask_standing(cx, lagging);
             } else if waiting.is_trusted() {
-                // Leaving nodes may hear of it from no one else, unless others have completed the change before.
-                return Some((waiting.view, if waiting.spare == 0 { cx.peers() } else { Vec::new() }));
+                return Some((waiting.value, Vec::new()));
             }
-            let members = waiting.view.members.iter().map(|member| member.node);
-            let others: Vec<NodeId> = members.filter(|node| *node != this).collect();
+            let members = waiting.value.view.members.iter().map(|member| member.node);
+            let others: Vec<NodeId> = members.filter(|node| *node != cx.config.node).collect();
             if !waiting.is_trusted() && !others.is_empty() {
                 // An empty roster requests the member's.
                 let node = others[cx.rng.index(others.len())];
@@ -137,34 +168,38 @@ impl Membership {
         None
     }
 
-    /// Makes a view current, unless it is old or invalid. Returns whether the node may now hold keys of other nodes.
-    pub(super) fn install(&mut self, cx: &mut Ctx, view: View, from: NodeId) -> Option<bool> {
-        if view.epoch <= cx.view.epoch || view.validate().is_err() {
+    /// Makes a view current, unless it is old. Returns whether the node may now hold keys of other nodes.
+    pub(super) fn install(&mut self, cx: &mut Ctx, PlannedView { view, plan }: PlannedView) -> Option<bool> {
+        let adds_plan = view == cx.view && plan.is_some() && cx.plan.is_none();
+        if view.epoch <= cx.view.epoch && !adds_plan {
             return None;
         }
-        if !view.may_follow(&cx.view) {
-            cx.refuse(from, "the view cannot follow the current one");
-            return None;
-        }
-        self.waiting.retain(|waiting| waiting.view.epoch > view.epoch);
-        cx.pending_view.take_if(|pending| pending.epoch <= view.epoch);
-        cx.epoch.view = view.epoch;
-        cx.config.strategy.prepare(&view.members, view.next.as_deref());
-        cx.layout.update(&cx.config, &view);
-        cx.suspected.retain(|node| view.member(*node).is_some());
+        self.waiting.retain(|waiting| waiting.value.view.epoch > view.epoch);
+        // A report may concern a rival of the new view.
+        self.caught_up.clear();
+        let planned_replicas = cx.next_replicas();
         let old = std::mem::replace(&mut cx.view, view);
+        (cx.plan, cx.epoch.view) = (plan, cx.view.epoch);
+        cx.config.strategy.prepare(&cx.view.members, cx.view.next.as_deref());
+        cx.layout.update(&cx.config, &cx.view, cx.next_replicas());
+        cx.suspected.retain(|node| cx.view.member(*node).is_some());
         if !cx.is_member() {
             // It misses the writes of later quorums, so it must catch up if it comes back.
             cx.standing.is_full = false;
         } else if old.epoch > 0 {
-            let is_now = |members| old.replicas == cx.view.replicas && members == Some(&cx.view.members);
-            let has_joined = is_now(old.next.as_ref()) && cx.standing.filled >= old.epoch;
-            cx.standing.is_full = has_joined || (cx.standing.is_full && is_now(Some(&old.members)));
+            let is_now =
+                |members, replicas| members == Some(&cx.view.members) && replicas == cx.view.replicas;
+            let has_joined = is_now(old.next.as_ref(), planned_replicas) && cx.standing.filled >= old.epoch;
+            cx.standing.is_full =
+                has_joined || (cx.standing.is_full && is_now(Some(&old.members), old.replicas));
         }
-        let keys_moved = old.epoch > 0 && (old.next.is_some() || old.members != cx.view.members);
+        let is_same = old.members == cx.view.members && old.replicas == cx.view.replicas;
+        let keys_moved = old.epoch > 0 && (old.next.is_some() || !is_same);
         if keys_moved {
             cx.standing.leftovers = cx.standing.leftovers.max(Leftovers::Unowned);
         }
+        self.submitted.view_changed(cx);
+        self.agreement.view_changed(cx, &old);
         Some(keys_moved)
     }
 
@@ -179,7 +214,8 @@ impl Membership {
 
     /// Whether a roster shows that a waiting view belongs to this cluster. `None` if no view depends on it.
     pub(super) fn verify_cluster(&mut self, cx: &mut Ctx, from: NodeId, roster: &Roster) -> Option<bool> {
-        let is_asked = |waiting: &&mut WaitingView| !waiting.is_trusted() && waiting.view.is_member(from);
+        let is_asked =
+            |waiting: &&mut WaitingView| !waiting.is_trusted() && waiting.value.view.is_member(from);
         let waiting = self.waiting.iter_mut().find(is_asked)?;
         let is_shared = |(node, (_, store)): (&NodeId, &(u32, StoreId))| {
             *store == cx.store || (cx.view.member(*node).is_some() && cx.roster.has(*node, *store))
@@ -193,7 +229,7 @@ impl Membership {
         Some(is_verified)
     }
 
-    /// Records a peer's state transfer progress. Returns whether a waiting view is now complete.
+    /// Records a peer's state transfer progress.
     pub(super) fn standing_received(
         &mut self,
         cx: &mut Ctx,
@@ -201,58 +237,47 @@ impl Membership {
         epoch: Epoch,
         filled: u64,
         asks: bool,
-    ) -> bool {
+    ) {
         if epoch.view > cx.view.epoch {
             // The peer answers with its newer view, which nothing else would bring to an idle node.
             cx.send_view(from);
         }
-        let awaited = self.waiting.iter().filter(|waiting| waiting.view.is_member(from));
-        let awaited = awaited.map(|waiting| waiting.view.epoch).max();
-        if cx.view.member(from).is_some() || awaited.is_some() {
-            // A report does not count for views that this node has yet to see.
-            let latest = awaited.unwrap_or(0).max(cx.view.epoch);
-            let known = self.caught_up.entry(from).or_default();
-            *known = filled.min(latest).max(*known);
-        }
         if asks {
             cx.send(from, Body::Standing { filled: caught_up(cx), asks: false }, Urgency::Normal);
         }
-        let is_complete =
-            |view: &WaitingView| view.is_trusted() && self.lagging(cx, view).len() <= view.spare;
-        self.waiting.iter().position(is_complete).inspect(|at| self.waiting[*at].poll_at = cx.now).is_some()
+        let views = self.waiting.iter().map(|waiting| &waiting.value.view);
+        let awaited = views.filter(|view| view.is_member(from)).map(|view| view.epoch).max();
+        // A report does not count for views that this node has yet to see.
+        let filled = filled.min(awaited.unwrap_or(0).max(cx.view.epoch));
+        let is_relevant = cx.view.member(from).is_some() || awaited.is_some();
+        if !is_relevant || self.caught_up.get(&from).is_some_and(|known| *known >= filled) {
+            return;
+        }
+        self.caught_up.insert(from, filled);
+        let is_complete = |waiting: &WaitingView| {
+            waiting.is_trusted()
+                && self.lagging(cx, &waiting.value.view, waiting.begun).len() <= waiting.spare
+        };
+        if let Some(at) = self.waiting.iter().position(is_complete) {
+            self.waiting[at].poll_at = cx.now;
+        }
+        if cx.pending_view.as_ref().is_some_and(|view| self.lagging(cx, view, cx.view.epoch).is_empty()) {
+            self.submitted.poll_at = cx.now;
+        }
     }
 
-    #[cfg(feature = "driver")]
-    pub(super) fn outcome(
-        &self,
-        cx: &Ctx,
-        peers: &super::peers::Peers,
-        view: &View,
-        is_overdue: bool,
-    ) -> Option<Result<(), crate::Error>> {
-        let is_past = view.epoch < cx.view.epoch && cx.view.may_follow(view);
-        if !is_past && *view != cx.view && !self.waiting.iter().any(|waiting| waiting.view == *view) {
-            let reason = "cannot follow the current view; build it with `View::joint`, `complete` or `abort`";
-            return Some(Err(crate::Error::Invalid { field: "view", reason }));
-        }
-        if !cx.outbox.is_durable(cx.outbox.view_batch) {
-            return None;
-        }
-        let mut members = view.members.iter().map(|member| member.node);
-        let agrees = |node: &NodeId| *node == cx.config.node || peers.agrees(*node, view.epoch);
-        if *view != cx.view || members.clone().filter(agrees).count() > view.members.len() / 2 {
-            return Some(Ok(()));
-        }
-        let rival =
-            members.find_map(|peer| Some(crate::Error::Mismatch { peer, field: peers.rejected(peer)? }));
-        is_overdue.then(|| rival.map_or(Ok(()), Err))
-    }
-
-    /// The members of a waiting view that are not known to have caught up.
-    fn lagging(&self, cx: &Ctx, WaitingView { view, begun, .. }: &WaitingView) -> Vec<NodeId> {
+    /// The members of a view that are not known to have caught up for the epoch `begun`.
+    fn lagging(&self, cx: &Ctx, view: &View, begun: u64) -> Vec<NodeId> {
         let reported = |node| self.caught_up.get(&node).copied().unwrap_or(0);
         let epoch_of = |node| if node == cx.config.node { caught_up(cx) } else { reported(node) };
-        view.members.iter().map(|member| member.node).filter(|node| epoch_of(*node) < *begun).collect()
+        view.members.iter().map(|member| member.node).filter(|node| epoch_of(*node) < begun).collect()
+    }
+}
+
+fn ask_standing(cx: &mut Ctx, nodes: Vec<NodeId>) {
+    let this = cx.config.node;
+    for node in nodes.into_iter().filter(|node| *node != this) {
+        cx.send(node, Body::Standing { filled: caught_up(cx), asks: true }, Urgency::Normal);
     }
 }
 
@@ -273,7 +298,7 @@ pub(super) fn check_view(cx: &mut Ctx, from: NodeId, view: &View) -> bool {
 }
 
 /// The latest view epoch for which this node holds all its keys.
-fn caught_up(cx: &Ctx) -> u64 {
+pub(super) fn caught_up(cx: &Ctx) -> u64 {
     let full = if cx.standing.is_full { cx.view.epoch - u64::from(cx.view.next.is_some()) } else { 0 };
     cx.standing.filled.max(full)
 }

@@ -1,5 +1,6 @@
 //! The leaderless state machine. It owns the components and routes inputs and results between them.
 
+mod control;
 mod dispatch;
 mod reconfigure;
 mod recovery;
@@ -14,6 +15,7 @@ use super::coordinator::Coordinator;
 use super::hinted_handoff::HintedHandoff;
 use super::membership::Membership;
 use super::peers::Peers;
+use super::procedure::Procedures;
 use super::replica::{Job, Replica};
 use super::scan::Scans;
 use super::state_transfer::{StateTransfer, TransferSource};
@@ -42,6 +44,9 @@ pub struct Node {
     storage_scan: StorageScan,
     maintenance: Maintenance,
     scans: Scans,
+    procedures: Procedures,
+    /// The nodes that were forsaken before the first handshakes ended.
+    forsaken_early: Vec<NodeId>,
     /// Whether an input was handled since the last batch was sealed.
     dirty: bool,
     /// When the timers last ran.
@@ -64,7 +69,8 @@ pub struct Status {
     pub filled: u64,
     /// The number of operations in flight.
     pub operations: usize,
-    /// Nodes from which state transfer is unfinished. If one of them also lost its storage, see [`Input::Forsake`].
+    /// Nodes from which state transfer is unfinished, or whose vote on a view is overdue. If one of them is lost, see
+    /// [`Input::Forsake`].
     pub lacks: Vec<NodeId>,
     /// The number of requests waiting for a storage read or sync.
     pub requests: usize,
@@ -82,7 +88,7 @@ impl Node {
             is_full: self.cx.standing.is_full,
             filled: self.cx.standing.filled,
             operations: self.coordinator.len(),
-            lacks: self.transfer.unfinished_sources(),
+            lacks: self.lacks(false),
             requests: self.replica.waiting() + self.cx.outbox.deferred_len(),
             tombstones: self.maintenance.tombstones.len(),
         }
@@ -95,6 +101,7 @@ impl Node {
             damaged: self.maintenance.repair.len(),
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
             mismatches: self.peers.mismatches(),
+            procedures: self.procedures.progress(),
             ..self.cx.counts.clone()
         }
     }
@@ -109,6 +116,19 @@ impl Node {
         &self.cx.view
     }
 
+    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date.
+    pub fn is_ready(&self) -> bool {
+        self.cx.standing.is_full && !self.peers.is_starting()
+    }
+
+    fn lacks(&self, merges: bool) -> Vec<NodeId> {
+        let mut lacks = self.transfer.unfinished_sources(&self.cx, merges);
+        lacks.extend(self.membership.agreement.silent(&self.cx));
+        lacks.sort_unstable();
+        lacks.dedup();
+        lacks
+    }
+
     fn run_timers(&mut self) {
         if self.peers.wake_start(&mut self.cx) {
             self.release_held();
@@ -116,6 +136,7 @@ impl Node {
         self.coordinator.wake(&mut self.cx);
         self.flush();
         self.wake_transfer();
+        self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
         self.complete_views();
         self.handoff.wake(&mut self.cx, &mut self.peers);
         let step = self.storage_scan.wake(&mut self.cx, &mut self.replica, &mut self.maintenance);
@@ -159,9 +180,22 @@ impl Node {
         self.scans.take_finished()
     }
 
-    /// The result of submitting a view, once it is durable and a majority has adopted it or `is_overdue`.
-    pub(crate) fn view_outcome(&self, view: &View, is_overdue: bool) -> Option<Result<(), crate::Error>> {
-        self.membership.outcome(&self.cx, &self.peers, view, is_overdue)
+    /// The result of submitting a view `waited` ago, once there is one.
+    pub(crate) fn view_outcome(
+        &self,
+        view: &View,
+        waited: std::time::Duration,
+    ) -> Option<Result<(), crate::Error>> {
+        self.membership.outcome(&self.cx, &self.peers, view, waited)
+    }
+
+    pub(crate) fn unstored_hints(&self) -> usize {
+        self.handoff.unstored()
+    }
+
+    /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
+    pub(crate) fn addresses(&mut self) -> &mut std::collections::BTreeMap<NodeId, String> {
+        &mut self.peers.addresses.0
     }
 
     /// Sets whether the cluster may write self-describing values. Call it before the first input.
@@ -213,8 +247,8 @@ impl Core for Node {
             }
             Input::HintKept { id, kept } => self.handoff.stored(cx, id, kept),
             Input::Replay { id, owner, key, record } => self.handoff.replay(cx, id, owner, &key, record),
-            Input::View(view) => self.follow(view, self.cx.config.node),
-            Input::Forsake(node) => self.transfer.forsake(cx, &mut self.peers, node),
+            Input::View(view) => self.submit_view(view),
+            Input::Forsake(node) => self.forsake(node),
             Input::Suspicion { node, suspected } => {
                 if suspected && cx.view.member(node).is_some() {
                     cx.suspected.insert(node);
@@ -251,6 +285,7 @@ impl Core for Node {
             self.maintenance.tombstones.deadline(),
             self.maintenance.repair.deadline(),
             self.scans.deadline(),
+            self.procedures.deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }

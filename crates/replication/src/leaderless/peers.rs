@@ -4,8 +4,10 @@
 //! [`Mark`], which reveals storage that was restored from an old copy. Messages from a peer are held until it has
 //! answered in this process incarnation, and again after a view change.
 
+mod addresses;
 mod encoding;
 mod flight;
+mod forsaken;
 mod marks;
 pub(crate) mod message;
 
@@ -15,11 +17,12 @@ use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub(crate) use self::addresses::Addresses;
 use self::encoding::{Encoding, Support};
 use self::flight::{Flight, Transfer};
 use self::marks::Mark;
 pub(super) use self::marks::Marks;
-use self::message::{Extension, Hello};
+use self::message::{Extension, Hello, Provenance};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
 use super::wire::put_view;
@@ -35,6 +38,7 @@ pub(crate) struct Peers {
     starting: Option<(Time, Time)>,
     marks: Marks,
     pub(super) encoding: Encoding,
+    pub(super) addresses: Addresses,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -52,6 +56,25 @@ struct Link {
     acknowledged: u64,
     flight: Flight,
     support: Option<Support>,
+    /// The view epoch of the peer's latest hello.
+    epoch: u64,
+    /// From that hello. Releases up to 0.1.1 send none.
+    provenance: Option<Provenance>,
+    /// Whether the peer caught up without this node's records.
+    has_forsaken: bool,
+}
+
+/// How far a peer vouches for a view that it sends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Witness {
+    /// A known store of this cluster, which adopts only views that are agreed or need no agreement.
+    Known,
+    /// Such a node that the current view or the roster does not list.
+    Unknown,
+    /// New storage that has the view only from its configuration.
+    Configured,
+    /// A release up to 0.1.1.
+    Older,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -67,7 +90,8 @@ enum State {
 impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
         let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
-        Self { links: BTreeMap::new(), held: VecDeque::new(), starting, marks, encoding: Encoding::default() }
+        let (links, held, encoding, addresses) = Default::default();
+        Self { links, held, starting, marks, encoding, addresses }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -91,6 +115,32 @@ impl Peers {
     #[cfg(feature = "driver")]
     pub(crate) fn agrees(&self, peer: NodeId, epoch: u64) -> bool {
         self.links.get(&peer).is_some_and(|link| link.state == State::Legacy || link.agreed == epoch)
+    }
+
+    /// Whether a peer of this cluster is rejected because it has another view of the current epoch.
+    pub(crate) fn is_rival(&self, cx: &Ctx, peer: NodeId) -> bool {
+        let is_current = self.links.get(&peer).is_some_and(|link| link.epoch == cx.view.epoch);
+        is_current && !self.is_starting() && self.rejected(peer) == Some("view")
+    }
+
+    /// Whether a peer is known to run a release up to 0.1.1, which takes no part in procedures.
+    pub(crate) fn is_older(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| link.state != State::Unknown && link.provenance.is_none())
+    }
+
+    pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
+        cx.view.members.iter().any(|member| self.is_older(member.node))
+    }
+
+    pub(crate) fn witness(&self, cx: &Ctx, peer: NodeId, store: StoreId, view: &View) -> Witness {
+        match self.links.get(&peer).and_then(|link| Some((link.epoch, link.provenance?))) {
+            None => Witness::Older,
+            Some((epoch, provenance)) if provenance.is_configured && epoch == view.epoch => {
+                Witness::Configured
+            }
+            Some(_) if cx.view.member(peer).is_some() && cx.roster.has(peer, store) => Witness::Known,
+            Some(_) => Witness::Unknown,
+        }
     }
 
     fn state(&self, peer: NodeId) -> State {
@@ -224,6 +274,8 @@ impl Peers {
         let hash = |(node, (_, store)): (&NodeId, &(u32, StoreId))| {
             xxh3_64_with_seed(&store.get().to_le_bytes(), node.get())
         };
+        let is_new = !cx.has_cluster() && !cx.standing.is_founding && cx.layout.used().is_empty();
+        let is_initial = cx.view.epoch == cx.config.view.epoch && cx.plan.is_none();
         Hello {
             asks: false,
             boot: cx.boot,
@@ -244,13 +296,17 @@ impl Peers {
             },
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
+            provenance: Some(Provenance { has_plan: cx.plan.is_some(), is_configured: is_new && is_initial }),
+            addresses: self.addresses.of_view(cx),
         }
     }
 
     /// Compares settings with a peer and answers it. Returns whether the two nodes are compatible.
     pub(crate) fn hello_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: u64, theirs: &Hello) -> bool {
-        let is_same_epoch = epoch == cx.view.epoch;
         let ours = self.hello(cx, from);
+        // A node that has a view from its configuration is about to get the plan.
+        let lacks_plan = ours.view == theirs.view && ours.has_plan() != theirs.has_plan();
+        let is_same_epoch = epoch == cx.view.epoch && !lacks_plan;
         let conflict = ours.conflict(theirs, is_same_epoch);
         let mismatch = conflict.or_else(|| ours.difference(theirs));
         let link = self.links.entry(from).or_default();
@@ -265,6 +321,7 @@ impl Peers {
             Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
             None => cx.peer_clocks.remove(&from),
         };
+        (link.epoch, link.provenance, link.has_forsaken) = (epoch, theirs.provenance, theirs.has_forsaken);
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
@@ -273,6 +330,7 @@ impl Peers {
         }
         if conflict.is_none() {
             self.support_reported(cx, from, epoch, theirs.support);
+            self.addresses.learn(cx, from, &theirs.addresses);
         }
         if theirs.asks {
             let answer = Hello { asks, answers: Some(theirs.boot), support: self.support(cx), ..ours };
@@ -285,31 +343,6 @@ impl Peers {
             self.write_marks(cx);
         }
         conflict.is_none()
-    }
-
-    /// Remembers that this node catches up without a peer, whose records may then be the only copies.
-    pub(crate) fn forsake(&mut self, cx: &mut Ctx, peer: NodeId) {
-        if !self.marks.forsaken.contains(&peer) {
-            self.marks.forsaken.push(peer);
-            self.write_marks(cx);
-        }
-    }
-
-    /// Forgets a forsaken peer that has nothing left to erase.
-    pub(crate) fn clear_forsaken(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) {
-        if hello.answers == Some(cx.boot) && hello.is_refilling && self.marks.forsaken.contains(&peer) {
-            self.marks.forsaken.retain(|node| *node != peer);
-            self.write_marks(cx);
-        }
-    }
-
-    /// Whether a forsaken peer has yet to learn that it must keep its records. It is sent a hello.
-    pub(crate) fn must_keep(&mut self, cx: &mut Ctx, peer: NodeId) -> bool {
-        let must_keep = self.marks.forsaken.contains(&peer) && self.state(peer) != State::Legacy;
-        if must_keep {
-            self.greet(cx, peer);
-        }
-        must_keep
     }
 }
 

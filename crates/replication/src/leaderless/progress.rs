@@ -37,6 +37,8 @@ pub struct Progress {
     pub is_cleaning: bool,
     /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
     pub mismatches: Vec<(NodeId, &'static str)>,
+    /// The membership changes and repairs that were called on this node and are still running.
+    pub procedures: Vec<crate::ProcedureProgress>,
 }
 
 impl Progress {

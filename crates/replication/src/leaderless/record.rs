@@ -112,7 +112,7 @@ impl Proposal {
 pub(crate) enum Takeover {
     /// Like an accept message that comes late: not against a promise.
     Late,
-    /// Wholly: it has promised nothing yet, for it is being filled.
+    /// Even against a promise. The value is marked as a copy, which is no evidence that it was chosen.
     Whole,
 }
 

@@ -4,22 +4,26 @@
 //! epoch. A source registers the new store ID or adopts the new view before answering, and then acknowledges nothing in
 //! the old epoch.
 //!
-//! It also pulls from all other members that answer, because a write at level ONE may be on just one.
+//! It also pulls from all other members that answer, because a write at level ONE may be on just one. A forsaken
+//! member answers with what it has, so only a silent one costs data.
 
 mod checkpoint;
+mod merge;
 mod source;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
 pub(super) use self::checkpoint::Checkpoint;
-pub(super) use self::source::TransferSource;
+use self::merge::{Merges, refresh_time};
+pub(super) use self::source::{TransferSource, takes_incomplete};
 use super::context::metadata::Standing;
 use super::context::{Ctx, Deferred};
 use super::io::{STATE_FILLING, STATE_STANDING};
+use super::membership::message::Control;
 use super::peers::Peers;
 use super::record::Record;
 use crate::{Body, Epoch, Event, Key, Message, Urgency};
@@ -30,8 +34,7 @@ pub(super) struct StateTransfer {
     active: Option<Transfer>,
     /// The progress that was stored before this process started.
     recovered: Option<Checkpoint>,
-    /// Sources that the operator has given up on.
-    forsaken: BTreeSet<NodeId>,
+    merges: Merges,
     last_id: u64,
 }
 
@@ -40,6 +43,8 @@ pub(super) enum Mode {
     Pull,
     /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
     Probe,
+    /// This node has caught up already, and merges the records of other replicas into its own.
+    Merge,
 }
 
 #[derive(Clone, Debug)]
@@ -76,21 +81,27 @@ struct Cursor {
 impl StateTransfer {
     pub(super) fn new(cx: &Ctx, recovered: Option<Checkpoint>) -> Self {
         // Answers to an earlier process incarnation must not match.
-        Self { active: None, recovered, forsaken: BTreeSet::new(), last_id: cx.boot.get() }
+        Self { active: None, recovered, merges: Merges::default(), last_id: cx.boot.get() }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let transfer = self.active.as_ref()?;
+        let Some(transfer) = &self.active else { return self.merges.refresh_at };
         (!transfer.is_done && transfer.storing == 0).then_some(transfer.pull_at)
     }
 
-    pub(super) fn unfinished_sources(&self) -> Vec<NodeId> {
-        self.active.iter().flat_map(Transfer::unfinished).map(|(node, _)| *node).collect()
+    /// The sources that the active transfer waits for. A merge counts only if `merges`.
+    pub(super) fn unfinished_sources(&self, cx: &Ctx, merges: bool) -> Vec<NodeId> {
+        let Some(transfer) = self.active.as_ref().filter(|transfer| merges || transfer.mode != Mode::Merge)
+        else {
+            return Vec::new();
+        };
+        let forsaken = cx.forsaken_for(cx.config.node);
+        transfer.unfinished().map(|(node, _)| *node).filter(|node| !forsaken.contains(node)).collect()
     }
 
     /// Whether a transfer could bring back this node's records if it erased them.
-    pub(super) fn can_restore(&self, cx: &Ctx) -> bool {
-        self.forsaken.is_empty() && cx.view.replicas > 1 && cx.view.members.len() > 1
+    pub(super) fn can_restore(cx: &Ctx) -> bool {
+        cx.forsaken_for(cx.config.node).is_empty() && cx.view.replicas > 1 && cx.view.members.len() > 1
     }
 
     pub(super) fn rewrite_checkpoint(&self, cx: &mut Ctx) {
@@ -101,7 +112,7 @@ impl StateTransfer {
 
     /// Drops the active transfer, and starts another if the node lacks keys that are assigned to it.
     pub(super) fn restart(&mut self, cx: &mut Ctx, mode: Mode) {
-        self.active = None;
+        (self.active, self.merges.refresh_at) = (None, refresh_time(cx));
         let this = cx.config.node;
         let is_lost = cx.is_member() && !cx.standing.is_full;
         let joins = cx.view.next.iter().flatten().any(|member| member.node == this);
@@ -109,42 +120,44 @@ impl StateTransfer {
             return;
         }
         let replicas = usize::from(cx.view.replicas).min(cx.view.members.len());
-        // A node that replicates all keys has nothing to pull.
-        let has_all = cx.is_member() && cx.standing.is_full && cx.view.members.len() == replicas;
+        // A node that replicates all keys may lack a quorum write, which matters only if the quorums get smaller.
+        let next_replicas = cx.view.next.as_ref().map_or(0, Vec::len).min(cx.next_replicas().into());
+        let has_all =
+            !is_lost && cx.is_member() && cx.view.members.len() == replicas && next_replicas >= replicas;
         let cursor = |node| self.recovered.as_ref().and_then(|checkpoint| checkpoint.cursor(cx, node));
-        let others = cx.view.members.iter().map(|member| member.node);
-        let others = others.filter(|node| *node != this && !has_all && !self.forsaken.contains(node));
+        let others =
+            cx.view.members.iter().map(|member| member.node).filter(|node| *node != this && !has_all);
+        let sources = others.map(|node| (node, cursor(node).unwrap_or_default())).collect();
         let is_bootstrap = cx.standing.is_founding && is_lost;
+        // Without the lost store, an acknowledged write is on one node fewer than a majority.
+        let spare = (replicas / 2).saturating_sub(is_lost.into());
+        self.active = Some(Transfer { is_bootstrap, spare, ..self.new_transfer(cx, mode, sources) });
+        if !is_bootstrap {
+            register(cx);
+        }
+    }
+
+    fn new_transfer(&mut self, cx: &Ctx, mode: Mode, sources: BTreeMap<NodeId, Cursor>) -> Transfer {
         self.last_id = self.last_id.wrapping_add(1);
-        self.active = Some(Transfer {
+        Transfer {
             id: self.last_id,
             mode,
-            is_bootstrap,
-            sources: others.map(|node| (node, cursor(node).unwrap_or_default())).collect(),
-            // Without the lost store, an acknowledged write is on one node fewer than a majority.
-            spare: (replicas / 2).saturating_sub(is_lost.into()),
+            is_bootstrap: false,
+            sources,
+            spare: 0,
             pulling: None,
             storing: 0,
             pull_at: cx.now,
             checkpoint_at: cx.now + CHECKPOINT_INTERVAL,
             doubted: BTreeMap::new(),
             is_done: false,
-        });
-        if !is_bootstrap {
-            register(cx);
         }
     }
 
-    /// Stops waiting for a source that has also lost its storage.
-    pub(super) fn forsake(&mut self, cx: &mut Ctx, peers: &mut Peers, node: NodeId) {
-        let Some(transfer) = &mut self.active else { return };
-        self.forsaken.insert(node);
-        transfer.sources.remove(&node);
-        transfer.pulling.take_if(|source| *source == node);
-        transfer.pull_at = cx.now;
-        if !cx.standing.is_full && cx.view.is_member(node) {
-            peers.forsake(cx, node);
-        }
+    /// Asks all sources again, because one that was silent may answer now that it is forsaken.
+    pub(super) fn loss_accepted(&mut self) {
+        let sources = self.active.iter_mut().flat_map(|transfer| transfer.sources.values_mut());
+        sources.for_each(|cursor| cursor.silences = 0);
     }
 
     /// Another initial member knows this node by its present store.
@@ -157,7 +170,8 @@ impl StateTransfer {
     }
 
     /// Sends the next pull if it is due. Returns `true` when a [`Mode::Probe`] has heard from enough sources.
-    pub(super) fn wake(&mut self, cx: &mut Ctx) -> bool {
+    pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) -> bool {
+        self.start_merge(cx);
         let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
         let Some(transfer) = self.active.as_mut().filter(|_| is_due) else { return false };
         // The last source did not answer. It may be down, or not know this store yet.
@@ -165,9 +179,20 @@ impl StateTransfer {
         if let Some(cursor) = silent.and_then(|silent| transfer.sources.get_mut(&silent)) {
             cursor.silences += 1;
         }
-        if transfer.has_enough() {
+        if silent.is_some() || transfer.is_bootstrap {
+            cx.peers().into_iter().for_each(|peer| send_losses(cx, peers, peer));
+        }
+        if transfer.mode == Mode::Merge {
+            self.continue_merge(cx, peers, silent);
+        } else if transfer.has_enough(cx, peers) {
             if transfer.mode == Mode::Probe {
                 return true;
+            }
+            let forsaken = cx.forsaken_for(cx.config.node);
+            for (node, _) in transfer.unfinished().filter(|(node, _)| forsaken.contains(node)) {
+                if cx.is_member() && !cx.standing.is_full {
+                    peers.forsake(cx, *node);
+                }
             }
             transfer.is_done = true;
             // The node serves only once the new standing is durable.
@@ -198,7 +223,8 @@ impl StateTransfer {
     pub(super) fn record_stored(&mut self, cx: &mut Ctx, id: u64) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
         transfer.storing = transfer.storing.saturating_sub(1);
-        if transfer.storing == 0 && cx.now >= transfer.checkpoint_at && transfer.doubted.is_empty() {
+        let is_due = transfer.mode == Mode::Pull && cx.now >= transfer.checkpoint_at;
+        if transfer.storing == 0 && is_due && transfer.doubted.is_empty() {
             transfer.checkpoint_at = cx.now + CHECKPOINT_INTERVAL;
             cx.outbox.write_state(STATE_FILLING, &Checkpoint::new(cx, &transfer.sources).encode());
         }
@@ -211,7 +237,6 @@ impl StateTransfer {
             return false;
         }
         cx.standing = caught_up(cx);
-        self.forsaken.clear();
         cx.event(Event::Filled { epoch: cx.view.epoch });
         true
     }
@@ -222,11 +247,17 @@ impl Transfer {
         self.sources.iter().filter(|(_, cursor)| !cursor.is_done)
     }
 
-    /// Whether it has pulled from the required number of sources, and from all that answer.
-    fn has_enough(&self) -> bool {
+    /// Whether it has pulled from all sources that answer, and may do without the others.
+    fn has_enough(&self, cx: &Ctx, peers: &Peers) -> bool {
+        let forsaken = cx.forsaken_for(cx.config.node);
+        // A forsaken source may have sent incomplete records, so it uses up a spare even if it has answered.
+        let is_missing = |(node, cursor): &(&NodeId, &Cursor)| {
+            !cursor.is_done || forsaken.contains(node) || peers.is_forsaken(**node)
+        };
+        let is_accepted = self.sources.iter().filter(is_missing).count() <= self.spare
+            || self.unfinished().all(|(node, _)| forsaken.contains(node));
         let are_silent = self.unfinished().all(|(_, cursor)| cursor.silences >= SILENCES_MAX);
-        self.unfinished().count() <= self.spare
-            && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
+        is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
     }
 
     /// Pulls from the first unfinished source, or from the one after a silent source.
@@ -266,6 +297,7 @@ impl Transfer {
         *cursor = Cursor { keyspace: index, from: next.unwrap_or_default(), silences: 0, is_done };
         self.pull_at = cx.throttle(records.iter().map(|(key, record)| key.len() + record.len()).sum());
         cx.counts.transferred += records.len() as u64;
+        cx.pages += 1;
         records.retain(|(key, record)| {
             // A timestamp from the far future would hide later writes. It needs a second source.
             let is_future = Record::stamp(record).is_some_and(|stamp| cx.is_implausible(stamp.hybrid.time()));
@@ -284,6 +316,13 @@ impl Transfer {
         });
         self.storing += records.len();
         Some(records)
+    }
+}
+
+/// Tells a peer of the accepted losses, if there are any.
+pub(super) fn send_losses(cx: &mut Ctx, peers: &Peers, to: NodeId) {
+    if let Some(losses) = cx.current_losses().filter(|_| !peers.is_older(to)) {
+        cx.send_control(to, Control::Losses(losses));
     }
 }
 

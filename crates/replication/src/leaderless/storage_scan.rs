@@ -164,7 +164,7 @@ impl StorageScan {
         page: Scanned,
     ) -> Step {
         let Some(from) = self.from.take() else { return Step::Continue };
-        self.reading = None;
+        (self.reading, cx.pages) = (None, cx.pages + 1);
         let mut touched = std::mem::take(&mut self.touched);
         let erases_replica = cx.standing.leftovers == Leftovers::Everything && cx.is_member();
         if erases_replica && !page.records.is_empty() && self.erasure != Erasure::Allowed {

@@ -6,7 +6,9 @@ mod disk;
 mod handle;
 mod host;
 mod keyspaces;
+mod members;
 mod scan;
+mod seeds;
 mod session;
 mod start;
 #[cfg(feature = "typed")]
@@ -66,11 +68,14 @@ pub(crate) struct Shared {
     pub(crate) driver: Driver<StoreHost>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) view: watch::Receiver<View>,
+    pub(crate) is_ready: watch::Receiver<bool>,
     pub(crate) times: watch::Receiver<AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) storage: WeakStorage,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
+    /// The greatest replication factor with which a record fits in a message.
+    pub(crate) replicas_max: u8,
     /// Whether the cluster writes self-describing values, once that is known.
     pub(crate) self_describing: watch::Receiver<Option<bool>>,
     /// The keyspaces whose merge functions read only bincode.
@@ -190,7 +195,8 @@ impl Store {
         self.0.times.borrow().clone()
     }
 
-    /// Waits until the node has caught up by state transfer or bootstrap.
+    /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
+    /// which may show that its storage is out of date.
     ///
     /// There is no timeout: it waits forever if the cluster was not bootstrapped with
     /// [`Start::Found`](crate::Start::Found).
@@ -204,7 +210,8 @@ impl Store {
     /// Returns the reason if the node stops first.
     #[doc(alias("ready", "state transfer"))]
     pub async fn filled(&self) -> Result<Status, StopReason> {
-        self.wait_for(|status| status.is_full).await
+        let is_running = self.0.is_ready.clone().wait_for(|is_ready| *is_ready).await.is_ok();
+        if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }
     }
 
     async fn wait_for(&self, is_so: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
@@ -215,65 +222,6 @@ impl Store {
             Some(status) => Ok(status),
             None => Err(self.ended().await),
         }
-    }
-
-    /// Submits one step of a membership change (see [`View`]). This node passes it on to the others.
-    ///
-    /// It returns when the view is durable on this node, after waiting up to 1 s for a majority to adopt it. A view that
-    /// completes a change takes effect once all its members have caught up; wait for that with
-    /// [`viewed`](Self::viewed). The current view and earlier ones are ignored and return `Ok`.
-    ///
-    /// ```
-    #[doc = include_str!("store/doctest_setup.txt")]
-    /// // Remove node 3 from a cluster of three.
-    /// let joint = store.view().joint([1, 2].map(NodeId::new).map(Member::new));
-    /// let complete = joint.complete();
-    /// store.change(joint).await?;
-    /// store.change(complete.clone()).await?;
-    /// store.viewed(complete.epoch).await?;
-    /// assert_eq!(store.view(), complete);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Cancel safety
-    ///
-    /// Once polled, the view is submitted even if the future is dropped.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Invalid`] if the view is invalid, cannot follow the current one, or differs from it in the same epoch.
-    /// Nothing is changed. [`Error::Mismatch`] if other members adopted a different view of the same epoch; submit
-    /// [`View::abort`] to reunite the cluster.
-    #[doc(alias("membership change", "add node", "remove node", "reconfigure"))]
-    pub async fn change(&self, view: View) -> Result<(), StoreError> {
-        let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
-        view.validate().map_err(|error| refused(error.reason))?;
-        self.command(|reply| Command::View { view, reply }).await
-    }
-
-    /// Waits, without a timeout, until the node has adopted a view of at least this epoch.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    ///
-    /// # Errors
-    ///
-    /// Returns the reason if the node stops first.
-    pub async fn viewed(&self, epoch: u64) -> Result<Status, StopReason> {
-        self.wait_for(|status| status.epoch.view >= epoch).await
-    }
-
-    /// Stops waiting for state transfer from a lost replica, accepting data loss.
-    ///
-    /// Two nodes that both lost their storage wait for each other, as [`Status::lacks`] shows. This call gives up the
-    /// writes that only those two held, even if a quorum acknowledged them.
-    ///
-    /// If the two nodes are on old copies or returned volumes, both keep their records instead. Keys whose tombstones
-    /// were purged in between can then return.
-    #[doc(alias = "accept data loss")]
-    pub fn forsake(&self, node: NodeId) {
-        self.0.driver.inbox().complete(Input::Forsake(node));
     }
 
     /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]

@@ -127,10 +127,10 @@ impl Tally {
 
     /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a drained ring
     /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
-    pub(crate) fn sized_for(mut self, view: &View) -> Self {
+    pub(crate) fn sized_for(mut self, view: &View, next_replicas: u8) -> Self {
         for part in &mut self.parts {
             let members = view.next.as_ref().filter(|_| part.is_next).unwrap_or(&view.members);
-            let replicas = members.len().min(view.replicas.into());
+            let replicas = members.len().min(if part.is_next { next_replicas } else { view.replicas }.into());
             if let Some(needed) =
                 self.level.and_then(|level| level.needed_of(replicas)).filter(|needed| *needed > part.needed)
             {

@@ -1,7 +1,9 @@
 //! Cluster membership and the replicas of a key.
 
+mod plan;
 mod strategy;
 
+pub(crate) use plan::{Plan, PlannedView};
 pub use strategy::{Placed, Strategy, ZonedRendezvous};
 
 use std::fmt;
@@ -16,6 +18,7 @@ use crate::leaderless::level::Shape;
 /// A failure domain, such as a data centre or rack.
 #[doc(alias("rack", "datacenter", "failure domain"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct Zone(u32);
 
 impl Zone {
@@ -38,6 +41,7 @@ impl fmt::Display for Zone {
 
 /// A cluster member and its location.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 pub struct Member {
     /// The node.
     pub node: NodeId,
@@ -55,10 +59,23 @@ impl Member {
     }
 }
 
+impl From<NodeId> for Member {
+    fn from(node: NodeId) -> Self {
+        Self::new(node)
+    }
+}
+
+impl From<u64> for Member {
+    fn from(node: u64) -> Self {
+        Self::new(NodeId::new(node))
+    }
+}
+
 /// The cluster membership at one epoch.
 ///
-/// Views come from an external authority such as an operator or a Raft group. It must never issue two different views
-/// with the same epoch. Nodes that hold such views reject each other until [`abort`](Self::abort) is submitted.
+/// `Store::add_node` and the other [procedures](crate::Procedure) build the views of a change themselves. An external
+/// authority, such as a Raft group, can submit views instead. It must not issue two joint views with the same epoch:
+/// nodes that hold such views reject each other until [`abort`](Self::abort) is submitted.
 ///
 /// A membership change takes two steps, so that the quorums of consecutive views overlap:
 ///
@@ -76,15 +93,17 @@ impl Member {
 /// assert!(joint.complete().is_member(NodeId::new(4)));
 /// ```
 ///
-/// A node that gets only the second view waits until the others have made the change. A node that missed views adopts a
-/// later one after one of its members shows that it knows a store ID of this cluster.
+/// A joint view that follows a view without a change takes effect at once. Any other needs the votes of a majority of the
+/// current members, so a change is either completed or aborted. A node that gets only the second view waits until the
+/// others have made the change.
 ///
-/// Any other successor is rejected with [`Event::Refused`](crate::Event::Refused). The replication factor cannot
-/// change. To move a member to another host or zone, list its new location in a joint view.
+/// Any other successor is rejected with [`Event::Refused`](crate::Event::Refused). Only a procedure can change the
+/// replication factor. To move a member to another host or zone, list its new location in a joint view.
 #[doc(alias = "membership")]
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 pub struct View {
-    /// The view's version, starting at 1.
+    /// The view's version, starting at 1. A procedure skips some numbers.
     pub epoch: u64,
     /// The replication factor. With fewer members than this, each member holds all keys.
     #[doc(alias = "replication factor")]
@@ -129,8 +148,8 @@ impl View {
         Self { epoch: self.epoch.saturating_add(1), next: None, ..self.clone() }
     }
 
-    /// Whether two quorums, one of each, always meet, if this is the very next view. Of one that comes later, only the number of
-    /// replicas can be told, which never changes: the views in between are not known.
+    /// Whether an application may submit this view after `old`. Of a view that is not the very next, only the replication
+    /// factor can be checked.
     pub(crate) fn may_follow(&self, old: &Self) -> bool {
         let shares = old.members == self.members || old.next.as_ref() == Some(&self.members);
         old.epoch == 0 || (self.replicas == old.replicas && (shares || self.epoch != old.epoch + 1))
@@ -184,28 +203,18 @@ impl View {
         nodes
     }
 
-    /// Whether a node is an owner of a key, and whether it is one already or only to be.
-    pub(crate) fn owns(&self, strategy: &dyn Strategy, key: &Key, node: NodeId) -> (bool, bool) {
-        if self.next.is_none() && self.members.len() <= usize::from(self.replicas) {
-            let is_member = self.is_member(node);
-            return (is_member, is_member);
-        }
-        let owners = self.owners(strategy, key);
-        (owners.has(node), owners.has_current(node))
-    }
-
-    /// Who owns a key.
-    pub(crate) fn owners(&self, strategy: &dyn Strategy, key: &Key) -> Owners {
-        let place = |members: &[Member]| {
-            if members.len() <= usize::from(self.replicas) {
+    /// The replicas of a key. `next_replicas` is the replication factor among the new members.
+    pub(crate) fn owners(&self, strategy: &dyn Strategy, key: &Key, next_replicas: u8) -> Owners {
+        let place = |members: &[Member], replicas: u8| {
+            if members.len() <= usize::from(replicas) {
                 // All of them, whatever the strategy. They take turns at being the first.
                 let mut owners = members.to_vec();
                 let turn = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
                 owners.rotate_left((turn % members.len().max(1) as u64) as usize);
                 return owners;
             }
-            let mut nodes = Vec::with_capacity(usize::from(self.replicas));
-            strategy.place(key, members, usize::from(self.replicas), &mut nodes);
+            let mut nodes = Vec::with_capacity(usize::from(replicas));
+            strategy.place(key, members, usize::from(replicas), &mut nodes);
             let found = |node: NodeId| {
                 let at = members.binary_search_by_key(&node, |member| member.node).ok()?;
                 members.get(at).copied()
@@ -213,13 +222,14 @@ impl View {
             let mut owners: Vec<Member> = Vec::with_capacity(nodes.len());
             for owner in nodes.into_iter().filter_map(found) {
                 // A strategy is the user's, and may err.
-                if owners.len() < usize::from(self.replicas) && !owners.contains(&owner) {
+                if owners.len() < usize::from(replicas) && !owners.contains(&owner) {
                     owners.push(owner);
                 }
             }
             owners
         };
-        Owners { current: place(&self.members), next: self.next.as_deref().map(place) }
+        let next = self.next.as_deref().map(|next| place(next, next_replicas));
+        Owners { current: place(&self.members, self.replicas), next }
     }
 }
 

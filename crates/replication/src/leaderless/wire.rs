@@ -5,7 +5,7 @@ mod ask;
 mod body;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::StoreId;
+use quorate_core::{NodeId, StoreId};
 
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 use crate::leaderless::message::{Epoch, Message};
@@ -92,6 +92,14 @@ pub(crate) fn put_list<T>(
     let items = items.into_iter();
     out.put_u32_le(items.len() as u32);
     items.for_each(|item| put(item, out));
+}
+
+pub(crate) fn put_nodes(out: &mut BytesMut, nodes: &[NodeId]) {
+    put_list(out, nodes, |node, out| out.put_u64_le(node.get()));
+}
+
+pub(crate) fn read_nodes(reader: &mut Reader) -> Result<Vec<NodeId>, WireError> {
+    reader.list(|reader| reader.u64().map(NodeId::new))
 }
 
 const VERSION: u8 = 1;

@@ -1,11 +1,14 @@
 //! Operator mistakes, failing disks and slow links.
 
 mod backups;
+mod changes;
 mod configuration;
 mod damage;
 mod hints;
 mod identity;
+mod losses;
 mod ordering;
+mod procedures;
 mod resends;
 mod scans;
 mod sessions;

@@ -110,6 +110,11 @@ fn a_change_of_all_members_loses_nothing() {
         for node in 4..=6 {
             cluster.input(NodeId::new(node), Input::View(joint.complete()));
         }
+        // The old members must vote, or they could still abort the change.
+        while !(4..=6).any(|node| cluster.has_event(node, |event| matches!(event, Event::View { epoch: 3 })))
+        {
+            cluster.step();
+        }
         for node in 1..=3 {
             cluster.crash(node);
         }

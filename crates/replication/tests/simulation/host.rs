@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
 use quorate_replication::{
-    Due, Error, Input, Key, Message, Node as Replica, Operation, OperationId, Output, Shelf, Success, View,
-    WriteId, wire,
+    Due, Error, Input, Key, Message, Node as Replica, Operation, OperationId, Output, Procedure, ProcedureId,
+    Shelf, Success, View, WriteId, wire,
 };
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
 
@@ -37,6 +37,7 @@ pub(crate) struct Host {
     is_stranger: bool,
     /// Until when the link to each peer is busy.
     busy: BTreeMap<NodeId, Time>,
+    procedures: BTreeMap<ProcedureId, Procedure>,
     actions: VecDeque<Action<Self>>,
 }
 
@@ -48,6 +49,8 @@ pub(crate) enum Task {
         within: Duration,
     },
     View(View),
+    Procedure(Procedure),
+    Forsake(NodeId),
     /// Writes up to this one are durable.
     Synced(WriteId),
     /// The disk has read something.
@@ -72,7 +75,13 @@ impl Host {
         let mounted = if life > 0 { notes.mount(node, &mut disk, options, &mut rng)? } else { Mounted::Own };
         let is_founder = life == 0 && options.first.is_member(node);
         let is_stranger = mounted == Mounted::Foreign;
-        let view = if is_founder || is_stranger { options.first.clone() } else { notes.view.clone() };
+        // With procedures, no one edits a configuration. New storage gets the view from a seed.
+        let keeps_config = options.procedures && !disk.durable.states.is_empty();
+        let view = if is_founder || is_stranger || keeps_config {
+            options.first.clone()
+        } else {
+            notes.view.clone()
+        };
         let mut config = options.config(node, view);
         config.start =
             if is_founder { quorate_replication::Start::Found } else { quorate_replication::Start::Join };
@@ -102,6 +111,7 @@ impl Host {
             turning: false,
             is_stranger,
             busy,
+            procedures: BTreeMap::new(),
             actions,
         };
         host.look_around();
@@ -121,6 +131,14 @@ impl Host {
         &self.disk.seen.records
     }
 
+    pub(crate) fn is_synced(&self) -> bool {
+        !self.turning && self.disk.writes.is_empty()
+    }
+
+    pub(crate) fn copy_disk(&self) -> Disk {
+        self.disk.copy()
+    }
+
     fn look_around(&mut self) {
         if self.now < self.look {
             return;
@@ -134,15 +152,24 @@ impl Host {
         for Due { id, owner, key, record } in self.shelf.due(self.now, wall).unwrap_or_default() {
             self.input(Input::Replay { id, owner, key, record });
         }
+        self.core.report_hints(self.shelf.len());
     }
 
     fn input(&mut self, input: Input) {
+        let epoch = self.core.view().epoch;
         self.core.handle(self.now, input);
+        if self.core.view().epoch != epoch && !self.is_stranger {
+            self.board.notes().adopted(self.core.view(), self.options.procedures);
+        }
     }
 
     fn drain(&mut self) {
         while let Some(output) = self.core.poll() {
             self.output(output);
+        }
+        for (id, result) in self.core.finished_procedures() {
+            let procedure = self.procedures.remove(&id).expect("a procedure ends once");
+            self.board.notes().finished.push((procedure, result));
         }
         let status = self.core.status();
         self.board.notes().observe(status.node, status.is_full && !self.is_stranger);
@@ -223,6 +250,10 @@ impl Node for Host {
                 self.actions.push_back(Action::Crash { lasting: Duration::from_millis(10) })
             }
             Event::Task(Task::View(view)) => self.input(Input::View(view)),
+            Event::Task(Task::Procedure(procedure)) => {
+                self.procedures.insert(self.core.start_procedure(now, procedure.clone()), procedure);
+            }
+            Event::Task(Task::Forsake(node)) => self.input(Input::Forsake(node)),
             Event::Task(Task::Read(input)) => self.input(input),
             Event::Task(Task::Synced(id)) => {
                 while self.disk.writes.front().is_some_and(|(write, _)| *write <= id) {

@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_replication::{
-    BootId, Config, ConfigError, Core, Event, Input, Key, Keyspace, Member, Node, NodeId, OperationId,
-    Output, Recovered, Rng, Time, View,
+    BootId, Completed, Config, ConfigError, Core, Event, Input, Key, Keyspace, Member, Node, NodeId,
+    OperationId, Output, Procedure, ProcedureError, Recovered, Rng, Time, View,
 };
 use quorate_sim::Violation;
 
@@ -51,8 +51,13 @@ pub(crate) struct Board(Rc<RefCell<Notes>>);
 
 #[derive(Debug)]
 pub(crate) struct Notes {
-    /// The latest view of the operator.
+    /// The latest view of the operator or, with procedures, of any node.
     pub(crate) view: View,
+    /// All views that a node has adopted.
+    pub(crate) views: Vec<View>,
+    pub(crate) finished: Vec<(Procedure, Result<Completed, ProcedureError>)>,
+    /// The disks that nodes get at their next start.
+    pub(crate) swaps: BTreeMap<NodeId, Disk>,
     pub(crate) answers: Vec<(OperationId, Outcome)>,
     /// How many mistakes may yet be made.
     pub(crate) losses: u32,
@@ -72,6 +77,9 @@ impl Board {
     pub(crate) fn new(view: View, losses: u32) -> Self {
         Self(Rc::new(RefCell::new(Notes {
             view,
+            views: Vec::new(),
+            finished: Vec::new(),
+            swaps: BTreeMap::new(),
             answers: Vec::new(),
             losses,
             made: Vec::new(),
@@ -100,6 +108,27 @@ impl Notes {
         self.losses == 0 && !self.is_busy()
     }
 
+    pub(crate) fn adopted(&mut self, view: &View, follows: bool) {
+        if follows && view.epoch > self.view.epoch {
+            self.view = view.clone();
+        }
+        if !self.views.contains(view) {
+            self.views.push(view.clone());
+        }
+    }
+
+    /// Fails if two nodes have had different members in one epoch.
+    pub(crate) fn check_views(&self) -> Result<(), Violation> {
+        let mut seen = BTreeMap::new();
+        for view in &self.views {
+            let other = *seen.entry(view.epoch).or_insert(view);
+            if (&other.members, other.replicas) != (&view.members, view.replicas) {
+                return Err(Violation::new("a change has one outcome", format!("{view:?}\n{other:?}")));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn observe(&mut self, node: NodeId, is_full: bool) {
         self.full.insert(node, is_full);
         self.outdated.take_if(|outdated| *outdated == node && !is_full);
@@ -117,6 +146,10 @@ impl Notes {
         options: &Options,
         rng: &mut Rng,
     ) -> Result<Mounted, Violation> {
+        if let Some(swapped) = self.swaps.remove(&node) {
+            *disk = swapped;
+            return Ok(Mounted::Own);
+        }
         if let Some((_, correct)) = self.correction.take_if(|(other, _)| *other == node) {
             *disk = correct;
             return Ok(Mounted::Own);

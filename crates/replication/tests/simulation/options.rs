@@ -66,6 +66,11 @@ pub(crate) struct Options {
     pub(crate) deletes: u64,
     /// Whether clients without sessions also write at level ONE and to sloppy quorums.
     pub(crate) weak_writes: bool,
+    /// Whether several operators use procedures and submit views at once, instead of one who submits views.
+    pub(crate) procedures: bool,
+    /// Whether they end with a change that stays open for long, and with old volumes on two nodes.
+    pub(crate) long_change: bool,
+    pub(crate) old_volumes: bool,
     /// Whether the operator cancels some changes.
     pub(crate) aborts: bool,
     /// The speed of each link; zero for no limit.
@@ -78,7 +83,7 @@ pub(crate) struct Options {
     hand_off: HandOff,
     compare_every: Duration,
     horizon: Duration,
-    resend_after: Duration,
+    pub(crate) resend_after: Duration,
     fill_bytes_max: u32,
 }
 
@@ -99,11 +104,18 @@ impl Options {
     pub(crate) fn draw(swarm: &mut Swarm, modes: &[&str]) -> Self {
         let ms = Duration::from_millis;
         // An eviction needs a spare member, membership changes and weak writes. A lost disk would excuse a lost write.
-        let evicts = swarm.chance("evicts", 200_000);
-        let members_min = if evicts { 4 } else { 3 };
-        let nodes = swarm.pick("nodes", &[3, 3, 3, 4, 5, 6]).max(members_min);
+        let procedures = swarm.chance("procedures", 500_000);
+        let evicts = !procedures && swarm.chance("evicts", 200_000);
+        let members_min = match (procedures, evicts) {
+            (true, _) => 1,
+            (_, true) => 4,
+            _ => 3,
+        };
+        let sizes: &[u64] = if procedures { &[1, 2, 2, 3, 3, 3, 4, 4, 5, 6, 7] } else { &[3, 3, 3, 4, 5, 6] };
+        let nodes = swarm.pick("nodes", sizes).max(members_min);
         let members = swarm.number("members", members_min..nodes + 1);
-        let first = View::new(3, (1..=members).map(|node| Member::new(NodeId::new(node))));
+        let replicas = if procedures { swarm.pick("replicas", &[3, 3, 3, 3, 1, 2, 4, 5]) } else { 3 };
+        let first = View::new(replicas, (1..=members).map(|node| Member::new(NodeId::new(node))));
         let name = swarm.pick("keyspace", modes);
         let sessions = matches!(name, "latest" | CART_SESSIONS);
         let keyspace = match name {
@@ -116,7 +128,7 @@ impl Options {
         let chaos = ms(swarm.pick("chaos_ms", &[3_000, 6_000, 12_000]));
         let operations = swarm.pick("operations", &[40, 80, 160]);
         let clients = swarm.pick("clients", &[2, 4, 6]);
-        let changes = evicts || swarm.chance("changes", 600_000) && nodes > 3;
+        let changes = procedures || evicts || swarm.chance("changes", 600_000) && nodes > 3;
         let ask = match swarm.pick("ask", &["all", "enough", "live"]) {
             "all" => AskFirst::Everyone,
             "enough" => AskFirst::Enough { hedge: Hedge::After(ms(10)) },
@@ -134,6 +146,9 @@ impl Options {
         let bytes_per_second = swarm.pick("bytes_per_second", &[0, 0, 0, 100_000, 1_250_000]);
         let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
         Self {
+            procedures,
+            long_change: procedures && swarm.chance("long_change", 200_000),
+            old_volumes: procedures && swarm.chance("old_volumes", 500_000),
             aborts: changes && swarm.chance("aborts", 300_000),
             weak_writes: (evicts || swarm.chance("weak_writes", 500_000)) && !sessions,
             bytes_per_second,
@@ -157,7 +172,7 @@ impl Options {
             sync_max: Duration::from_micros(swarm.pick("sync_max_us", &[100, 1_000, 20_000])),
             read_max: Duration::from_micros(swarm.pick("read_max_us", &[0, 0, 500, 10_000])),
             turn_max: Duration::from_micros(swarm.pick("turn_max_us", &[0, 0, 100, 1_000])),
-            losses: if evicts { 0 } else { swarm.pick("disks_lost", &[0, 0, 1, 3, 6]) },
+            losses: if evicts || procedures { 0 } else { swarm.pick("disks_lost", &[0, 0, 1, 3, 6]) },
             loss_chance: 500_000,
             absence,
             farewell,

@@ -1,5 +1,8 @@
 //! A run: chaos with clients and changes of the members, then quiet, in which all must come to rest.
 
+mod epilogue;
+mod procedures;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -63,6 +66,7 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     cluster.board.notes().losses = 0;
     cluster.world.heal()?;
     cluster.rest()?;
+    cluster.epilogue()?;
     cluster.judge(run)?;
     Ok(cluster.board.notes().made.clone())
 }
@@ -89,7 +93,7 @@ impl Cluster {
             self.run_until(next)?;
             let options = Rc::clone(&self.options);
             self.clients.turn(&mut self.world, &options);
-            self.operate();
+            self.operate()?;
             if absence.is_some_and(|absence| end.since(self.world.now()) <= absence) {
                 absence = None;
                 let absent = self.rng.range(1..self.options.nodes + 1);
@@ -111,7 +115,10 @@ impl Cluster {
     /// Runs until then, or until an answer has come.
     fn run_until(&mut self, limit: Time) -> Result<(), Violation> {
         let board = self.board.clone();
-        self.world.run_while(limit, |_| !board.notes().answers.is_empty())?;
+        self.world
+            .run_while(limit, |_| !board.notes().answers.is_empty() || !board.notes().finished.is_empty())?;
+        self.board.notes().check_views()?;
+        self.act_on_results()?;
         let answers = std::mem::take(&mut self.board.notes().answers);
         for (id, outcome) in answers {
             self.clients.answer(self.world.now(), &self.options, id, outcome);
@@ -119,11 +126,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// The operator changes the members now and then: the first step, and the second once all have been filled.
-    fn operate(&mut self) {
+    fn operate(&mut self) -> Result<(), Violation> {
         if self.world.now() < self.change {
-            return;
+            return Ok(());
         }
+        if self.options.procedures {
+            return self.call_procedures();
+        }
+        self.submit_views();
+        Ok(())
+    }
+
+    /// The operator changes the members now and then: the first step, and the second once all have been filled.
+    fn submit_views(&mut self) {
         self.change = self.world.now() + self.options.change_every.max(Duration::from_millis(200));
         if let Some(cut) = self.outlasting.take() {
             self.world.mend(cut);
@@ -212,10 +227,12 @@ impl Cluster {
         }
         self.clients.give_up_all();
         // A change that was begun is completed, or nobody would ever be done.
+        if self.options.procedures {
+            self.end_changes()?;
+        }
         let limit = self.world.now() + QUIET;
         while self.board.notes().view.next.is_some() {
-            self.change = self.world.now();
-            self.operate();
+            self.submit_views();
             self.run_until(self.world.now() + Duration::from_millis(100))?;
             if self.world.now() > limit {
                 let states = self.world.alive().map(|(_, host)| format!("{:?}", host.core().status()));
@@ -240,24 +257,20 @@ impl Cluster {
                 && !(options.keeps_all()
                     && options.weak_writes
                     && world.alive().any(|(_, host)| host.has_hints()))
-                && keys.iter().all(|key| is_alike(world, &view.members, key))
+                && keys.iter().all(|key| is_alike(world, &view, key))
         };
         let alike = self.world.run_while(self.world.now() + QUIET, is_at_rest)?;
         self.world.trace().note_demanded();
         if !alike {
-            let lacks = keys.iter().find(|key| !is_alike(&self.world, &view.members, key));
+            let lacks = keys.iter().find(|key| !is_alike(&self.world, &view, key));
             let record = |host: &Host| lacks.map(|key| host.records().get(key).map(|bytes| bytes.to_vec()));
             let states = self
                 .world
                 .alive()
                 .map(|(id, host)| format!("n{id} {:?} {:?}", host.core().status(), record(host)));
             let states: Vec<_> = states.collect();
-            let detail = format!(
-                "{:?} of {:?}\n{}",
-                lacks,
-                lacks.map(|key| owners(&view.members, key)),
-                states.join("\n")
-            );
+            let detail =
+                format!("{:?} of {:?}\n{}", lacks, lacks.map(|key| owners(&view, key)), states.join("\n"));
             return Err(Violation::new("replicas converge", detail));
         }
         if options.keeps_all() {
@@ -329,16 +342,16 @@ impl Cluster {
     }
 }
 
-/// The owners of a key among these members.
-fn owners(members: &[Member], key: &Key) -> BTreeSet<NodeId> {
+/// The owners of a key in a view.
+fn owners(view: &View, key: &Key) -> BTreeSet<NodeId> {
     let mut owners = Vec::new();
-    ZonedRendezvous.place(key, members, 3, &mut owners);
+    ZonedRendezvous.place(key, &view.members, view.members.len().min(view.replicas.into()), &mut owners);
     owners.into_iter().collect()
 }
 
 /// Whether all owners of a key have the same record, and nobody else has any.
-fn is_alike(world: &World<Host>, members: &[Member], key: &Key) -> bool {
-    let owners = owners(members, key);
+fn is_alike(world: &World<Host>, view: &View, key: &Key) -> bool {
+    let owners = owners(view, key);
     let mut records = BTreeSet::new();
     for (id, host) in world.alive() {
         let record = host.records().get(key);

@@ -4,7 +4,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Ctx, Deferred};
 use crate::key::KeyspaceId;
-use crate::leaderless::io::{STATE_CLOCK, STATE_ORDINALS, STATE_ROSTER, STATE_STANDING, STATE_VIEW};
+use crate::leaderless::io::{
+    STATE_CLOCK, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW,
+};
 use crate::leaderless::layout::Entry;
 use crate::leaderless::view::View;
 use crate::leaderless::wire::{put_list, put_optional, put_roster, put_view, read_view};
@@ -97,6 +99,12 @@ impl Ctx {
     }
 
     pub(crate) fn write_view(&mut self) -> u64 {
+        if let Some(plan) = &self.plan {
+            let mut value = BytesMut::new();
+            value.put_u64_le(self.view.epoch);
+            plan.encode(&mut value);
+            self.outbox.write_state(STATE_PLAN, &value);
+        }
         let (current, pending) = (self.view.clone(), self.pending_view.clone());
         let views = Views { current, pending, layout: self.layout.used() };
         self.outbox.view_batch = self.outbox.write_state(STATE_VIEW, &views.encode());

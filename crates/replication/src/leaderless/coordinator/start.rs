@@ -203,7 +203,7 @@ fn sloppy_shortfall(cx: &Ctx, sloppy: Sloppy, owners: &Owners) -> Option<Short> 
 }
 
 fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
-    Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view)
+    Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view, cx.next_replicas())
 }
 
 /// The level at which a session reads a key, if it is to be read at this one.

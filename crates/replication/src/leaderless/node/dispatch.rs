@@ -6,11 +6,13 @@ use quorate_core::NodeId;
 use super::Node;
 use crate::leaderless::context::{Ctx, Deferred};
 use crate::leaderless::coordinator::{Background, Coordinator, Effect};
-use crate::leaderless::membership::{check_view, roster};
+use crate::leaderless::membership::message::Control;
+use crate::leaderless::membership::roster;
 use crate::leaderless::message::{Reply, Request};
 use crate::leaderless::peers::message::Extension;
 use crate::leaderless::record::{Record, Traits};
 use crate::leaderless::replica::{Job, Observer, Replica};
+use crate::leaderless::state_transfer::takes_incomplete;
 use crate::leaderless::storage_scan::{Maintenance, StorageScan};
 use crate::{Answer, Ask, Body, Key, Message, Refusal, ScanId, Scanned, Urgency};
 
@@ -74,7 +76,12 @@ impl Node {
             self.flush();
             let message = if self.peers.is_starting() { None } else { self.cx.outbox.loopback.pop_front() };
             if let Some(message) = message {
-                self.dispatch(self.cx.config.node, message);
+                match Extension::decode(&message) {
+                    Some(Ok(Extension::Control(it))) => {
+                        self.control_received(self.cx.config.node, &message, *it)
+                    }
+                    _ => self.dispatch(self.cx.config.node, message),
+                }
             } else if let Some(action) = self.cx.outbox.pop_durable() {
                 self.run_deferred(action);
             } else {
@@ -104,6 +111,7 @@ impl Node {
                 if !self.transfer.finish(cx, epoch) {
                     self.restart_transfer();
                 }
+                self.membership.agreement.schedule_settling(&mut self.cx);
             }
         }
     }
@@ -112,6 +120,9 @@ impl Node {
     pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         let (cx, peers) = (&mut self.cx, &mut self.peers);
         peers.prune(cx);
+        if peers.is_forsaken(from) && !peers.is_older(from) {
+            self.transfer.returned(from);
+        }
         match Extension::decode(&message) {
             Some(Ok(Extension::Hello(hello))) => {
                 self.hello_received(from, message.epoch.view, &hello);
@@ -124,7 +135,26 @@ impl Node {
             Some(Ok(Extension::Ping(ping))) => peers.ping_received(cx, from, message.store, ping),
             Some(Ok(Extension::Pong(ping))) => peers.pong_received(cx, from, ping),
             Some(Err(_)) => cx.refuse(from, "malformed protocol extension"),
-            _ if !peers.is_verified(cx, from, &message) => peers.hold(cx, from, message),
+            Some(Ok(Extension::Control(control))) if matches!(*control, Control::Seek(_)) => {
+                if let Control::Seek(address) = *control {
+                    peers.addresses.learn(cx, from, &address);
+                }
+                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx));
+                Extension::Control(Box::new(found)).send(cx, from, Urgency::Normal);
+            }
+            extension if !peers.is_verified(cx, from, &message) => match (extension, &message.body) {
+                // Nodes with rival views still vote on the next one, for which they need the same roster.
+                (Some(Ok(Extension::Control(control))), _)
+                    if peers.is_rival(cx, from) && control.is_voting() =>
+                {
+                    self.control_received(from, &message, *control);
+                }
+                (None, Body::Roster(roster)) if peers.is_rival(cx, from) => {
+                    self.roster_received(from, roster)
+                }
+                _ => peers.hold(cx, from, message),
+            },
+            Some(Ok(Extension::Control(control))) => self.control_received(from, &message, *control),
             Some(Ok(Extension::List(list))) => self.scans.requested(cx, from, message.epoch, list),
             Some(Ok(Extension::Listed(listed))) => self.scans.listed(cx, from, message.epoch, listed),
             None if roster::recognise(cx, from, &message) => self.dispatch(from, message),
@@ -136,6 +166,9 @@ impl Node {
     pub(super) fn release_held(&mut self) {
         if self.peers.end_start(&self.cx) {
             self.replica.change_actor(&mut self.cx);
+        }
+        if !self.peers.is_starting() {
+            std::mem::take(&mut self.forsaken_early).into_iter().for_each(|node| self.forsake(node));
         }
         for _ in 0..self.peers.releasable() {
             if let Some((from, message)) = self.peers.next_held(&self.cx) {
@@ -156,19 +189,19 @@ impl Node {
                 replica.requested(cx, &mut observers, Request { from, epoch, call, key, manner }, ask);
             }
             Body::Reply { call, answer } => self.answered(Reply { from, store, epoch, call }, answer),
-            Body::View(view) => {
-                if check_view(cx, from, &view) {
-                    self.follow(view, from);
-                }
-            }
+            Body::View(view) => self.view_received(from, store, view.into()),
             Body::Roster(roster) => self.roster_received(from, &roster),
             Body::Register { generation } => self.registered(from, epoch, generation, store),
             Body::Standing { filled, asks } => {
-                if self.membership.standing_received(cx, from, epoch, filled, asks) {
-                    self.complete_views();
-                }
+                self.membership.standing_received(cx, from, epoch, filled, asks);
+                self.complete_views();
             }
-            Body::Pull { .. } => self.transfer_source.requested(cx, &mut self.peers, from, message),
+            Body::Pull { .. } => {
+                if epoch == cx.epoch && takes_incomplete(cx, &self.peers, from) {
+                    self.keep_records();
+                }
+                self.transfer_source.requested(&mut self.cx, &mut self.peers, from, message);
+            }
             Body::Pulled { fill, keyspace, .. } => {
                 for (key, record) in self.transfer.page_received(cx, from, message) {
                     self.submit(Key::new(keyspace, key), Job::Transferred { transfer: fill, record });

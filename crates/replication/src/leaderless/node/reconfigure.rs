@@ -4,10 +4,11 @@ use quorate_core::{NodeId, StoreId};
 
 use super::Node;
 use crate::leaderless::context::metadata::Leftovers;
-use crate::leaderless::membership::{Follow, roster};
+use crate::leaderless::membership::{check_view, roster};
 use crate::leaderless::peers::message::Hello;
-use crate::leaderless::state_transfer::Mode;
+use crate::leaderless::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::leaderless::storage_scan::Step;
+use crate::leaderless::view::PlannedView;
 use crate::{Epoch, Event, Roster, View};
 
 /// Whether a view was read from this node's storage.
@@ -18,28 +19,38 @@ pub(super) enum Origin {
 }
 
 impl Node {
-    /// Handles a view from the application or from a peer.
-    pub(super) fn follow(&mut self, view: View, from: NodeId) {
-        match self.membership.follow(&mut self.cx, view, from) {
-            Follow::Adopt(view) => self.adopt(view, Origin::New, from),
-            Follow::Queued => self.complete_views(),
-            Follow::Ignored => {}
+    /// Handles a view from the application.
+    pub(super) fn submit_view(&mut self, view: View) {
+        if let Err(reason) = self.membership.submit(&mut self.cx, view) {
+            self.cx.refuse(self.cx.config.node, reason);
         }
+        self.complete_views();
     }
 
-    /// Adopts the waiting views whose members have caught up.
+    pub(super) fn view_received(&mut self, from: NodeId, store: StoreId, value: PlannedView) {
+        if !check_view(&mut self.cx, from, &value.view) {
+            return;
+        }
+        let witness = self.peers.witness(&self.cx, from, store, &value.view);
+        if let Some(value) = self.membership.follow(&mut self.cx, value, from, witness) {
+            self.adopt(value, Origin::New);
+        }
+        self.complete_views();
+    }
+
+    /// Adopts the views that are due.
     pub(super) fn complete_views(&mut self) {
-        while let Some((view, notify)) = self.membership.next_completed(&mut self.cx) {
-            self.adopt(view, Origin::New, self.cx.config.node);
+        while let Some((value, notify)) = self.membership.next_view(&mut self.cx, &self.peers) {
+            self.adopt(value, Origin::New);
             notify.into_iter().for_each(|node| self.cx.send_view(node));
         }
         self.flush();
     }
 
-    pub(super) fn adopt(&mut self, view: View, origin: Origin, from: NodeId) {
+    pub(super) fn adopt(&mut self, value: PlannedView, origin: Origin) {
         self.flush();
         let was_serving = self.cx.standing.is_full || self.cx.view.epoch == 0;
-        let Some(keys_moved) = self.membership.install(&mut self.cx, view, from) else { return };
+        let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
         if keys_moved {
             self.restart_scan();
         }
@@ -48,6 +59,7 @@ impl Node {
             cx.write_standing();
             cx.outbox.fence = cx.write_view();
             cx.event(Event::View { epoch: cx.view.epoch });
+            self.peers.forget_forsaken(cx, |cx, node| !cx.view.is_member(node));
             self.peers.greet_all(cx);
         }
         if cx.is_member() && !cx.standing.is_full && was_serving {
@@ -67,6 +79,7 @@ impl Node {
             self.roster_changed();
         }
         self.cx.send_roster(from);
+        send_losses(&mut self.cx, &self.peers, from);
     }
 
     pub(super) fn roster_received(&mut self, from: NodeId, theirs: &Roster) {
@@ -98,6 +111,7 @@ impl Node {
     }
 
     fn roster_changed(&mut self) {
+        self.cx.update_loss();
         if self.membership.roster_changed(&mut self.cx) {
             self.coordinator.restart_all(&mut self.cx);
             self.flush();
@@ -116,11 +130,11 @@ impl Node {
         if let Some(registered) = hello.registered.filter(|_| self.cx.has_cluster()) {
             self.rejoin_if_replaced(from, registered);
         }
-        if hello.has_forsaken && self.cx.standing.leftovers == Leftovers::Everything {
+        if hello.has_forsaken {
             self.keep_records();
         }
         self.peers.clear_forsaken(&mut self.cx, from, hello);
-        if epoch < self.cx.view.epoch {
+        if epoch < self.cx.view.epoch || (self.cx.plan.is_some() && !hello.has_plan()) {
             self.cx.send_view(from);
         }
     }
@@ -136,6 +150,7 @@ impl Node {
     pub(super) fn rejoin(&mut self, after: u32) {
         let cx = &mut self.cx;
         roster::next_generation(cx, after);
+        self.peers.forget_forsaken(cx, |_, _| true);
         self.replica.change_actor(cx);
         cx.ordinals.skip(cx.rng.next_u64() as u8);
         cx.clock.catch_up();
@@ -148,7 +163,10 @@ impl Node {
     }
 
     /// Keeps the records of outdated storage, because no replica is known to hold anything newer.
-    fn keep_records(&mut self) {
+    pub(super) fn keep_records(&mut self) {
+        if self.cx.standing.leftovers != Leftovers::Everything {
+            return;
+        }
         self.cx.standing.leftovers = Leftovers::Unowned;
         self.cx.write_standing();
         self.restart_scan();
@@ -170,6 +188,7 @@ impl Node {
     pub(super) fn restart_transfer(&mut self) {
         let mode = if self.storage_scan.is_blocked() { Mode::Probe } else { Mode::Pull };
         self.transfer.restart(&mut self.cx, mode);
+        self.membership.agreement.standing_changed(&mut self.cx);
         self.flush();
     }
 
@@ -180,8 +199,8 @@ impl Node {
     }
 
     pub(super) fn wake_transfer(&mut self) {
-        let has_probed = self.may_pull() && self.transfer.wake(&mut self.cx);
-        if has_probed && self.transfer.can_restore(&self.cx) {
+        let has_probed = self.may_pull() && self.transfer.wake(&mut self.cx, &mut self.peers);
+        if has_probed && StateTransfer::can_restore(&self.cx) {
             self.storage_scan.unblock();
             self.restart_transfer();
         } else if has_probed {

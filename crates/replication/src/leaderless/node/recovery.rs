@@ -1,7 +1,7 @@
 //! Starts a node from its stored metadata entries.
 //!
-//! In format 2, all entries have the storage trailer, and only the state transfer progress and the encoding of values
-//! are optional. Each start rewrites the others in one batch, which also migrates format 1. Format 1 has no trailers
+//! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start rewrites the
+//! others in one batch, which also migrates format 1. Format 1 has no trailers
 //! and no marks entry.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,17 +12,21 @@ use quorate_core::{BootId, Rng, StoreId, Time};
 use super::Node;
 use super::reconfigure::Origin;
 use crate::clock::StampClock;
+use crate::leaderless::context::losses::Losses;
 use crate::leaderless::context::metadata::{Leftovers, Standing, Views};
 use crate::leaderless::context::{Ctx, Outbox};
 use crate::leaderless::io::{
-    STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_MARKS, STATE_ORDINALS,
-    STATE_ROSTER, STATE_STANDING, STATE_VIEW,
+    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_LOSSES,
+    STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW, STATE_VOTES,
 };
-use crate::leaderless::peers::{Marks, Peers};
+use crate::leaderless::membership::Membership;
+use crate::leaderless::membership::message::Votes;
+use crate::leaderless::peers::{Addresses, Marks, Peers};
 use crate::leaderless::replica::{Counters, Replica};
 use crate::leaderless::state_transfer::{Checkpoint, StateTransfer};
 use crate::leaderless::storage_scan::Maintenance;
 use crate::leaderless::version::Ordinals;
+use crate::leaderless::view::{Plan, PlannedView};
 use crate::leaderless::wire::read_roster;
 use crate::storage::checksum::Location;
 use crate::storage::owner::wrong_node;
@@ -57,6 +61,8 @@ impl Node {
         states.check(&config, source.unwrap_or(recovered.store))?;
         if source.is_some() {
             (states.marks, states.checkpoint) = (None, None);
+            // A restored cluster may be on other machines, and must not contact the original.
+            (states.losses, states.addresses) = Default::default();
             if config.start == Start::Found {
                 // The backups seed a new cluster.
                 (states.standing, states.roster) = (None, None);
@@ -72,7 +78,7 @@ impl Node {
         });
         let mut roster = states.roster.unwrap_or_default();
         roster.note(config.node, standing.generation, store);
-        let (this, first) = (config.node, config.view.clone());
+        let first = config.view.clone();
         let cx = Ctx {
             boot,
             store,
@@ -82,29 +88,38 @@ impl Node {
             clock: StampClock::new(states.clock, config.drift_max),
             ordinals: Ordinals::new(store, states.ordinals),
             view: View { epoch: 0, ..first.clone() },
+            plan: None,
             pending_view: None,
             layout: Default::default(),
             epoch: Epoch { view: 0, roster: roster.hash() },
             roster,
             standing,
+            losses: states.losses,
             suspected: BTreeSet::new(),
             peer_clocks: BTreeMap::new(),
             outbox: Outbox::new(boot),
             counts: Default::default(),
+            pages: 0,
             config,
         };
         let marks = states.marks.unwrap_or_default().start(boot, states.counters.batches(), has_run_before);
-        let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint);
+        let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint, states.votes);
+        node.peers.addresses = states.addresses;
         node.peers.encoding.has_switched = states.has_switched;
         if let Some(stored) = states.views {
-            node.adopt(stored.current, Origin::Stored, this);
+            let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
+            node.adopt(PlannedView { view: stored.current, plan }, Origin::Stored);
             node.cx.layout.check(&stored.layout)?;
-            stored.pending.into_iter().for_each(|view| node.follow(view, this));
+            stored.pending.into_iter().chain([first]).for_each(|view| node.submit_view(view));
+        } else {
+            node.adopt(first.into(), Origin::New);
         }
-        node.follow(first, this);
         node.write_metadata(states.ordinals, states.clock);
         if source.is_some() {
             node.cx.outbox.write(restored::handled());
+            [STATE_LOSSES, STATE_ADDRESSES]
+                .into_iter()
+                .for_each(|name| _ = node.cx.outbox.write_state(name, &[0; 4]));
             if has_run_before {
                 node.rejoin(0);
             }
@@ -114,10 +129,16 @@ impl Node {
         Ok(node)
     }
 
-    fn assemble(cx: Ctx, marks: Marks, counters: Counters, checkpoint: Option<Checkpoint>) -> Self {
+    fn assemble(
+        cx: Ctx,
+        marks: Marks,
+        counters: Counters,
+        checkpoint: Option<Checkpoint>,
+        votes: Votes,
+    ) -> Self {
         Self {
             peers: Peers::new(&cx, marks),
-            membership: Default::default(),
+            membership: Membership::new(votes),
             coordinator: Default::default(),
             replica: Replica::new(&cx, counters),
             handoff: Default::default(),
@@ -126,6 +147,8 @@ impl Node {
             storage_scan: Default::default(),
             maintenance: Maintenance::new(&cx),
             scans: Default::default(),
+            procedures: Default::default(),
+            forsaken_early: Vec::new(),
             dirty: true,
             woken: Time::ZERO,
             cx,
@@ -156,6 +179,10 @@ struct States {
     checkpoint: Option<Checkpoint>,
     marks: Option<Marks>,
     has_switched: bool,
+    plan: Option<(u64, Plan)>,
+    votes: Votes,
+    losses: Losses,
+    addresses: Addresses,
 }
 
 impl States {
@@ -186,7 +213,10 @@ impl States {
             let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
             return rejected(reason);
         }
-        if view.epoch < config.view.epoch && !config.view.may_follow(view) {
+        let replicas =
+            self.plan.as_ref().filter(|(epoch, _)| *epoch == view.epoch).map(|(_, plan)| plan.replicas);
+        let is_planned = replicas == Some(config.view.replicas);
+        if view.epoch < config.view.epoch && !is_planned && !config.view.may_follow(view) {
             let reason = "cannot follow the stored view; restore it, and change members with a joint view";
             return rejected(reason);
         }
@@ -212,6 +242,10 @@ impl States {
             checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
             marks: entries.read(STATE_MARKS, Marks::decode)?,
             has_switched: entries.read(STATE_ENCODING, |_| Ok(()))?.is_some(),
+            plan: entries.read(STATE_PLAN, |reader| Ok((reader.u64()?, Plan::decode(reader)?)))?,
+            votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
+            losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
+            addresses: entries.read(STATE_ADDRESSES, Addresses::decode)?.unwrap_or_default(),
         })
     }
 }
@@ -232,7 +266,7 @@ impl<'a> Entries<'a> {
         read: impl FnOnce(&mut Reader) -> Result<T, WireError>,
     ) -> Result<Option<T>, WireError> {
         let value = match self.states.iter().find(|(other, _)| *other == name) {
-            None if self.is_format_2 && ![STATE_FILLING, STATE_ENCODING].contains(&name) => {
+            None if self.is_format_2 && !OPTIONAL.contains(&name) => {
                 return Err(WireError::Short);
             }
             None => return Ok(None),
@@ -246,6 +280,12 @@ impl<'a> Entries<'a> {
 }
 
 impl Recovered {
+    /// The stored view of a leaderless node, if there is a readable one.
+    #[cfg(feature = "driver")]
+    pub(crate) fn view(&self) -> Option<View> {
+        Some(Entries::new(self).read(STATE_VIEW, Views::decode).ok()??.current)
+    }
+
     /// Lets a leaderless node start without a keyspace that its storage holds records of.
     ///
     /// The records stay in the storage and are no longer replicated. Do not use the ID again.
@@ -260,3 +300,6 @@ impl Recovered {
         self.states.push((STATE_VIEW, Location::from(STATE_VIEW).protect(&views.encode())));
     }
 }
+
+const OPTIONAL: [StateName; 6] =
+    [STATE_FILLING, STATE_ENCODING, STATE_PLAN, STATE_VOTES, STATE_LOSSES, STATE_ADDRESSES];

@@ -13,7 +13,7 @@ use super::message::{Extension, Hello, Ping};
 use super::{Peers, State, Transfer};
 use crate::leaderless::context::Ctx;
 use crate::leaderless::io::STATE_MARKS;
-use crate::leaderless::wire::put_list;
+use crate::leaderless::wire::{put_list, put_nodes, read_nodes};
 use crate::wire::{Reader, WireError};
 use crate::{Event, Urgency, View};
 
@@ -35,7 +35,7 @@ pub(crate) struct Marks {
     peers: BTreeMap<NodeId, Mark>,
     /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no other.
     pub(super) cluster: Vec<u64>,
-    /// Nodes that this one caught up without, until they know to keep their records.
+    /// Nodes that this one caught up without, until it has merged their records.
     pub(super) forsaken: Vec<NodeId>,
     /// When to store the peers' marks, and when to announce this node's to peers that lack it.
     store_at: Option<Time>,
@@ -65,7 +65,7 @@ impl Marks {
         let history = reader.list(|reader| Ok((BootId::new(reader.u64()?), reader.u64()?)))?;
         let peers = reader.list(|reader| Ok((NodeId::new(reader.u64()?), Mark::decode(reader)?)))?;
         let cluster = reader.list(Reader::u64)?;
-        let forsaken = reader.list(|reader| reader.u64().map(NodeId::new))?;
+        let forsaken = read_nodes(reader)?;
         Ok(Self { history, peers, cluster, forsaken, ..Self::default() })
     }
 
@@ -80,7 +80,7 @@ impl Marks {
             mark.encode(out);
         });
         put_list(&mut out, &self.cluster, |store, out| out.put_u64_le(*store));
-        put_list(&mut out, &self.forsaken, |node, out| out.put_u64_le(node.get()));
+        put_nodes(&mut out, &self.forsaken);
         out.freeze()
     }
 

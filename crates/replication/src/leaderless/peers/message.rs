@@ -7,9 +7,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId, Time};
 
-use super::{Mark, Support};
+use super::{Addresses, Mark, Support};
 use crate::leaderless::context::Ctx;
 use crate::leaderless::layout::Entry;
+use crate::leaderless::membership::message::Control;
 use crate::leaderless::wire::{put_list, put_optional};
 use crate::wire::{Reader, ReaderExt, WireError};
 use crate::{Answer, Ask, Body, CallId, Key, KeyspaceId, Manner, Message, Output, Urgency};
@@ -22,6 +23,7 @@ pub(crate) enum Extension {
     Pong(Ping),
     List(List),
     Listed(Listed),
+    Control(Box<Control>),
     /// The peer runs 0.1.0.
     Unsupported,
 }
@@ -52,8 +54,18 @@ pub(crate) struct Hello {
     pub(super) stores: Vec<u64>,
     /// Sorted by ID.
     pub(super) keyspaces: Vec<Entry>,
-    /// Release 0.1.1 omits it.
+    /// Release 0.1.1 omits this field and the following ones.
     pub(super) support: Support,
+    pub(super) provenance: Option<Provenance>,
+    pub(super) addresses: Addresses,
+}
+
+/// Where the sender's view comes from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Provenance {
+    pub(super) has_plan: bool,
+    /// Whether the sender has new storage, and the view only from its configuration.
+    pub(super) is_configured: bool,
 }
 
 /// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
@@ -82,6 +94,10 @@ pub(crate) struct Listed {
 }
 
 impl Hello {
+    pub(crate) fn has_plan(&self) -> bool {
+        self.provenance.is_some_and(|provenance| provenance.has_plan)
+    }
+
     /// The first difference that makes working together unsafe.
     pub(super) fn conflict(&self, other: &Self, is_same_epoch: bool) -> Option<&'static str> {
         // Store IDs are random, so only rosters of one cluster share any.
@@ -129,6 +145,10 @@ impl Hello {
         put_list(out, &self.stores, |store, out| out.put_u64_le(*store));
         put_list(out, &self.keyspaces, Entry::encode);
         out.put_u8(self.support as u8);
+        if let Some(provenance) = self.provenance {
+            out.put_slice(&[provenance.has_plan.into(), provenance.is_configured.into()]);
+            self.addresses.encode(out);
+        }
     }
 
     fn decode(reader: &mut Reader) -> Result<Self, WireError> {
@@ -148,6 +168,13 @@ impl Hello {
             stores: reader.list(Reader::u64)?,
             keyspaces: reader.list(Entry::decode)?,
             support: if reader.is_empty() { Support::Lacking } else { Support::from_u8(reader.u8()?) },
+            provenance: match reader.is_empty() {
+                true => None,
+                false => {
+                    Some(Provenance { has_plan: reader.flag("plan")?, is_configured: reader.flag("view")? })
+                }
+            },
+            addresses: if reader.is_empty() { Addresses::default() } else { Addresses::decode(reader)? },
         })
     }
 }
@@ -185,6 +212,10 @@ impl Extension {
                 out.put_u64_le(listed.id);
                 put_list(&mut out, &listed.keys, put_key);
                 put_optional(&mut out, listed.next.as_ref(), put_key);
+            }
+            Self::Control(control) => {
+                out.put_u8(CONTROL);
+                control.encode(&mut out);
             }
             Self::Unsupported => {
                 return Body::Reply { call: CALL, answer: Answer::Refused(crate::Refusal::Keyspace) };
@@ -224,6 +255,7 @@ impl Extension {
                 keys: reader.list(key)?,
                 next: reader.optional(key)?,
             }),
+            CONTROL => Self::Control(Box::new(Control::decode(reader)?)),
             _ => return Err(WireError::Field("kind")),
         })
     }
@@ -240,6 +272,7 @@ const PING: u8 = 2;
 const PONG: u8 = 3;
 const LIST: u8 = 4;
 const LISTED: u8 = 5;
+const CONTROL: u8 = 6;
 
 #[cfg(test)]
 mod tests {
@@ -252,7 +285,7 @@ mod tests {
         /// Bytes of 0 and 1 make valid flags and short lists, so that many inputs decode.
         #[test]
         fn decoding_does_not_panic_and_inverts_encoding(
-            kind in 0..7_u8,
+            kind in 0..8_u8,
             bytes in prop::collection::vec(prop_oneof![20 => Just(0), 2 => Just(1), 1 => any::<u8>()], 0..200),
         ) {
             if let Ok(extension) = Extension::read(&mut Reader::new([vec![kind], bytes].concat().into())) {

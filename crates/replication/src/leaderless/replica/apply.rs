@@ -145,7 +145,8 @@ impl Replica {
     ) -> Applied {
         let manner = cx.manner_of(key.keyspace).ok_or(Refusal::Keyspace)?;
         // The union of what each replica admitted must fit, or the replicas could not converge.
-        let unions = if manner == Manner::Causal { unions(cx.view.replicas) } else { 1 };
+        let unions =
+            if manner == Manner::Causal { unions(cx.view.replicas.max(cx.next_replicas())) } else { 1 };
         if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
             return Err(Refusal::TooLarge);
         }
@@ -190,7 +191,8 @@ impl Replica {
             return Ok((Answer::Done, Some(Change::encoded(other, bytes))));
         }
         let mut merged = record.cloned().unwrap_or_else(|| Record::empty(manner));
-        let is_late = source == Source::Coordinator || (cx.standing.is_full && cx.owns(key).1);
+        // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
+        let is_late = source == Source::Coordinator;
         if !merged.merge(&other, if is_late { Takeover::Late } else { Takeover::Whole })? {
             return Ok((Answer::Done, None));
         }

@@ -57,8 +57,9 @@ impl TransferSource {
         if !cx.config.keyspaces.contains_key(&keyspace) {
             return cx.refuse(to, MISMATCH);
         }
-        // The receiver would take an incomplete copy for a complete one.
-        let may_serve = cx.standing.is_full && cx.is_member() && !peers.must_keep(cx, to);
+        // The receiver would take an incomplete copy for a complete one, unless it has accepted that loss.
+        let is_usable = cx.standing.is_full || takes_incomplete(cx, peers, to);
+        let may_serve = is_usable && cx.is_member() && !peers.must_keep(cx, to);
         if may_serve && self.check_keyspaces(cx, to, fill, pull) && self.reading.len() < PAGES_MAX {
             let from = Key::new(keyspace, from);
             let (id, sequence) = cx.outbox.scan(from.clone(), (bytes_max as usize).clamp(1, PAGE_BYTES_MAX));
@@ -131,6 +132,11 @@ impl TransferSource {
             self.requested(cx, peers, peer, pull);
         }
     }
+}
+
+/// Whether a peer takes this node's records although it has not caught up.
+pub(crate) fn takes_incomplete(cx: &Ctx, peers: &Peers, peer: NodeId) -> bool {
+    cx.shares_loss(cx.config.node, peer) || peers.is_forsaken_by(peer)
 }
 
 fn ask_for_keyspace(cx: &mut Ctx, peer: NodeId, operation: u64, keyspace: KeyspaceId) {

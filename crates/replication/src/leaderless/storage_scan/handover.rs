@@ -44,6 +44,11 @@ impl Handover {
 
     /// Sends the records that are still recent. Drops the others and returns their keys.
     pub(super) fn resend(&mut self, cx: &mut Ctx) -> Vec<Key> {
+        // A change that removes dead replicas waits for this scan. The records stay for the scan at the end of the change.
+        let joins = cx.view.next.iter().flatten().any(|member| member.node == cx.config.node);
+        if joins && self.resends >= RESENDS_IN_CHANGE {
+            self.records.clear();
+        }
         let pause = cx.config.resend_after.saturating_mul(2 << self.resends.min(DOUBLINGS_MAX));
         (self.resend_at, self.resends) = (cx.now + pause.min(PAUSE_MAX), self.resends + 1);
         let mut expired = Vec::new();
@@ -52,7 +57,8 @@ impl Handover {
                 expired.push(key.clone());
                 return false;
             };
-            for owner in cx.owners(key).current.iter().filter(|owner| !confirmed.contains(&owner.node)) {
+            // Joining replicas may have finished their state transfer. They need not confirm, because they may be down.
+            for owner in cx.owners(key).all().iter().filter(|owner| !confirmed.contains(&owner.node)) {
                 let ask = Ask::Write { record: stored.record.clone() };
                 cx.send_bulk_request(owner.node, cx.call(*number, 0), key, manner, ask);
             }
@@ -69,7 +75,10 @@ impl Handover {
             cx.update_replica(from, *refusal);
         } else if *answer == Answer::Done && !offer.confirmed.contains(&from) {
             offer.confirmed.push(from);
-            if offer.confirmed.len() > cx.owners(&offer.key).current.len() / 2 {
+            let current = cx.owners(&offer.key).current;
+            if current.iter().filter(|owner| offer.confirmed.contains(&owner.node)).count()
+                > current.len() / 2
+            {
                 return self.records.remove(&number).map(|offer| offer.key);
             }
         }
@@ -89,5 +98,6 @@ pub(super) fn is_recent(cx: &Ctx, key: &Key, stored: &Stored) -> bool {
         && cx.age(stored.written).is_some_and(|age| age < window)
 }
 
+const RESENDS_IN_CHANGE: u32 = 2;
 const DOUBLINGS_MAX: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -12,6 +12,7 @@ use tokio::sync::{oneshot, watch};
 use super::Detector;
 use super::commands::{Command, Commands};
 use super::disk::{Job, SharedHintCounts};
+use super::seeds::AddressBook;
 use crate::driver::alarms::{Alarm, Events};
 use crate::driver::health::HealthChecks;
 use crate::driver::network::Network;
@@ -37,6 +38,7 @@ type Reply = oneshot::Sender<Result<Success, Failure>>;
 
 pub(crate) struct StoreHost {
     network: Network,
+    addresses: AddressBook,
     events: Events<Event>,
     wall: Box<dyn TimeSource + Send>,
     liveness: Option<Detector>,
@@ -50,11 +52,12 @@ pub(crate) struct StoreHost {
     hints_timed: Option<Time>,
     pub(super) status: watch::Sender<Status>,
     pub(super) view: watch::Sender<View>,
+    pub(super) is_ready: watch::Sender<bool>,
     pub(super) times: watch::Sender<AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) self_describing: watch::Sender<Option<bool>>,
     /// The published parts of the status that callers can wait for.
-    published: (Epoch, bool, u64),
+    published: (Epoch, bool, u64, bool),
     /// Whether this turn began with a tick.
     ticked: bool,
     /// The count of transferred records, when it last changed, and how long a stall must last to be logged.
@@ -65,6 +68,7 @@ impl StoreHost {
     pub(super) fn new(
         core: &Node,
         network: Network,
+        addresses: AddressBook,
         events: Events<Event>,
         wall: Box<dyn TimeSource + Send>,
         liveness: Option<Detector>,
@@ -73,6 +77,7 @@ impl StoreHost {
         let status = core.status();
         Self {
             network,
+            addresses,
             events,
             wall,
             liveness,
@@ -82,7 +87,8 @@ impl StoreHost {
             commands: Commands::default(),
             health: HealthChecks::default(),
             hints_timed: None,
-            published: (status.epoch, status.is_full, status.filled),
+            published: (status.epoch, status.is_full, status.filled, false),
+            is_ready: watch::Sender::new(false),
             status: watch::Sender::new(status),
             view: watch::Sender::new(core.view().clone()),
             times: watch::Sender::default(),
@@ -193,7 +199,10 @@ impl Host for StoreHost {
         if *self.times.borrow() != *times {
             self.times.send_modify(|published| published.clone_from(times));
         }
-        if self.hints.get().queued > 0 {
+        self.addresses.update(cx.core_mut().addresses());
+        let queued = self.hints.get().queued;
+        cx.core_mut().report_hints(queued);
+        if queued > 0 {
             self.time_hints(wall, cx);
         }
         if let Some(check) = self.health.due(cx.now()) {
@@ -204,7 +213,11 @@ impl Host for StoreHost {
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
         let (now, status, ticked) = (cx.now(), cx.core().status(), std::mem::take(&mut self.ticked));
-        let awaited = (status.epoch, status.is_full, status.filled);
+        let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
+        // A caller that sees a new view must also see the work that it has caused.
+        if awaited != self.published || ticked {
+            self.progress.send_replace(progress(cx.core(), &self.hints));
+        }
         if awaited.0.view != self.published.0.view {
             self.view.send_replace(cx.core().view().clone());
         }
@@ -216,9 +229,9 @@ impl Host for StoreHost {
         if awaited != self.published || ticked {
             self.published = awaited;
             self.status.send_replace(status);
+            self.is_ready.send_replace(awaited.3);
         }
         if ticked {
-            self.progress.send_replace(progress(cx.core(), &self.hints));
             self.warn_of_stall(now);
         }
         if !self.commands.is_empty() {
@@ -240,7 +253,8 @@ impl Host for StoreHost {
 fn progress(core: &Node, hints: &SharedHintCounts) -> Progress {
     let hints = hints.get();
     Progress {
-        hints_queued: hints.queued,
+        // A hint may be on its way to the queue.
+        hints_queued: hints.queued + core.unstored_hints(),
         hints_delivered: hints.delivered,
         hints_expired: hints.expired,
         hints_rejected: hints.rejected,

@@ -7,6 +7,7 @@ use quorate_transport::{ProtocolId, Transport};
 
 use super::disk::Disk;
 use super::host::StoreHost;
+use super::seeds::{AddressBook, discover, own_address};
 use super::{Detector, Shared, Store};
 use crate::driver;
 use crate::driver::alarms::Events;
@@ -15,8 +16,9 @@ use crate::leaderless::hints::stored::{HINTS, HintsInStorage};
 use crate::leaderless::hints::{HintLog, HintsInMemory, Shelf};
 use crate::leaderless::io::{Event, Input};
 use crate::leaderless::node::Node;
+use crate::leaderless::peers::Addresses;
 use crate::storage::shared::SharedStorage;
-use crate::{Config, ConfigError, KeyspaceId, Storage, StorageError, Tenant, wire};
+use crate::{Config, ConfigError, KeyspaceId, Start, Storage, StorageError, Tenant, View, wire};
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -31,6 +33,7 @@ pub struct Builder {
     liveness: Option<Detector>,
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
+    seeds: Vec<String>,
     self_describing: bool,
     #[cfg(feature = "typed")]
     self_describing_merges: Vec<KeyspaceId>,
@@ -66,6 +69,7 @@ impl Store {
             liveness: None,
             hints: None,
             retired: Vec::new(),
+            seeds: Vec::new(),
             self_describing: true,
             #[cfg(feature = "typed")]
             self_describing_merges: Vec::new(),
@@ -75,6 +79,17 @@ impl Store {
 }
 
 impl Builder {
+    /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
+    ///
+    /// With any seed, [`Config::view`] and [`Config::start`] are ignored, so the node never bootstraps a cluster. It is no
+    /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
+    #[doc(alias = "join")]
+    #[must_use]
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.seeds = seeds.into_iter().map(|seed| seed.to_string()).collect();
+        self
+    }
+
     /// Sets the protocol ID, so that several stores can share a transport.
     #[must_use]
     pub fn protocol(mut self, protocol: ProtocolId) -> Self {
@@ -182,20 +197,12 @@ impl Builder {
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, or the system's random number generator fails. Nothing is left running.
+    /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
-        let Self { transport, storage, config, protocol, wall, liveness, hints, retired, observer, .. } =
-            self;
+        let Self {
+            transport, storage, mut config, protocol, wall, liveness, hints, retired, observer, ..
+        } = self;
         check_node(&*transport, config.node)?;
-        if config.message_bytes_max() > transport.body_max() {
-            let reason =
-                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
-            let error = ConfigError { field: "record_bytes_max", reason };
-            let (needed, room) = (config.message_bytes_max(), transport.body_max());
-            return Err(error
-                .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
-                .into());
-        }
         let shared = SharedStorage::new(storage);
         let storage = shared.downgrade();
         let hints = hints.unwrap_or_else(|| match config.keyspaces.contains_key(&HINTS) {
@@ -210,18 +217,43 @@ impl Builder {
         };
         let (disk, mut recovered) = driver::recover(blocks, read).await?;
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
+        let mut addresses = Addresses::default();
+        if !self.seeds.is_empty() {
+            config.start = Start::Join;
+            match recovered.view() {
+                Some(view) => config.view = view,
+                None => (config.view, addresses) = discover(&transport, protocol, &self.seeds).await?,
+            }
+        }
+        if config.message_bytes_max(config.view.replicas) > transport.body_max() {
+            let reason =
+                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
+            let error = ConfigError { field: "record_bytes_max", reason };
+            let (needed, room) = (config.message_bytes_max(config.view.replicas), transport.body_max());
+            return Err(error
+                .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
+                .into());
+        }
+        let fits = |replicas: &u8| config.message_bytes_max(*replicas) <= transport.body_max();
+        let replicas_max = (1..=View::REPLICAS_MAX).rfind(fits).unwrap_or(0);
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
+        core.addresses().append(&mut addresses.0);
+        core.addresses().remove(&config.node);
+        core.addresses().extend(own_address(&*transport).0);
+        let mut addresses = AddressBook::new(Arc::clone(&transport), self.seeds);
+        addresses.update(core.addresses());
         let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
         let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
         let network = Network::register(transport, protocol, builder.inbox(), decode)?;
         let events = Events::new(config.node, observer);
-        let host = StoreHost::new(&core, network, events, wall, liveness, disk.hints.clone());
+        let host = StoreHost::new(&core, network, addresses, events, wall, liveness, disk.hints.clone());
         Ok(Store(Arc::new(Shared {
             node: config.node,
             status: host.status.subscribe(),
             view: host.view.subscribe(),
+            is_ready: host.is_ready.subscribe(),
             times: host.times.subscribe(),
             progress: host.progress.subscribe(),
             self_describing: host.self_describing.subscribe(),
@@ -238,6 +270,7 @@ impl Builder {
             storage,
             keyspaces: config.keyspaces,
             operation_max: config.operation_max,
+            replicas_max,
         })))
     }
 }
@@ -264,6 +297,9 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("node not started: the system's random number generator failed: {0}")]
     Random(String),
+    /// New storage has heard from no [seed](Builder::seeds). The text gives the reason for each.
+    #[error("node not started: no seed answered within 30 s: {0}")]
+    Seeds(String),
 }
 
 impl StartError {

@@ -1,0 +1,68 @@
+//! The transport addresses that nodes advertise. Hellos spread them, so a node that knows one seed reaches all members.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
+use quorate_core::NodeId;
+
+use crate::View;
+use crate::leaderless::context::Ctx;
+use crate::leaderless::io::STATE_ADDRESSES;
+use crate::leaderless::wire::put_list;
+use crate::wire::{Reader, WireError};
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Addresses(pub(crate) BTreeMap<NodeId, String>);
+
+impl Addresses {
+    pub(crate) const BYTES_MAX: usize = 255;
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        put_list(out, &self.0, |(node, address), out| {
+            out.put_u64_le(node.get());
+            out.put_u8(address.len() as u8);
+            out.put_slice(address.as_bytes());
+        });
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        let entry = |reader: &mut Reader| {
+            let (node, length) = (NodeId::new(reader.u64()?), reader.u8()?);
+            let address = String::from_utf8(reader.bytes(length.into())?.into());
+            Ok((node, address.map_err(|_| WireError::Field("address"))?))
+        };
+        reader.list(entry).map(Self)
+    }
+
+    /// Those of this node and of the view's nodes.
+    pub(crate) fn of_view(&self, cx: &Ctx) -> Self {
+        let is_listed = |node: NodeId| node == cx.config.node || cx.view.member(node).is_some();
+        Self(
+            self.0
+                .iter()
+                .filter(|(node, _)| is_listed(**node))
+                .map(|(node, at)| (*node, at.clone()))
+                .collect(),
+        )
+    }
+
+    /// A peer's own address replaces a known one. Those that it passes on only fill gaps.
+    pub(crate) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
+        let mut is_news = false;
+        for (node, address) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {
+            let is_gap = cx.view.member(*node).is_some() && !self.0.contains_key(node);
+            if is_gap || (*node == from && self.0.get(node) != Some(address)) {
+                self.0.insert(*node, address.clone());
+                is_news = true;
+            }
+        }
+        if self.0.len() > 3 * View::MEMBERS_MAX {
+            *self = self.of_view(cx);
+        }
+        if is_news {
+            let mut value = BytesMut::new();
+            self.encode(&mut value);
+            cx.outbox.write_state(STATE_ADDRESSES, &value);
+        }
+    }
+}

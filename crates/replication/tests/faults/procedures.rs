@@ -1,0 +1,177 @@
+//! Each operator task is one call.
+
+use quorate_replication::{MemberChange, Outcome, Phase, ProcedureError};
+use quorate_transport::MemoryConfig;
+
+use super::*;
+
+async fn cluster(network: &Network, nodes: u64) -> (Vec<Store>, Vec<SimulatedStorage>) {
+    let disks: Vec<_> = (1..=nodes).map(|node| disk(node.into())).collect();
+    let stores = network.bootstrap(&disks, &view(nodes)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    (stores, disks)
+}
+
+async fn join(network: &Network, node: u64, disk: &SimulatedStorage, seed: u64) -> Result<Store, StartError> {
+    let config = Config {
+        start: Start::Found,
+        record_bytes_max: 1 << 16,
+        value_bytes_max: 1 << 10,
+        ..config(node, &View::new(3, members([node])))
+    };
+    network.builder(disk, config).seeds([format!("memory:{seed}")]).start().await
+}
+
+fn ids(view: &View) -> Vec<u64> {
+    view.nodes().into_iter().map(NodeId::get).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_grows_from_seeds_and_shrinks_to_its_last_node() {
+    let mut addressed = MemoryConfig::default();
+    addressed.require_addresses = true;
+    let network =
+        Network { links: MemoryNetwork::with_config(ClusterId::new(1), addressed), ..Network::new() };
+    let (mut stores, mut disks) = cluster(&network, 1).await;
+    for node in 2..=5 {
+        disks.push(disk(node.into()));
+        stores.push(join(&network, node, &disks[node as usize - 1], node - 1).await.unwrap());
+        assert_eq!(ids(&stores.last().unwrap().add_node(node).await.unwrap().view), Vec::from_iter(1..=node));
+    }
+    for (node, store) in (1..5).zip(&stores) {
+        assert_eq!(store.remove_node(node).await.unwrap().unreachable, []);
+        assert_eq!(records(&disks[node as usize - 1]), 0);
+        store.shutdown().await;
+    }
+    stores[4].shutdown().await;
+    // A restart needs neither the seed nor a new configuration.
+    let last = join(&network, 5, &disks[4], 1).await.unwrap();
+    assert_keys(&last).await;
+    assert!(matches!(last.remove_node(5).await, Err(ProcedureError::Invalid(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_on_several_nodes_at_once_all_take_effect() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 3).await;
+    let new = [join(&network, 4, &disk(4), 1).await.unwrap(), join(&network, 5, &disk(5), 2).await.unwrap()];
+    let results = tokio::join!(
+        new[0].add_node(4),
+        stores[0].add_node(5),
+        stores[1].remove_node(3),
+        stores[2].add_node(4)
+    );
+    assert!([results.0, results.1, results.2, results.3].iter().all(Result::is_ok));
+    assert_eq!(ids(&stores[1].add_node(5).await.unwrap().view), [1, 2, 4, 5]);
+    assert_keys(&new[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_outlives_its_caller() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 3).await;
+    let new = join(&network, 4, &disk(4), 1).await.unwrap();
+    tokio::select! {
+        result = stores[0].replace_node(1, 4) => panic!("{result:?}"),
+        _ = stores[1].viewed(2) => assert_eq!(stores[0].progress().procedures.len(), 1),
+    }
+    stores[0].shutdown().await;
+    new.filled().await.unwrap();
+    assert_eq!(stores[2].replace_node(1, 4).await.unwrap().unreachable, [NodeId::new(1)]);
+    assert_keys(&new).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replication_factor_goes_up_and_down() {
+    let network = Network::new();
+    let (stores, disks) = cluster(&network, 5).await;
+    assert!(
+        matches!(stores[0].set_replicas(15).await, Err(ProcedureError::Invalid(text)) if text.contains("body_max"))
+    );
+    assert!(matches!(stores[0].set_replicas(0).await, Err(ProcedureError::Invalid(_))));
+    for replicas in [1, 3, 2] {
+        assert_eq!(stores[0].set_replicas(replicas).await.unwrap().view.replicas, replicas);
+        assert_keys(&stores[4]).await;
+        settle().await;
+        assert_eq!(disks.iter().map(records).sum::<usize>(), usize::from(replicas) * KEYS);
+    }
+    stores[4].shutdown().await;
+    let replaced = network.start(&disk(15), config(5, &view(5))).await;
+    assert_eq!(stores[0].replace_node(5, 5).await.unwrap().view, replaced.view());
+    assert!(replaced.status().is_full);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_absent_or_misconfigured_is_named_and_changes_nothing() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 1).await;
+    let error = stores[0].add_node(9).await.unwrap_err();
+    assert!(error.to_string().contains("Connecting, waiting for nodes 9; nothing was changed"), "{error}");
+    assert_eq!(error.outcome(), Outcome::NotDone);
+    let _wrong = network.start(&disk(2), Config::new(NodeId::new(2), view(1))).await;
+    assert_eq!(
+        stores[0].add_node(2).await,
+        Err(ProcedureError::Mismatch { peer: NodeId::new(2), field: "keyspaces" })
+    );
+    assert_eq!(stores[0].view(), view(1));
+    assert!(
+        matches!(join(&network, 3, &disk(3), 8).await, Err(StartError::Seeds(text)) if text.starts_with("memory:8: "))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_joining_node_that_died_cancels_its_join() {
+    let network = Network::new();
+    let (stores, _) = cluster(&network, 3).await;
+    let new = join(&network, 4, &disk(4), 1).await.unwrap();
+    let cancel = async {
+        network.links.isolate(NodeId::new(4));
+        new.shutdown().await;
+        settle().await;
+        let progress = stores[0].progress().procedures.remove(0);
+        assert_eq!((progress.phase, progress.waiting_for), (Phase::Transferring, vec![NodeId::new(4)]));
+        stores[1].remove_node(4).await.unwrap()
+    };
+    let (added, removed) = tokio::join!(stores[0].add_node(4), async {
+        stores[0].viewed(2).await.unwrap();
+        cancel.await
+    });
+    assert_eq!((added, ids(&removed.view)), (Err(ProcedureError::Superseded), vec![1, 2, 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_majority_is_removed_only_if_it_is_given_up() {
+    let network = Network::new();
+    let (mut stores, _) = cluster(&network, 3).await;
+    let survivor = stores.pop().unwrap();
+    drop(stores);
+    let error = survivor.change_members(MemberChange::new().remove_node(1).remove_node(2)).await.unwrap_err();
+    assert!(error.to_string().contains("Agreeing, waiting for nodes 1, 2"), "{error}");
+    let lost = MemberChange::new().remove_lost_node(1).remove_lost_node(2);
+    assert_eq!(survivor.change_members(lost).await.unwrap().unreachable, [1, 2].map(NodeId::new));
+    assert_keys(&survivor).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_brings_each_write_to_all_its_replicas() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let mut stores = Vec::new();
+    for (node, disk) in (1..).zip(&disks) {
+        let (anti_entropy, hand_off) = (None, quorate_replication::HandOff::Never);
+        stores.push(
+            network
+                .start(disk, Config { start: Start::Found, anti_entropy, hand_off, ..config(node, &view(3)) })
+                .await,
+        );
+    }
+    settle().await;
+    network.links.isolate(NodeId::new(3));
+    write_keys(&stores[2], Level::ONE).await;
+    assert!(
+        matches!(stores[0].repair().await, Err(ProcedureError::Stalled { waiting_for, .. }) if waiting_for == [NodeId::new(3)])
+    );
+    network.links.mend_all();
+    assert_eq!(disks.each_ref().map(records), [0, 0, KEYS]);
+    stores[0].repair().await.unwrap();
+    assert_eq!(disks.each_ref().map(records), [KEYS; 3]);
+}
