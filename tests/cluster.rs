@@ -331,6 +331,7 @@ async fn a_soak_loses_nothing_and_converges() {
     assert_eq!(code, Some(0), "{text}\n{errors}");
     assert!(text.contains("replicas converged") && text.contains("history holds"), "{text}");
     assert!(figure(&lines, "kills") > 0 && figure(&lines, "halts") > 0, "{text}");
+    assert!(figure(&lines, "membership changes") >= 4, "{text}");
 }
 
 /// What is deleted behind the backs of the clients is lost, for all they know.

@@ -22,8 +22,8 @@ use self::reach::Reach;
 use super::{Member, NodeError, tell};
 use crate::cli::{LevelName, NodeOptions};
 use crate::control;
-use crate::resp::{Backend, Report};
-use crate::store::{Answer, Batch, Found, Op, Query, Refused};
+use crate::resp::{Backend, Report, Token};
+use crate::store::{Answer, Batch, Found, Op, Query, Refused, integer};
 
 /// Each command goes to the keyspace that the key's name says.
 #[derive(Clone)]
@@ -74,7 +74,16 @@ async fn open(directory: PathBuf) -> Result<(Redb, HintsOnDisk), NodeError> {
 
 impl Member for Leaderless {
     async fn follow(self) {
-        if self.store.filled().await.is_ok() {
+        // A removed node has nothing to catch up on.
+        let removed = async {
+            let mut view = self.store.view();
+            while view.is_member(self.store.status().node) {
+                self.store.viewed(view.epoch + 1).await?;
+                view = self.store.view();
+            }
+            Ok(self.store.status())
+        };
+        if tokio::select! { filled = self.store.filled() => filled, removed = removed => removed }.is_ok() {
             tell(&control::Report::Founded);
             tell(&control::Report::Full);
         }
@@ -119,6 +128,17 @@ impl Backend for Leaderless {
 
     async fn transact(&self, _: Vec<Op>) -> Result<Vec<Answer>, Refused> {
         Err(Refused::unsuited(NO_TRANSACTIONS))
+    }
+
+    async fn quorum(&self, words: &[Bytes]) -> Token {
+        let node = words.get(2).and_then(|word| u64::try_from(integer(word)?).ok());
+        let result = match (words[1].to_ascii_lowercase().as_slice(), node, words.len()) {
+            (b"add", Some(node), 3) => self.store.add_node(node).await,
+            (b"remove", Some(node), 3) => self.store.remove_node(node).await,
+            (b"repair", _, 2) => self.store.repair().await,
+            _ => return Token::Error("ERR use QUORUM ADD id, QUORUM REMOVE id or QUORUM REPAIR".into()),
+        };
+        result.map_or_else(|error| Token::Error(format!("ERR {error}").into()), |_| Token::Simple("OK"))
     }
 
     async fn report(&self) -> Report {

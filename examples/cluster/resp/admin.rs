@@ -61,6 +61,7 @@ impl Session {
             },
             Admin::Echo => vec![Token::Bulk(args[1].clone())],
             Admin::Raft => vec![shared.backend().raft(args).await],
+            Admin::Quorum => vec![shared.backend().quorum(args).await],
             Admin::Hello => self.hello(args),
             Admin::Auth => error(
                 "ERR AUTH <password> called without any password configured for the default user. \

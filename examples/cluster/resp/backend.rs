@@ -28,6 +28,11 @@ pub trait Backend: Send + Sync + 'static {
     fn raft(&self, _words: &[Bytes]) -> impl Future<Output = Token> + Send {
         async { Token::Error("ERR this store does not use Raft".into()) }
     }
+
+    /// Answers the `QUORUM` administration command.
+    fn quorum(&self, _words: &[Bytes]) -> impl Future<Output = Token> + Send {
+        async { Token::Error("ERR QUORUM requires --store quorum".into()) }
+    }
 }
 
 /// Node status for INFO.

@@ -160,7 +160,7 @@ macro_rules! admin {
 
 admin! {
     ping Ping echo Echo hello Hello auth Auth client Client command Command config Config info Info
-    select Select reset Reset quit Quit raft Raft unwatch Unwatch
+    select Select reset Reset quit Quit raft Raft quorum Quorum unwatch Unwatch
 }
 
 macro_rules! control {

@@ -45,6 +45,7 @@ pub(super) enum Admin {
     Reset,
     Quit,
     Raft,
+    Quorum,
     Unwatch,
 }
 
@@ -183,6 +184,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("config", -2, SERVER, NONE, ("2.0.0", "Returns the settings."), parse::config),
     spec("info", -1, SERVER, NONE, ("1.0.0", "Describes the server."), parse::info),
     spec("raft", -2, SERVER, NONE, ("1.0.0", "Administers the Raft cluster."), parse::raft),
+    spec("quorum", -2, SERVER, NONE, ("1.0.0", "Administers the quorum store."), parse::quorum),
     spec("select", 2, CONNECTION, NONE, ("1.0.0", "Chooses the database: there is only 0."), parse::select),
     spec("reset", 1, CONNECTION, NONE, ("6.2.0", "Resets the connection."), parse::reset),
     spec("quit", -1, CONNECTION, NONE, ("1.0.0", "Closes the connection."), parse::quit),

@@ -1,8 +1,9 @@
-//! The quorum store's soak test: kills and pauses nodes, checks the client history and compares replica
+//! The quorum store's soak test: kills, pauses, removes and adds nodes, checks the client history and compares replica
 //! files.
 
 mod clients;
 mod copies;
+mod operator;
 
 use std::fmt;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use self::clients::{Clients, KINDS, LAST_READER};
 pub use self::copies::Copies;
+use self::operator::Operator;
 use super::TourError;
 use crate::console::Console;
 use crate::supervisor::{Cluster, ClusterError};
@@ -24,6 +26,7 @@ use crate::supervisor::{Cluster, ClusterError};
 pub struct Findings {
     kills: usize,
     halts: usize,
+    changes: usize,
     history: History,
     /// Why the history does not pass, if it doesn't.
     objection: Option<String>,
@@ -59,6 +62,7 @@ impl fmt::Display for Findings {
         for (name, value) in [
             ("kills", self.kills),
             ("halts", self.halts),
+            ("membership changes", self.changes),
             ("operations checked", self.history.operations().len()),
             ("writes acknowledged", self.acknowledged()),
             ("failed", self.count(|operation| operation.reply == Reply::Failed)),
@@ -96,10 +100,14 @@ pub async fn soak(
     console.line(format_args!("seed={seed} run={run}"));
     let mut clients = Clients::start(cluster, run, &mut rng);
     let (begun, mut kills, mut halts) = (Instant::now(), 0, 0);
+    let (mut operator, mut changes) = (Operator::start(cluster, rng.fork()), 0);
     let last = loop {
         sleep(rng.duration(Duration::ZERO..CALM_MAX)).await;
         let second = begun.elapsed();
         let is_last = second >= lasting;
+        if is_last {
+            changes = operator.finish().await?;
+        }
         let fault = if is_last { Fault::last(&nodes, &mut rng) } else { Fault::draw(&nodes, &mut rng) };
         let Fault { killed, halted, .. } = &fault;
         console.line(format_args!("second={} killed={killed:?} halted={halted:?}", second.as_secs()));
@@ -127,6 +135,7 @@ pub async fn soak(
     Ok(Findings {
         kills,
         halts,
+        changes,
         history,
         objection,
         compared: at_last.keys,

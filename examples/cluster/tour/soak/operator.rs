@@ -1,0 +1,63 @@
+//! Removes two nodes and adds them again, over and over, while the faults go on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_core::Rng;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::choose;
+use crate::supervisor::{Cluster, ClusterError, View};
+use crate::tour::client::connect;
+
+/// Dropping it ends it.
+pub(super) struct Operator {
+    is_ending: Arc<AtomicBool>,
+    task: JoinSet<usize>,
+}
+
+impl Operator {
+    pub(super) fn start(cluster: &Cluster, mut rng: Rng) -> Self {
+        let (view, is_ending) = (cluster.watch(), Arc::<AtomicBool>::default());
+        let (nodes, ends) = (Vec::from_iter(cluster.view().nodes.into_keys()), Arc::clone(&is_ending));
+        let work = async move {
+            let mut changes = 0;
+            while !ends.load(Ordering::Relaxed) {
+                let chosen = choose(&nodes, nodes.len().saturating_sub(1).min(2), &mut rng);
+                for (verb, node) in
+                    ["REMOVE", "ADD"].iter().flat_map(|verb| chosen.iter().map(move |node| (verb, node)))
+                {
+                    // The caller may be killed, and then another node takes the call over.
+                    while !change(&view, verb, *node, &mut rng).await {
+                        sleep(PAUSE).await;
+                    }
+                    changes += 1;
+                }
+                sleep(PAUSE).await;
+            }
+            changes
+        };
+        Self { is_ending, task: JoinSet::from_iter([work]) }
+    }
+
+    /// Waits until all nodes are members again, and returns the number of changes.
+    pub(super) async fn finish(&mut self) -> Result<usize, ClusterError> {
+        self.is_ending.store(true, Ordering::Relaxed);
+        let changes = timeout(FINISH_MAX, self.task.join_next()).await.ok().flatten().and_then(Result::ok);
+        changes.ok_or(ClusterError::Slow("the membership changes end"))
+    }
+}
+
+/// Makes the call on a random node. Returns whether it succeeded.
+async fn change(view: &watch::Receiver<View>, verb: &str, node: u64, rng: &mut Rng) -> bool {
+    let serving = view.borrow().serving();
+    let Some((_, address)) = serving.get(rng.index(serving.len().max(1))) else { return false };
+    let Ok(mut connection) = connect(*address, true).await else { return false };
+    redis::cmd("QUORUM").arg(verb).arg(node).exec_async(&mut connection).await.is_ok()
+}
+
+const PAUSE: Duration = Duration::from_millis(100);
+const FINISH_MAX: Duration = Duration::from_secs(60);
