@@ -44,8 +44,8 @@
 //! promotion.
 //!
 //! Epochs fence the old leader: a node that has seen a newer epoch acknowledges nothing from an older one. When the old
-//! leader returns, it finds where the logs diverge, emits [`Event::Lost`] for each lost write, rolls them back and
-//! refetches their keys.
+//! leader returns, it finds where the logs diverge and refetches the keys of the lost writes. It then emits
+//! [`Event::Lost`] for each and rolls them back.
 //!
 //! # Failed promotions
 //!
@@ -72,9 +72,9 @@
 //! Followers pull one batch at a time, so a slow one builds no queue and does not delay the others. A batch is
 //! resent only after the follower has shown that it was lost.
 //!
-//! A follower that falls behind the retained log ([`Config::log_bytes_max`]) discards its data and does a full state
-//! transfer while writes continue. Until that ends, it neither acknowledges writes nor serves reads, so the group has
-//! one copy fewer.
+//! A follower that falls behind the retained log ([`Config::log_bytes_max`]) does a full state transfer while writes
+//! continue. Until that ends, it neither acknowledges writes nor serves reads. It keeps its old records until the new
+//! ones are complete, so it needs disk space for both.
 //!
 //! A node with empty storage does the same. In addition, all other nodes that are not new must confirm the leader. A
 //! dead node delays this until it returns, is replaced or is removed.
@@ -85,8 +85,8 @@
 //!
 //! - To add members, restart the leader last, so that any successor knows the new nodes before their acknowledgements
 //!   count.
-//! - To remove members, restart the leader first. Restart the others after they have caught up, so that the remaining
-//!   nodes hold all acknowledged writes.
+//! - To remove members, restart the leader first. Then make one [`Acknowledge::Synchronous`] write, so that the
+//!   remaining nodes hold all acknowledged writes, and restart the others.
 //!
 //! A lossless promotion of a node that lacks one of the leader's members fails with [`Error::Mismatch`].
 
@@ -97,6 +97,7 @@ mod fill;
 mod follow;
 mod format;
 mod handshake;
+mod install;
 mod io;
 mod lead;
 mod log;
@@ -112,6 +113,7 @@ mod repair;
 mod replica;
 mod restart;
 mod serve;
+mod staging;
 mod standing;
 mod status;
 mod tentative;

@@ -6,9 +6,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
 use quorate_replication::single_leader::{
     Acknowledge, Base, Body, Change, Config, Epoch, Error, Event, Input, Mark, Message, Node, Output,
-    Promotion, Recovered, Reply, Request, RequestId, Run,
+    Promotion, RECORDS, Recovered, Reply, Request, RequestId, Run,
 };
-use quorate_replication::{Finished, Key, KeyspaceId, MemoryStorage, Storage, Write};
+use quorate_replication::{Finished, Key, KeyspaceId, MemoryStorage, StateName, Storage, Write};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A node whose storage answers at once.
 struct Bench {
@@ -131,29 +132,76 @@ fn take_over(bench: &mut Bench) -> Vec<(u64, Body)> {
     bench.give(message(3, 3, 2, Body::Off { call: asked(&said).0, first: 0, base }))
 }
 
-#[test]
-fn what_was_acknowledged_is_known_while_keys_are_mended() {
-    let mut bench = replica(|_| {});
-    let said = take_over(&mut bench);
-    assert_eq!(asked(&said).1, mark(1, 2));
-    assert_eq!(asked(&said).2, Some(mark(1, 2)));
-    assert!(said.iter().any(|(to, body)| *to == 3 && matches!(body, Body::Fetch { .. })));
-    // The next leader gets the entries, and the key is still to be mended.
-    let said = bench.give(message(1, 1, 3, Body::Claim { by: NodeId::new(1) }));
-    assert_eq!(asked(&said).1, mark(1, 2));
-    assert!(said.iter().any(|(to, body)| *to == 1 && matches!(body, Body::Fetch { .. })));
+/// The ID of the request for records.
+fn fetch_call(said: &[(u64, Body)]) -> Option<u64> {
+    said.iter().find_map(|(_, body)| if let Body::Fetch { call, .. } = body { Some(*call) } else { None })
+}
+
+fn keys(bench: &Bench) -> Vec<Bytes> {
+    let records = bench.storage.scan(RECORDS, &[], usize::MAX).expect("it can be read").records;
+    records.into_iter().map(|(key, _)| key).collect()
+}
+
+/// Whether the node serves a candidate that has the first entry so many later ones.
+fn serves(bench: &mut Bench, count: usize) -> bool {
     let said = bench.give(message(1, 1, 3, pull(1, mark(1, 1), Some(mark(1, 1)), 0)));
-    let given =
-        said.iter().any(|(_, body)| matches!(body, Body::Entries { entries, .. } if entries.len() == 1));
-    assert!(given, "{said:?}");
+    said.iter().any(|(_, body)| matches!(body, Body::Entries { entries, .. } if entries.len() == count))
 }
 
 #[test]
-fn what_was_acknowledged_is_known_after_everything_was_removed() {
+fn an_unfinished_rollback_or_state_transfer_changes_nothing() {
+    for (mend, position) in [(1, mark(1, 2)), (0, mark(2, 3))] {
+        let mut bench = replica(|config| config.mend_keys_max = mend);
+        let said = take_over(&mut bench);
+        assert_eq!((asked(&said).1, asked(&said).2), (position, Some(mark(1, 3))));
+        assert!(said.iter().any(|(_, body)| matches!(body, Body::Pull { durable: 0, is_full: false, .. })));
+        assert!(fetch_call(&said).is_some());
+        let said = bench.give(message(1, 1, 3, Body::Claim { by: NodeId::new(1) }));
+        assert_eq!((asked(&said).1, fetch_call(&said)), (mark(1, 3), None));
+        assert!(serves(&mut bench, 2));
+        assert_eq!(keys(&bench), ["a", "b", "c"]);
+        assert!(!bench.events.iter().any(|event| matches!(event, Event::Lost { .. })));
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_entries_before_it() {
+    let mut bench = replica(|_| {});
+    let call = fetch_call(&take_over(&mut bench)).expect("it asks for the key");
+    let records = vec![("c".into(), None)];
+    bench.give(message(3, 3, 2, Body::Fetched { call, through: 2, records, next: None }));
+    assert_eq!(keys(&bench), ["a", "b"]);
+    let said = bench.give(message(1, 1, 3, Body::Claim { by: NodeId::new(1) }));
+    assert_eq!((asked(&said).1, asked(&said).2), (mark(1, 2), Some(mark(1, 2))));
+    assert!(serves(&mut bench, 1));
+}
+
+/// Earlier releases repaired the keys in place.
+#[test]
+fn a_rollback_that_an_earlier_release_began_is_finished() {
+    let (mut storage, name) = (replica(|_| {}).storage, StateName(0x102));
+    let standing = [5, 1, 0, 0, 0, b'c'];
+    let checksum = xxh3_64_with_seed(&standing, name.0.into()).to_le_bytes();
+    let value = [&standing[..], &[2], &checksum[..4]].concat().into();
+    storage.write(&[Write::State { name, value }]).expect("it doesn't fail");
+    let mut bench = Bench::start(storage, Config::new(2, 1..=3));
+    let call = fetch_call(&bench.wait(Duration::ZERO)).expect("it asks for the key");
+    let records = vec![("c".into(), None)];
+    bench.give(message(1, 1, 1, Body::Fetched { call, through: 3, records, next: None }));
+    assert_eq!(keys(&bench), ["a", "b"]);
+    assert!(bench.events.contains(&Event::Full));
+}
+
+#[test]
+fn a_corrupt_staged_record_restarts_the_state_transfer() {
     let mut bench = replica(|config| config.mend_keys_max = 0);
-    let said = take_over(&mut bench);
-    // Not the third, which the leader can't have lost.
-    assert_eq!((asked(&said).1, asked(&said).2), (Mark::ZERO, Some(mark(1, 2))));
+    let call = fetch_call(&take_over(&mut bench)).expect("it asks for the records");
+    let key = Key::new(KeyspaceId::new(3), "moved");
+    bench.storage.write(&[Write::Record { key, record: Some("garbage".into()) }]).expect("it doesn't fail");
+    let records = vec![("a".into(), Some("1".into()))];
+    let said = bench.give(message(3, 3, 2, Body::Fetched { call, through: 3, records, next: None }));
+    assert_eq!((asked(&said).1, asked(&said).2), (Mark::ZERO, Some(mark(2, 3))));
+    assert!(keys(&bench).is_empty() && !bench.node.status().is_full);
 }
 
 #[test]
@@ -163,7 +211,7 @@ fn a_lost_entry_that_cant_be_read_costs_all_records_and_no_more() {
     let record = Some(entry(1, "c").slice(..28));
     bench.storage.write(&[Write::Record { key, record }]).expect("it doesn't fail");
     let said = take_over(&mut bench);
-    assert_eq!(asked(&said).1, Mark::ZERO);
+    assert_eq!(asked(&said).1, mark(2, 3));
     assert!(bench.events.contains(&Event::Filling));
 }
 
@@ -173,10 +221,7 @@ fn lag_is_not_reckoned_from_entries_that_were_lost() {
     take_over(&mut bench);
     let said = bench.wait(Duration::from_secs(100));
     let body = |call, records| Body::Fetched { call, through: 2, records, next: None };
-    let call = said.iter().find_map(|(_, body)| match body {
-        Body::Fetch { call, .. } => Some(*call),
-        _ => None,
-    });
+    let call = fetch_call(&said);
     bench.give(message(3, 3, 2, body(call.expect("it asks for the key"), vec![("c".into(), None)])));
     bench.ask(Request::Promote(Promotion::Forced));
     bench.give(own_epoch(message(1, 1, 3, pull(1, mark(1, 2), Some(mark(1, 2)), 0))));

@@ -3,6 +3,8 @@
 //! Log replication continues during the transfer. Fetched records reflect some index up to `through`. Entries hold
 //! absolute values, so the records are correct once the log reaches `through`. A reply must not overwrite keys that
 //! entries changed after the request was sent.
+//!
+//! A node with usable data [stages](super::staging) the records. Only one without any writes them in place.
 
 use std::collections::BTreeSet;
 
@@ -38,21 +40,23 @@ pub(crate) struct Fetching {
 #[derive(Clone, Debug)]
 pub(crate) struct Rewind {
     /// The last entry that stays.
-    to: u64,
+    pub(crate) to: u64,
     /// The last entry that can have been acknowledged.
-    acknowledged: Mark,
+    pub(crate) acknowledged: Mark,
     /// The next to be read.
     next: u64,
     /// Whether mending the keys is enough; otherwise all records are fetched.
-    is_usable: bool,
-    keys: BTreeSet<Bytes>,
+    pub(crate) is_usable: bool,
+    pub(crate) keys: BTreeSet<Bytes>,
     /// The entries that stay in the segment that is cut.
-    kept: Vec<Bytes>,
+    pub(crate) kept: Vec<Bytes>,
+    /// The end of the source's log, if this pass only prepares a staged transfer and so reports no loss yet.
+    theirs: Option<Base>,
     reading: Option<ReadId>,
 }
 
 impl Rewind {
-    pub(crate) fn new(to: u64, acknowledged: Mark, is_usable: bool) -> Self {
+    pub(crate) fn new(to: u64, acknowledged: Mark, is_usable: bool, theirs: Option<Base>) -> Self {
         Self {
             to,
             acknowledged,
@@ -60,6 +64,7 @@ impl Rewind {
             is_usable,
             keys: BTreeSet::new(),
             kept: Vec::new(),
+            theirs,
             reading: None,
         }
     }
@@ -73,7 +78,7 @@ impl Node {
         let Some(rewind) = &mut self.pulling.rewind else { return false };
         if rewind.next > last {
             self.taken_back();
-            return true;
+            return self.pulling.staging.is_none();
         }
         if rewind.reading.is_none() {
             let (from, bytes_max) = (log_key(rewind.next), self.config.batch_bytes_max);
@@ -104,7 +109,7 @@ impl Node {
             if rewind.keys.len() <= self.config.mend_keys_max {
                 rewind.keys.extend(changes.iter().map(|change| change.key.clone()));
             }
-            if !changes.is_empty() {
+            if !changes.is_empty() && rewind.theirs.is_none() {
                 let mark = Mark { epoch, index };
                 self.out.push_back(Output::Event(Event::Lost { mark, changes }));
             }
@@ -117,18 +122,24 @@ impl Node {
 
     fn taken_back(&mut self) {
         let Some(mut rewind) = self.pulling.rewind.take() else { return };
-        match &self.standing {
-            // From here on the end of the log doesn't tell what was acknowledged.
-            Standing::Full => {
-                self.floor = self.floor.max(rewind.acknowledged);
-                self.write_reign();
-            }
-            Standing::Mending { keys, .. } => rewind.keys.extend(keys.iter().cloned()),
-            _ => {}
+        if let Standing::Mending { keys, .. } = &self.standing {
+            rewind.keys.extend(keys.iter().cloned());
         }
         let bytes: usize = rewind.keys.iter().map(Bytes::len).sum();
         let are_few = rewind.keys.len() <= self.config.mend_keys_max && bytes <= MEND_BYTES_MAX;
-        if !rewind.is_usable || !are_few {
+        let is_mendable = rewind.is_usable && are_few;
+        if let Some(theirs) = rewind.theirs.take().filter(|_| !is_mendable || !rewind.keys.is_empty()) {
+            return self.begin_staging(rewind, (!is_mendable).then_some(theirs));
+        }
+        if self.standing == Standing::Full {
+            // From here on the end of the log doesn't tell what was acknowledged.
+            self.floor = self.floor.max(rewind.acknowledged);
+            self.write_reign();
+        }
+        if let Some(staging) = self.pulling.staging.take() {
+            return self.switch(staging, rewind);
+        }
+        if !is_mendable {
             self.standing = Standing::Clearing;
             self.write_standing();
             return self.event(Event::Filling);
@@ -189,7 +200,7 @@ impl Node {
         if self.pulling.fetching.as_ref().is_some_and(|fetching| self.now < fetching.resend_at) {
             return;
         }
-        let wanted = match &self.standing {
+        let wanted = match self.pulling.staging.as_ref().map_or(&self.standing, |staging| &staging.progress) {
             Standing::Filling { cursor, .. } => Wanted::From(cursor.clone()),
             Standing::Mending { keys, next: Some(next), .. } => {
                 let mut bytes = 0;
@@ -224,7 +235,9 @@ impl Node {
         let expected = self.upstream() == Some(from) && !self.clear_pending();
         let fetching = self.pulling.fetching.take_if(|fetching| expected && fetching.call == call);
         let Some(Fetching { touched, .. }) = fetching else { return };
-        let standing = match std::mem::replace(&mut self.standing, Standing::Clearing) {
+        let progress =
+            self.pulling.staging.as_mut().map_or(&mut self.standing, |staging| &mut staging.progress);
+        *progress = match std::mem::replace(progress, Standing::Clearing) {
             Standing::Filling { through, .. } => {
                 let through = through.max(as_of);
                 match next {
@@ -240,13 +253,12 @@ impl Node {
             }
             standing => standing,
         };
-        self.standing = standing;
         for (key, record) in records.into_iter().filter(|(key, _)| !touched.contains(key)) {
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
             self.write_record(copy(key), record.map(copy));
         }
         // After a crash, keys are mended from the first on: there are few.
-        if !matches!(self.standing, Standing::Mending { .. }) {
+        if matches!(self.standing, Standing::Filling { .. } | Standing::Settling { .. }) {
             self.write_standing();
         }
     }

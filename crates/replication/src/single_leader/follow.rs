@@ -11,8 +11,9 @@ use super::fill::{Fetching, Rewind};
 use super::io::Event;
 use super::log::{Base, Log};
 use super::message::Body;
-use super::node::{Node, Role};
+use super::node::{Node, Promise, Role};
 use super::restart::Restore;
+use super::staging::Staging;
 use super::standing::Standing;
 use crate::io::Urgency;
 use crate::work::ReadId;
@@ -33,6 +34,7 @@ pub(crate) struct Pulling {
     pub(crate) fetching: Option<Fetching>,
     /// The end of the log that is being taken back.
     pub(crate) rewind: Option<Rewind>,
+    pub(crate) staging: Option<Staging>,
     /// What is to be removed is being read.
     pub(crate) clearing: Option<ReadId>,
     /// How far the leader was at these moments, or later.
@@ -68,9 +70,19 @@ impl Pulling {
         *self = Self { call: self.call, settled: self.call, fetches: self.fetches, ..Self::default() };
     }
 
+    /// Whether the log is known not to continue in the upstream's.
+    pub(crate) const fn is_replacing(&self) -> bool {
+        self.rewind.is_some() || self.staging.is_some()
+    }
+
     /// Ignores the answers to all earlier pulls.
     pub(crate) fn ask_again(&mut self) {
         (self.asked, self.settled) = (None, self.call);
+    }
+
+    /// Repeats the open pull, because its acknowledgement counts now.
+    pub(crate) fn tell_again(&mut self) {
+        self.asked.iter_mut().for_each(|asked| asked.durable = 0);
     }
 
     /// The leader is reachable but has not heard from this node.
@@ -104,13 +116,14 @@ impl Node {
         if !self.speaks || self.clear() || self.take_back() {
             return;
         }
-        let Some(upstream) = self.upstream() else { return };
+        let is_open = self.pulling.staging.as_ref().is_none_or(|staging| staging.is_open);
+        let Some(upstream) = self.upstream().filter(|_| is_open) else { return };
         match self.pulling.asked {
             None if self.has_room() => self.pull(upstream),
             Some(asked) if self.now >= asked.at + self.config.backoff(asked.resends) => self.pull(upstream),
             // Somebody wants to know how far the leader is just now.
             Some(asked) if asked.hold && self.wanted_news().is_some() => self.pull(upstream),
-            Some(asked) if asked.durable < self.durable => self.tell(upstream, asked),
+            Some(asked) if asked.durable < self.reported() => self.tell(upstream, asked),
             _ => {}
         }
         self.fetch(upstream);
@@ -120,7 +133,12 @@ impl Node {
     fn has_room(&self) -> bool {
         let waiting = self.log.offset_at(self.last().index) - self.log.offset_at(self.durable);
         let touched = self.pulling.fetching.as_ref().map_or(0, |fetching| fetching.touched.len());
-        waiting <= 2 * self.config.batch_bytes_max as u64 && touched < TOUCHED_MAX
+        waiting <= 2 * self.config.batch_bytes_max as u64 && touched < TOUCHED_MAX && self.can_stage()
+    }
+
+    /// The index that pulls acknowledge. Staged entries do not survive a crash.
+    fn reported(&self) -> u64 {
+        if self.pulling.staging.is_some() { 0 } else { self.durable }
     }
 
     fn pull(&mut self, upstream: NodeId) {
@@ -134,10 +152,9 @@ impl Node {
 
     /// Says how far this node is, with a question that is new or was asked before.
     fn tell(&mut self, upstream: NodeId, asked: Asked) {
-        let durable = self.durable;
+        let durable = self.reported();
         self.pulling.asked = Some(Asked { durable, ..asked });
-        let (call, after, is_full) =
-            (self.pulling.call, self.last(), self.is_full() && !self.is_on_probation());
+        let (call, after, is_full) = (self.pulling.call, self.position(), self.counts());
         let (hold, heard) = (asked.hold, self.pulling.heard);
         let witness = self.witness();
         let body = Body::Pull { call, after, durable, is_full, witness, hold, heard };
@@ -146,7 +163,7 @@ impl Node {
 
     /// The last entry that this node can have acknowledged, if it knows.
     pub(crate) fn witness(&self) -> Option<Mark> {
-        let is_here = self.standing == Standing::Full;
+        let is_here = self.standing == Standing::Full || self.standing.is_installing();
         let acknowledged = if is_here { self.floor.max(self.last()) } else { self.floor };
         (self.is_trusted && !self.is_on_probation()).then_some(acknowledged)
     }
@@ -166,14 +183,14 @@ impl Node {
         entries: Vec<Bytes>,
         (last, offset, age): (u64, u64, u64),
     ) {
-        let Some(asked) = self.expected(from, call).filter(|_| after == self.last()) else { return };
+        let Some(asked) = self.expected(from, call).filter(|_| after == self.position()) else { return };
         self.led();
         let asked_at = if call == self.pulling.call { asked.at } else { asked.since };
         for entry in entries {
             // Its own memory: the message is a slice of something larger.
             let entry = Bytes::copy_from_slice(&entry);
             match decode(&entry) {
-                Ok((epoch, changes)) if epoch >= self.last().epoch && epoch <= self.epoch => {
+                Ok((epoch, changes)) if epoch >= self.position().epoch && epoch <= self.epoch => {
                     self.take(epoch, entry, &changes);
                 }
                 // It is asked for again, after a while.
@@ -183,6 +200,9 @@ impl Node {
         (self.pulling.asked, self.pulling.heard, self.pulling.settled) = (None, call, self.pulling.call);
         self.pulling.leader_at = (last, offset);
         self.extend_probation(last);
+        if self.pulling.staging.is_some() {
+            return;
+        }
         // What any leader had acknowledged by then is in the log up to `last`.
         let as_of = asked_at.as_nanos().checked_sub(age).map(Time::from_nanos);
         self.trust(as_of, last);
@@ -221,6 +241,9 @@ impl Node {
         if let Some(fetching) = &mut self.pulling.fetching {
             fetching.touched.extend(changes.iter().map(|change| change.key.clone()));
         }
+        if self.pulling.staging.is_some() {
+            return self.stage_entry(epoch, entry, changes);
+        }
         self.apply(epoch, entry, changes);
     }
 
@@ -228,6 +251,11 @@ impl Node {
     pub(crate) fn off(&mut self, from: NodeId, call: u64, first: u64, base: Base) {
         let Some(asked) = self.expected(from, call) else { return };
         self.led();
+        if self.standing.is_installing() {
+            // The pull is repeated until the installation has ended.
+            return;
+        }
+        self.abandon_staging(from);
         (self.pulling.asked, self.pulling.fetching, self.pulling.settled) = (None, None, self.pulling.call);
         let own = self.log.base().index;
         if self.last() == Mark::ZERO && matches!(self.standing, Standing::New { .. }) {
@@ -250,14 +278,16 @@ impl Node {
             return self.refuse(from, "the sender reports divergence, but the logs match");
         }
         // The leader has all that was acknowledged. So nothing behind their last common entry was, if that is known.
-        let theirs = Log::new(base);
+        let theirs = Log::new(base.clone());
         let is_known = common != Mark::ZERO || self.log.is_known() && theirs.is_known();
         if is_known && self.is_forked(common, &theirs) {
             self.pulling.asked = Some(asked);
             return self.event(Event::Diverged { from, after: common });
         }
         let acknowledged = if is_known { common } else { self.last() };
-        self.pulling.rewind = Some(Rewind::new(common.index.max(own), acknowledged, usable));
+        let is_intact = matches!(self.standing, Standing::Full | Standing::New { .. });
+        let rewind = Rewind::new(common.index.max(own), acknowledged, usable, is_intact.then_some(base));
+        self.pulling.rewind = Some(rewind);
     }
 
     /// Whether the entries after `common` were dropped by their own leader, which only a restore can cause. Both
@@ -283,13 +313,8 @@ impl Node {
 
     /// Has all that it lacked, if its log has come so far.
     pub(crate) fn settle(&mut self) {
-        let (Standing::New { through: Some(through) }
-        | Standing::Settling { through }
-        | Standing::Mending { next: None, through, .. }) = self.standing
-        else {
-            return;
-        };
-        if self.durable < through {
+        if self.pulling.is_replacing() || self.standing.through().is_none_or(|through| self.durable < through)
+        {
             return;
         }
         if !matches!(self.standing, Standing::New { .. }) && !self.is_trusted {
@@ -304,7 +329,8 @@ impl Node {
             self.write_reign();
             self.write_group();
         }
-        self.event(Event::Full);
+        self.restart.caught_up = self.stage.newest();
+        self.stage.promise(Promise::Full);
     }
 }
 

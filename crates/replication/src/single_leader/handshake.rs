@@ -34,6 +34,8 @@ pub(crate) struct Contact {
     ask_at: Time,
     /// Its settings, if it reports them.
     settings: Option<Settings>,
+    /// Its newest entry when it answered the handshake.
+    last: Mark,
     /// The last entry that it has acknowledged to this node as the leader of the current epoch.
     pub(crate) acknowledged: Mark,
     /// Its latest request for records.
@@ -112,8 +114,7 @@ impl Node {
     ///
     /// A node that returns with another store has forgotten everything. A late message from the lost store counts as
     /// it would have before: the new store holds what it vouches for by the time it [counts](Self::confirmed_for).
-    /// Answers to pulls are the exception. One could make this node discard the last copy of acknowledged writes, for a
-    /// state transfer that the lost store cannot serve.
+    /// Answers to pulls are the exception: one could start a state transfer that the lost store cannot serve.
     pub(crate) fn recognise(&mut self, node: NodeId, store: StoreId, boot: BootId) {
         let contact = self.contacts.entry(node).or_default();
         let Some(before) = contact.seen.replace((store, boot)).filter(|seen| *seen != (store, boot)) else {
@@ -123,6 +124,7 @@ impl Node {
         if before.0 != store {
             self.peers.remove(&node);
             if self.upstream() == Some(node) {
+                self.abandon_staging(node);
                 self.pulling.ask_again();
             }
             self.event(Event::Replaced { node, store });
@@ -177,7 +179,8 @@ impl Node {
 
     pub(crate) fn greeted(&mut self, from: NodeId, boot: BootId, last: Mark, settings: Option<Settings>) {
         let contact = self.contacts.entry(from).or_default();
-        (contact.answered, contact.settings) = (Some(boot), settings);
+        (contact.answered, contact.settings, contact.last) = (Some(boot), settings, last);
+        self.restart.peer_holds(last);
         self.check_own_entry(last);
     }
 
@@ -200,7 +203,9 @@ impl Node {
             return;
         }
         let settings = reported.cloned().unwrap_or_else(|| Settings::of(&self.config));
-        let is_current = contact.is_some() && (1..=self.durable).contains(&self.pulling.leader_at.0);
+        let is_current = contact.is_some_and(|contact| contact.last <= self.log.mark_at(self.durable))
+            && !self.pulling.is_replacing()
+            && (1..=self.durable).contains(&self.pulling.leader_at.0);
         if self.role == Role::Leader || is_current || settings.mismatch(&self.config).is_some() {
             self.group.settings = settings;
             self.write_group();

@@ -157,7 +157,8 @@ pub enum Promotion {
     /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
     ///
     /// On a restored backup that has not caught up, it rebuilds the group as a new cluster instance. Only nodes with
-    /// empty storage or restored backups follow it; the others keep their data.
+    /// empty storage or restored backups follow it; the others keep their data. A rebuild waits up to
+    /// one resend interval for its peers, and yields to a concurrent one with a higher epoch.
     Forced,
 }
 
@@ -325,6 +326,8 @@ pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
 pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
 /// The checksum of each record, under the record's key.
 pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
+/// The changes of a rollback or state transfer that are not installed yet, under their keys.
+pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
 
 /// The founder, the epoch, whose it is, and whether this node has led in it.
 pub(crate) const STATE_REIGN: StateName = StateName(0x100);

@@ -8,7 +8,6 @@ use quorate_core::Time;
 use super::config::Acknowledge;
 use super::entry::{Change, Epoch, Mark, encode, encoded_len};
 use super::error::Error;
-use super::format::record_writes;
 use super::io::{Reply, RequestId};
 use super::node::{Node, Role};
 use crate::key::Key;
@@ -119,11 +118,6 @@ impl Node {
         let index = self.log.push(epoch, entry.clone(), self.config.tail_bytes_max);
         self.stage.extend(self.segments.push(index, entry));
         changes.iter().for_each(|Change { key, value }| self.write_record(key.clone(), value.clone()));
-    }
-
-    pub(crate) fn write_record(&mut self, key: Bytes, record: Option<Bytes>) {
-        self.repairs.keys.remove(&key);
-        self.stage.extend(record_writes(key, record));
     }
 
     /// Up to which index so many replicas have everything, and this node too.

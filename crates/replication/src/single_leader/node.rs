@@ -9,6 +9,7 @@ use super::error::Error;
 use super::follow::Pulling;
 use super::format::{Migration, Segments};
 use super::handshake::{Contact, Settings};
+use super::install::Installer;
 use super::io::{Event, Input, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_OWNER};
 use super::lead::Writes;
 use super::log::Log;
@@ -72,6 +73,7 @@ pub struct Node {
     pub(crate) migration: Option<Migration>,
     pub(crate) restart: Restart,
     pub(crate) repairs: Repairs,
+    pub(crate) installer: Installer,
     /// Who has asked for entries in this epoch.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) claim_at: Time,
@@ -104,6 +106,8 @@ pub(crate) enum Promise {
     Reign(Epoch),
     /// A message goes out, unless there is another epoch.
     Send { to: NodeId, epoch: Epoch, body: Box<Body> },
+    /// The node has caught up.
+    Full,
     /// A promotion is complete.
     Leads { id: RequestId, epoch: Epoch },
 }
@@ -123,6 +127,8 @@ pub(crate) enum Purpose {
     Query(RequestId),
     /// What is to be removed.
     Clear(KeyspaceId),
+    /// A page that an installation erases or moves.
+    Install(KeyspaceId),
     /// The end of the log, which was lost.
     Rewind,
 }
@@ -180,6 +186,7 @@ impl Node {
             migration,
             restart: Restart::default(),
             repairs: Repairs::default(),
+            installer: Installer::default(),
             peers: BTreeMap::new(),
             claim_at: now,
             canvass: None,
@@ -235,6 +242,7 @@ impl Node {
             (purpose, Finished::Scanned { scanned, .. }) => match purpose {
                 Purpose::Entries { to, after } => self.entries_read(to, after, id, &scanned),
                 Purpose::Clear(keyspace) => self.clear_read(id, keyspace, &scanned),
+                Purpose::Install(keyspace) => self.install_read(keyspace, scanned),
                 Purpose::Rewind => self.rewind_read(id, &scanned),
                 Purpose::Migrate => self.migrate_page(scanned),
                 _ => {}
@@ -260,6 +268,10 @@ impl Node {
             }
             Promise::Reign(epoch) => self.speaks |= epoch == self.epoch,
             Promise::Send { to, epoch, body } if epoch == self.epoch => self.send(to, *body, Urgency::Bulk),
+            Promise::Full => {
+                self.pulling.tell_again();
+                self.event(Event::Full);
+            }
             Promise::Leads { id, epoch } => {
                 let result = if epoch == self.epoch { Ok(Reply::Leads(epoch)) } else { Err(Error::Outbid) };
                 self.reply(id, result);
@@ -288,6 +300,8 @@ impl Node {
             self.claim();
             self.acknowledge();
             self.answer_queries();
+            self.advance_staging();
+            self.install();
             self.follow();
             self.repair();
             self.serve();
@@ -362,7 +376,7 @@ impl Node {
 
     /// Whether the records are exactly what the log makes, and nothing is missing.
     pub(crate) fn is_full(&self) -> bool {
-        self.standing == Standing::Full && self.pulling.rewind.is_none()
+        self.standing == Standing::Full && !self.pulling.is_replacing()
     }
 
     pub(crate) fn last(&self) -> Mark {

@@ -44,6 +44,8 @@ pub(crate) struct Candidacy {
     deadline: Time,
     /// How many of the others must have heard of the epoch.
     needed: usize,
+    /// A rebuild waits until then, or until all peers follow, so that it can yield to a concurrent one.
+    not_before: Time,
     /// Who has more than this node.
     pub(crate) donor: Option<NodeId>,
 }
@@ -78,8 +80,9 @@ impl Node {
 
     /// Whether the records match the log. A restored node may lack entries, which a lossless promotion fetches.
     fn can_lead(&self) -> bool {
-        let is_exact = matches!(self.standing, Standing::New { .. }) && self.pulling.rewind.is_none();
-        self.is_full() || is_exact && self.group.restore.is_some() && self.last() != Mark::ZERO
+        let is_restored = matches!(self.standing, Standing::New { .. }) && self.group.restore.is_some();
+        let is_exact = self.standing == Standing::Full || is_restored && self.last() != Mark::ZERO;
+        is_exact && self.pulling.rewind.is_none()
     }
 
     /// How many peers a lossless promotion must fence: one more if this node cannot vouch for its own log.
@@ -179,10 +182,12 @@ impl Node {
 
     /// Begins an epoch of this node: whoever hears of it follows nobody else any more.
     fn begin_epoch(&mut self, request: Option<RequestId>, deadline: Time, needed: usize) {
+        let patience = (self.config.idle + self.config.resend_after).min(deadline.since(self.now) / 2);
+        let not_before = if self.would_rebuild(needed) { self.now + patience } else { self.now };
         let epoch = self.next_epoch(needed);
         self.reign(epoch, Some(self.config.node));
         (self.claim_at, self.offer_at) = (self.now, None);
-        self.role = Role::Candidate(Candidacy { request, deadline, needed, donor: None });
+        self.role = Role::Candidate(Candidacy { request, deadline, needed, not_before, donor: None });
     }
 
     /// How many of the others follow this epoch, and know what they have acknowledged.
@@ -192,8 +197,9 @@ impl Node {
 
     /// Goes on with a promotion: gets what others have acknowledged and this node lacks, and then leads.
     pub(crate) fn campaign(&mut self) {
-        let Role::Candidate(Candidacy { request, needed, .. }) = self.role else { return };
-        if !self.speaks || self.fenced() < needed {
+        let Role::Candidate(Candidacy { request, needed, not_before, .. }) = self.role else { return };
+        let may_have_rival = self.now < not_before && self.peers.len() < self.config.others();
+        if !self.speaks || self.fenced() < needed || may_have_rival {
             return;
         }
         let last = self.last();
@@ -287,6 +293,9 @@ impl Node {
 
     pub(crate) fn promotion_deadline(&self) -> Option<Time> {
         let candidacy = match &self.role {
+            Role::Candidate(candidacy) if self.now < candidacy.not_before => {
+                Some(candidacy.not_before.min(candidacy.deadline))
+            }
             Role::Candidate(candidacy) => Some(candidacy.deadline),
             _ => None,
         };

@@ -261,7 +261,7 @@ impl Node {
             let error = match self.standing {
                 _ if promotion.is_some() => self.doubt(promotion.and_then(|query| query.since)),
                 Standing::Full if self.is_held(id) => Error::Unacknowledged,
-                Standing::Full => Error::Stale,
+                Standing::Full if self.is_full() => Error::Stale,
                 _ if self.history.get() == 0 => Error::Unfounded,
                 _ => Error::Filling,
             };

@@ -18,6 +18,7 @@ impl Node {
             if self.history.get() != 0 && !self.may_join_rebuild(history, epoch) {
                 return self.stranger(from);
             }
+            self.restart.has_joined_rebuild = self.history.get() != 0;
             self.history = history;
             self.write_reign();
         }

@@ -12,7 +12,8 @@ use super::config::{Acknowledge, Config};
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
 use super::io::{
-    CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request, RequestId,
+    CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request,
+    RequestId, STAGED,
 };
 use super::node::Node;
 use super::status::Status;
@@ -214,7 +215,7 @@ impl Replica {
     ///
     /// Fails if the file exists or cannot be written, another backup is in progress, or the node stops.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        crate::backup::backup(&self.host.storage, vec![RECORDS, CHECKSUMS, LOG], path.as_ref()).await
+        crate::backup::backup(&self.host.storage, vec![RECORDS, CHECKSUMS, LOG, STAGED], path.as_ref()).await
     }
 
     /// Returns the node's status, which can be 100 ms old. Takes a lock.

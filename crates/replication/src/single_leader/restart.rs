@@ -32,6 +32,12 @@ pub(crate) struct Restart {
     probation: Option<Time>,
     /// The end of the leader's log at its first reply. The probation ends there.
     target: Option<u64>,
+    /// The newest entry that a peer reported during the probation.
+    newest: Mark,
+    /// The storage batch that records that this node has caught up.
+    pub(crate) caught_up: u64,
+    /// Whether this node has joined a rebuild since it started.
+    pub(crate) has_joined_rebuild: bool,
     greet_at: Time,
     /// A restarted leader that has not heard from enough peers. It serves no follower and holds writes back.
     pub(crate) is_unverified: bool,
@@ -44,6 +50,12 @@ pub(crate) struct Restart {
 }
 
 impl Restart {
+    pub(crate) fn peer_holds(&mut self, mark: Mark) {
+        if self.probation.is_some() {
+            self.newest = self.newest.max(mark);
+        }
+    }
+
     pub(crate) fn new_epoch(&mut self) {
         (self.is_unverified, self.is_inherited, self.target, self.greet_at) =
             (false, false, None, Time::ZERO);
@@ -71,6 +83,22 @@ impl Node {
         self.restart.probation.is_some() && self.is_trusted
     }
 
+    /// Whether this node's acknowledgements count, also after a crash.
+    pub(crate) fn counts(&self) -> bool {
+        self.is_full() && !self.is_on_probation() && self.stage.is_durable(self.restart.caught_up)
+    }
+
+    /// Whether this node counts, and no peer has given reason to think that the storage is an older copy.
+    pub(crate) fn is_ready(&self) -> bool {
+        if self.config.others() == 0 {
+            return self.is_full();
+        }
+        let is_current = self.role == Role::Leader
+            || self.pulling.fresh.is_some()
+            || self.log.mark_at(self.durable) >= self.restart.newest;
+        self.counts() && self.migration.is_none() && is_current
+    }
+
     pub(crate) fn end_probation(&mut self) {
         (self.restart.probation, self.restart.is_unverified) = (None, false);
     }
@@ -79,7 +107,9 @@ impl Node {
     pub(crate) fn extend_probation(&mut self, last: u64) {
         if self.role == Role::Replica && self.restart.probation.is_some() {
             self.restart.probation = Some(self.now + self.silence());
-            self.restart.target.get_or_insert(last);
+            if self.pulling.staging.is_none() {
+                self.restart.target.get_or_insert(last);
+            }
         }
     }
 
@@ -176,11 +206,17 @@ impl Node {
     /// also when the backup was restored into a staging group.
     pub(crate) fn next_epoch(&mut self, fenced: usize) -> Epoch {
         let store = StoreId::new(self.store.get() ^ u128::from(self.boot.get()) << 64);
-        if fenced > 0 || self.group.restore != Some(Restore::Backup) {
+        if !self.would_rebuild(fenced) {
             return Epoch { number: self.epoch.number + 1, store };
         }
         self.history = StoreId::new(self.history.get() ^ u128::from(self.boot.get() | 1) << 64);
         Epoch { number: self.epoch.number + REBUILD_EPOCHS, store }
+    }
+
+    /// Whether a promotion that fences so many peers starts a new cluster instance. A node that has joined another's
+    /// rebuild takes over within that instance.
+    pub(crate) fn would_rebuild(&self, fenced: usize) -> bool {
+        fenced == 0 && self.group.restore == Some(Restore::Backup) && !self.restart.has_joined_rebuild
     }
 
     /// Whether this node is empty or a restored backup, and `history` is a later rebuild of its group.

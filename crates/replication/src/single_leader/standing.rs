@@ -2,6 +2,8 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::io::{CHECKSUMS, RECORDS, STAGED};
+use crate::key::KeyspaceId;
 use crate::wire::{Reader, ReaderExt, WireError};
 
 /// What a node lacks. Only a full one is read from, counts for acknowledgements and promotions, and can lead.
@@ -22,12 +24,28 @@ pub(crate) enum Standing {
     Mending { keys: BTreeSet<Bytes>, next: Option<Bytes>, through: u64 },
     /// It has all records, which are right once its log has come so far.
     Settling { through: u64 },
+    /// The staged records are complete and match the log. This keyspace is being emptied: first the old records and
+    /// their checksums, if all are replaced, then the staged ones, which move into place.
+    Installing { keyspace: KeyspaceId },
 }
 
 impl Standing {
     /// With all of these keys still to be fetched.
     pub(crate) const fn mending(keys: BTreeSet<Bytes>) -> Self {
         Self::Mending { keys, next: Some(Bytes::new()), through: 0 }
+    }
+
+    pub(crate) const fn is_installing(&self) -> bool {
+        matches!(self, Self::Installing { .. })
+    }
+
+    /// The index at which the records are right, once nothing is left to fetch.
+    pub(crate) const fn through(&self) -> Option<u64> {
+        match self {
+            Self::New { through } => *through,
+            Self::Settling { through } | Self::Mending { next: None, through, .. } => Some(*through),
+            _ => None,
+        }
     }
 
     pub(crate) fn to_bytes(&self) -> Bytes {
@@ -56,6 +74,7 @@ impl Standing {
                 out.put_u8(6);
                 out.put_u64_le(*through);
             }
+            Self::Installing { keyspace } => out.put_slice(&[7, keyspace.get() as u8]),
         }
         out.freeze()
     }
@@ -76,6 +95,10 @@ impl Standing {
                 Self::mending(keys)
             }
             6 => Self::Settling { through: reader.u64()? },
+            7 => match KeyspaceId::new(reader.u8()?.into()) {
+                keyspace @ (RECORDS | CHECKSUMS | STAGED) => Self::Installing { keyspace },
+                _ => return Err(WireError::Field("keyspace")),
+            },
             _ => return Err(WireError::Field("standing")),
         };
         reader.finish()?;

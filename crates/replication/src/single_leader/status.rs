@@ -20,7 +20,11 @@ pub struct Status {
     pub leads: bool,
     /// The last entry of its log.
     pub last: Mark,
-    /// Whether the node holds all that it ever acknowledged. Only then can it serve reads, acknowledge writes or lead.
+    /// Whether the node durably holds all that it ever acknowledged, and needs no rollback or state transfer. It may
+    /// still lag behind the leader.
+    ///
+    /// After a restart, this is false until the node has checked with its reachable peers that the storage is not an
+    /// older copy, and has the entries that they reported.
     #[doc(alias = "caught up")]
     pub is_full: bool,
     /// On a follower: its lag at the last contact with the leader.
@@ -70,7 +74,7 @@ impl Node {
             leader: self.leader,
             leads,
             last,
-            is_full: self.is_full(),
+            is_full: self.is_ready(),
             lag: if leads { Lag::default() } else { own },
             replicas: if leads { replicas.collect() } else { Vec::new() },
             exposed: if leads { self.exposed() } else { 0 },

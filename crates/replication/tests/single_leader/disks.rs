@@ -9,6 +9,7 @@ use quorate_replication::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
 
 pub(super) const LOG: KeyspaceId = KeyspaceId::new(1);
 pub(super) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
+pub(super) const STAGED: KeyspaceId = KeyspaceId::new(3);
 
 pub(super) fn empty(store: u128) -> SimulatedStorage {
     SimulatedStorage::new(StoreId::new(store))
@@ -23,7 +24,7 @@ pub(super) fn contents(disk: &SimulatedStorage) -> Vec<Write> {
     let states = disk.recover().expect("readable").states;
     let mut writes: Vec<Write> =
         states.into_iter().map(|(name, value)| Write::State { name, value }).collect();
-    for keyspace in [RECORDS, LOG, CHECKSUMS] {
+    for keyspace in [RECORDS, LOG, CHECKSUMS, STAGED] {
         let write = |(key, value)| Write::Record { key: Key::new(keyspace, key), record: Some(value) };
         writes.extend(scan(disk, keyspace).into_iter().map(write));
     }

@@ -13,11 +13,14 @@ mod identity;
 mod links;
 #[cfg(feature = "driver")]
 mod migration;
+#[cfg(feature = "driver")]
+mod procedures;
 mod promotions;
 #[cfg(feature = "redb")]
 mod redb_files;
 #[cfg(feature = "driver")]
 mod restores;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,7 @@
 //! What becomes of promotions that can't succeed, and of those that are interrupted.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -107,6 +109,37 @@ fn an_interrupted_promotion_says_that_there_is_no_leader_and_one_comes_back() {
         assert!(!has_leader(&world), "what the third has acknowledged may be lacking");
         world.start(NodeId::new(3))?;
         world.demand("there is a leader", Duration::from_secs(10), has_leader)?;
+        Ok(())
+    });
+}
+
+/// The leader's handshake reaches the follower, but the writes made under the old mode do not.
+#[test]
+fn a_stronger_mode_counts_only_with_the_writes_made_under_the_old_one() {
+    seeds(0..12).check(|run| {
+        let (book, mode) = (book(), Rc::new(Cell::new(Acknowledge::Asynchronous)));
+        let (configured, mut rng) = (Rc::clone(&mode), run.swarm.rng().fork());
+        let mut world = cluster(run, 2, &book, move |config| {
+            (config.acknowledge, config.batch_bytes_max) = (configured.get(), 1024);
+        })?;
+        let restart = |world: &mut Cluster, node| {
+            world.crash(NodeId::new(node)).and_then(|()| world.start(NodeId::new(node)))
+        };
+        run_for(&mut world, Duration::from_millis(300))?;
+        mode.set(Acknowledge::Synchronous);
+        restart(&mut world, 2)?;
+        run_for(&mut world, Duration::from_millis(500))?;
+        let behind = world.cut(apart(&[2]));
+        (0..50).for_each(|key| _ = ask(&mut world, 1, put(format!("{key:0>400}"))));
+        run_for(&mut world, Duration::from_millis(100))?;
+        world.mend(behind);
+        restart(&mut world, 1)?;
+        run_for(&mut world, rng.duration(Duration::from_millis(5)..Duration::from_millis(30)))?;
+        world.crash(NodeId::new(1))?;
+        ask(&mut world, 2, LOSSLESS);
+        run_for(&mut world, Duration::from_millis(100))?;
+        let is_refused = matches!(promoted(&book)[..], [Err(Error::Mismatch { .. })]);
+        assert!(is_refused || lost(&world, 2, &acknowledged(&book)) == 0);
         Ok(())
     });
 }

@@ -10,7 +10,7 @@ use super::disks::{copy, empty};
 use super::group::{Group, invalid_field, map, settle};
 
 /// Backs a node up and restores that into new storage.
-async fn restored(group: &Group, node: u64) -> SimulatedStorage {
+pub(super) async fn restored(group: &Group, node: u64) -> SimulatedStorage {
     let directory = tempfile::tempdir().expect("a directory");
     let (path, mut disk) = (directory.path().join("backup"), empty(900 + u128::from(node)));
     group.node(node).backup(&path).await.expect("the backup is written");
