@@ -40,7 +40,7 @@
 //! # Limits
 //!
 //! - There is no order across keys, and a client that switches sites can read older values. A restored site serves
-//!   old values until it has caught up.
+//!   old values until it has [caught up](Site::catch_up_with).
 //! - Under last-writer-wins, no tombstone is evicted while a site within 16 links is unreachable, whatever
 //!   [`Config::removed_max`] is. An evicted delete cannot beat a put from further away, from a site that is linked
 //!   later, or from a restored disk that was its only copy.
@@ -79,6 +79,7 @@
 
 mod apply;
 mod audit;
+mod catch_up;
 mod config;
 mod conflicts;
 mod epochs;

@@ -1,4 +1,4 @@
-use quorate_core::Outcome;
+use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
 use super::io::Seen;
@@ -55,7 +55,18 @@ pub enum Error {
     /// The site stopped during the request. The outcome is unknown.
     #[error("outcome unknown: the site stopped during the request; check its effect before retrying")]
     Stopped,
+    /// The site did not catch up with a peer in time. Replication continues.
+    #[error(
+        "timed out catching up with node {peer}; keep that site and its storage, check the link and retry"
+    )]
+    #[non_exhaustive]
+    Behind {
+        /// The peer.
+        peer: NodeId,
+    },
 }
+
+pub(crate) const UNLINKED: Error = Error::Invalid { field: "peer", reason: "is not in `Config::links`" };
 
 impl Error {
     /// Whether the request may have taken effect.

@@ -7,8 +7,9 @@ use quorate_clocks::{HybridStamp, VersionVector};
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 
 use super::audit::Audit;
+use super::catch_up::CatchUp;
 use super::config::Config;
-use super::error::Error;
+use super::error::{Error, UNLINKED};
 use super::evict::Evicted;
 use super::header::Header;
 use super::horizon::Stability;
@@ -72,6 +73,7 @@ pub struct Node {
     pub(crate) upstreams: BTreeMap<NodeId, Upstream>,
     pub(crate) downstreams: BTreeMap<NodeId, Downstream>,
     pub(crate) mending: Mending,
+    pub(crate) catch_ups: Vec<CatchUp>,
     dirty: bool,
 }
 
@@ -80,6 +82,7 @@ pub struct Node {
 pub(crate) enum Promise {
     Reply { id: RequestId, result: Result<Reply, Error> },
     Send { to: NodeId, message: Box<Message> },
+    CaughtUp { with: NodeId, as_of: Time },
 }
 
 /// What a read is for.
@@ -149,6 +152,7 @@ impl Node {
             upstreams,
             downstreams: BTreeMap::new(),
             mending: Mending::new(boot),
+            catch_ups: Vec::new(),
             dirty: true,
             config,
         })
@@ -179,8 +183,7 @@ impl Node {
     ///
     /// Fails if `peer` is not in [`Config::links`].
     pub fn merge_with(&mut self, peer: NodeId) -> Result<(), Error> {
-        let unlinked = Error::Invalid { field: "peer", reason: "is not in `Config::links`" };
-        self.upstreams.get_mut(&peer).ok_or(unlinked)?.peer.may_merge = true;
+        self.upstreams.get_mut(&peer).ok_or(UNLINKED)?.peer.may_merge = true;
         Ok(())
     }
 
@@ -271,6 +274,9 @@ impl Node {
         match promise {
             Promise::Reply { id, result } => self.out.push_back(Output::Reply { id, result }),
             Promise::Send { to, message } => self.send(to, *message, Urgency::Normal),
+            Promise::CaughtUp { with, as_of } => {
+                self.upstreams.entry(with).and_modify(|link| link.even = Some(as_of));
+            }
         }
     }
 
@@ -319,6 +325,7 @@ impl Node {
                 break;
             }
         }
+        self.answer_catch_ups();
         self.seal();
     }
 }
@@ -368,7 +375,8 @@ impl Core for Node {
 
     fn deadline(&self) -> Option<Time> {
         let deadlines = self.pull_deadlines().chain(self.holds()).chain(self.fetch_deadlines());
-        deadlines.min().filter(|_| self.recovery == Recovery::Done)
+        let links = deadlines.min().filter(|_| self.recovery == Recovery::Done);
+        self.catch_ups.iter().map(|call| call.deadline).chain(links).min()
     }
 
     fn fingerprint(&self) -> u64 {
@@ -401,7 +409,8 @@ pub struct Status {
 /// The replication lag behind a linked site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lag {
-    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup.
+    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup. It is measured when
+    /// the status is taken, so it does not show that a recent write has arrived.
     ///
     /// An idle link shows up to twice [`Config::idle`] plus a round trip. More means that the link is down or too slow,
     /// or that the peer has a corrupt record ([`Event::Damaged`]).

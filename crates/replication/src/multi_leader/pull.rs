@@ -13,7 +13,7 @@ use super::horizon::{HOPS_MAX, Horizon};
 use super::index::{number, protected};
 use super::io::{Event, LINKS};
 use super::message::{Message, Place};
-use super::node::{Lag, Node};
+use super::node::{Lag, Node, Promise};
 use super::record::{Record, put_vector, read_vector};
 use super::resend::Received;
 use super::roster::Peer;
@@ -58,8 +58,8 @@ pub(crate) struct Upstream {
     busy: bool,
     /// Something of it couldn't be, so nothing is learnt from it, and it is asked for again.
     is_held: bool,
-    /// When everything was here that the other had.
-    even: Option<Time>,
+    /// The time up to which all of the peer's changes are durable here.
+    pub(crate) even: Option<Time>,
     /// How many changes weren't, as last heard; `None` while all records are compared, and before.
     behind: Option<u64>,
 }
@@ -295,7 +295,7 @@ impl Node {
             self.learn(from, &place.scope, known);
         }
         if let Some(upstream) = self.upstreams.get_mut(&from).filter(|_| known.is_some()) {
-            upstream.even = Some(upstream.since);
+            self.stage.promise(Promise::CaughtUp { with: from, as_of: upstream.since });
             upstream.horizon.advance(upstream.since, &upstream.ages);
         }
         self.move_on(from, place, behind);

@@ -78,7 +78,10 @@ impl Node {
         let Some(peer) = self.upstreams.get_mut(&from).map(|link| &mut link.peer) else { return false };
         peer.digest = header.map(|header| header.digest);
         peer.is_admitted = true;
-        let Some(header) = header else { return true };
+        let Some(header) = header else {
+            peer.may_merge = false;
+            return true;
+        };
         let roster = &mut self.identity.roster;
         if header.roster.is_empty() && !roster.members.contains_key(&header.witness) {
             // The peer sends its roster once it sees that the digests differ.

@@ -198,6 +198,25 @@ impl Site {
         self.ask(Call::Merge(peer.into())).await.map(drop)
     }
 
+    /// Waits until this site durably holds all that `peer` held at the call, within the filter of their link.
+    ///
+    /// That includes what the peer has received from other sites, but not what it lacks itself. Call it before the peer
+    /// is removed, and before this site serves reads after it was added or restored. On an idle link it takes up to
+    /// twice [`Config::idle`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect on replication. The call counts towards [`Config::requests_max`] until it ends.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Behind`] after `timeout`. Also fails if `peer` is not in [`Config::links`], or the site is overloaded or
+    /// stopped.
+    #[doc(alias("drain", "barrier", "ready"))]
+    pub async fn catch_up_with(&self, peer: impl Into<NodeId>, timeout: Duration) -> Result<(), Error> {
+        self.ask_within(Call::CatchUp(peer.into()), timeout).await.map(drop)
+    }
+
     /// Returns the site's status, which can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
         self.0.status()
@@ -230,7 +249,11 @@ impl Site {
     }
 
     async fn ask(&self, call: Call) -> Result<Reply, Error> {
-        self.0.call(call, Duration::MAX).await.map_err(|error| match error {
+        self.ask_within(call, Duration::MAX).await
+    }
+
+    async fn ask_within(&self, call: Call, timeout: Duration) -> Result<Reply, Error> {
+        self.0.call(call, timeout).await.map_err(|error| match error {
             DriverError::Full { limit, .. } => Error::Overloaded { limit },
             DriverError::NotRunning => Error::NotRunning,
             _ => Error::Stopped,

@@ -44,6 +44,22 @@ fn nothing_goes_round_in_circles() {
     }
 }
 
+#[test]
+fn the_lag_covers_only_changes_that_survive_a_crash() {
+    seeds(0..5).check(|run| {
+        let mut world = sites(run, 2, &book(), |site| Topology::Line.links(2, site))?;
+        world.crash(NodeId::new(2))?;
+        ask(&mut world, 1, put("key", "value"));
+        run_for(&mut world, Duration::from_millis(100))?;
+        world.start(NodeId::new(2))?;
+        let is_even =
+            |world: &Sites| super::host::site(world, 2).core.status().links[0].1.time < Duration::MAX;
+        world.demand("it catches up", Duration::from_secs(5), is_even)?;
+        assert_eq!(super::host::site(&world, 2).storage.unsynced(), 0);
+        Ok(())
+    });
+}
+
 /// While a link is down, the lag grows; afterwards it tells how much is still to come.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]

@@ -12,6 +12,8 @@ mod host;
 mod links;
 mod operator;
 mod ordering;
+#[cfg(feature = "driver")]
+mod procedures;
 mod questions;
 mod removals;
 mod restores;

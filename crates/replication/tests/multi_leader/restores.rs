@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_core::{NodeId, StoreId};
+use quorate_core::{Core, NodeId, StoreId, Time};
 use quorate_replication::SimulatedStorage;
-use quorate_replication::multi_leader::{Config, Conflicts, Event, Node, Scope, change_conflicts};
+use quorate_replication::multi_leader::{
+    Config, Conflicts, Event, Input, Message, Node, Scope, change_conflicts,
+};
 use quorate_sim::Violation;
 
 use super::disks::{Bench, copy, foreign_cluster, open, restored};
@@ -113,6 +115,20 @@ fn a_site_of_another_cluster_is_refused_until_the_operator_merges_it() {
         assert_eq!([1, 2, 3].map(|site| stored(&world, site)), [3; 3]);
         Ok(())
     });
+}
+
+/// A site of release 0.1.0 sends no header.
+#[test]
+fn a_permission_to_merge_ends_with_the_next_site_of_any_release() {
+    let disks = [11, 12].map(|store| SimulatedStorage::new(StoreId::new(store)));
+    Bench::start(&disks, 1).wait(3);
+    let mut bench = Bench::start(&[disks[0].clone(), foreign_cluster(2).swap_remove(1)], 2);
+    let (node, from) = (&mut bench.sites[0].0, NodeId::new(2));
+    node.merge_with(from).expect("it is linked");
+    let message = Message::Pull { call: 1, place: None, known: Default::default(), hold: true, settles: 0 };
+    node.handle(Time::ZERO, Input::Message { from, message });
+    bench.wait(10);
+    assert_eq!(bench.sites[0].0.status().changes, 0);
 }
 
 #[test]

@@ -13,6 +13,7 @@ use crate::work::Finished;
 pub(crate) enum Call {
     Client(Request),
     Merge(NodeId),
+    CatchUp(NodeId),
 }
 
 impl Hosted for Node {
@@ -37,10 +38,15 @@ impl Hosted for Node {
         Some(Input::Wall(wall))
     }
 
-    fn request(&mut self, now: Time, id: u64, call: Call, _: Time) {
+    fn request(&mut self, now: Time, id: u64, call: Call, deadline: Time) {
         let id = RequestId(id);
         match call {
             Call::Client(request) => self.handle(now, Input::Request { id, request }),
+            Call::CatchUp(peer) => {
+                // Advances the node's clock to the time of the call.
+                self.handle(now, Input::Deadline);
+                self.catch_up_with(id, peer, deadline);
+            }
             Call::Merge(peer) => {
                 let result = self.merge_with(peer).map(|()| Reply::Written);
                 self.out.push_back(Output::Reply { id, result });
