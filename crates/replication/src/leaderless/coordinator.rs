@@ -21,7 +21,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::Time;
 
 pub(super) use self::background::Background;
 use self::consensus::{Proposer, Purge};
@@ -29,22 +29,23 @@ use self::hedging::Hedging;
 use self::pending::{Origin, Pending, Phase};
 use self::promises::Promises;
 use self::repair::Repairing;
-use self::round::State;
+use self::round::{Entry, State};
 use self::spread::Spread;
 use self::write::ask_fallbacks;
+use crate::key::NumberMap;
 use crate::leaderless::context::Ctx;
 use crate::leaderless::hinted_handoff::PartialWrite;
 use crate::leaderless::message::Reply;
 use crate::leaderless::tally::Tally;
 use crate::{
-    Answer, AnswerTimes, Ask, AskFirst, Done, Error, Failure, Key, Level, Manner, Output, Refusal, Success,
+    Answer, AnswerTimes, AskFirst, Done, Error, Failure, Key, Level, Manner, Output, Refusal, Success,
 };
 
 /// The operations in flight at this node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Coordinator {
     /// By number. `None` while one is being worked on.
-    operations: BTreeMap<u64, Option<Box<Pending>>>,
+    operations: NumberMap<u64, Option<Box<Pending>>>,
     /// When each operation is due, or earlier.
     timers: BTreeSet<(Time, u64)>,
     proposers: BTreeMap<Key, Proposer>,
@@ -93,6 +94,14 @@ impl Coordinator {
         self.timers.first().map(|(time, _)| *time)
     }
 
+    /// The numbers of the matching operations, oldest first.
+    fn numbers(&self, matches: impl Fn(&Pending) -> bool) -> Vec<u64> {
+        let operations = self.operations.values().flatten().filter(|pending| matches(pending));
+        let mut numbers: Vec<u64> = operations.map(|pending| pending.number).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
     /// Takes an operation out to work on it. It returns with [`put`](Self::put) or ends with [`remove`](Self::remove).
     fn take(&mut self, number: u64) -> Option<Box<Pending>> {
         self.operations.get_mut(&number)?.take()
@@ -118,7 +127,7 @@ impl Coordinator {
     }
 
     /// Starts a round. The replicas are asked in this order, and `first` says how many at once.
-    fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<(NodeId, Ask)>, first: First) {
+    fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<Entry>, first: First) {
         // A register is written back to a quorum, also by a background read of all replicas.
         let is_write_back =
             pending.manner == Manner::Register && matches!(pending.phase, Phase::Repair { .. });
@@ -291,10 +300,8 @@ impl Coordinator {
 
     /// Resumes the operations that wait for a reservation of timestamps or ordinals.
     pub(crate) fn resume_waiting(&mut self, cx: &mut Ctx) {
-        let operations = self.operations.values().flatten();
-        let waiting =
-            operations.filter(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number);
-        for number in waiting.map(|pending| pending.number).collect::<Vec<_>>() {
+        for number in self.numbers(|pending| matches!(pending.phase, Phase::Waiting) && pending.wants_number)
+        {
             if let Some(pending) = self.take(number) {
                 self.resume(cx, pending);
             }
@@ -303,8 +310,7 @@ impl Coordinator {
 
     /// Restarts the current rounds in a new epoch, where earlier acknowledgements do not count.
     pub(crate) fn restart_all(&mut self, cx: &mut Ctx) {
-        let numbers: Vec<u64> = self.operations.keys().copied().collect();
-        for number in numbers {
+        for number in self.numbers(|_| true) {
             let Some(mut pending) = self.take(number) else { continue };
             pending.owners = cx.owners(&pending.key);
             pending.round.tally.forget_owners();
@@ -342,7 +348,7 @@ impl Coordinator {
 
 impl Hash for Coordinator {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for pending in self.operations.values().flatten() {
+        for pending in self.numbers(|_| true).iter().flat_map(|number| &self.operations[number]) {
             (pending.number, &pending.key, pending.attempt, pending.phase.name()).hash(state);
             pending.round.fingerprint().hash(state);
         }

@@ -27,6 +27,8 @@ struct Part {
     needed: usize,
     /// On how many machines.
     hosts: usize,
+    /// Whether any owners share a machine.
+    is_crowded: bool,
     owners: Vec<Member>,
     /// Whether it is about the owners to be.
     is_next: bool,
@@ -143,14 +145,16 @@ impl Tally {
 
 impl Part {
     fn new(needed: usize, owners: Vec<Member>, is_next: bool) -> Self {
-        let hosts = hosts(&owners, |_| true).min(needed);
-        Self { needed, hosts, owners, is_next }
+        let hosts = hosts(&owners, |_| true);
+        Self { needed, hosts: hosts.min(needed), is_crowded: hosts < owners.len(), owners, is_next }
     }
 
     fn short(&self, counts: impl Fn(NodeId) -> bool) -> Option<Short> {
-        let on_hosts = hosts(&self.owners, &counts);
-        if on_hosts < self.hosts {
-            return Some(Short { have: on_hosts, needed: self.needed });
+        if self.is_crowded {
+            let on_hosts = hosts(&self.owners, &counts);
+            if on_hosts < self.hosts {
+                return Some(Short { have: on_hosts, needed: self.needed });
+            }
         }
         let have = self.owners.iter().filter(|member| counts(member.node)).count();
         (have < self.needed).then_some(Short { have, needed: self.needed })

@@ -153,19 +153,21 @@ impl Pending {
         }
     }
 
-    /// The replicas in the order to ask them: this node, its zone, the others, then suspects.
-    pub(super) fn by_preference(&self, cx: &Ctx) -> Vec<NodeId> {
+    /// The same request for each replica, in order of preference.
+    pub(super) fn ask_all(&self, cx: &Ctx, ask: Ask) -> Vec<Entry> {
+        self.ask_those(cx, ask, |_| true)
+    }
+
+    /// The same request for each wanted replica, in order of preference: this node, its zone, the others, then suspects.
+    pub(super) fn ask_those(&self, cx: &Ctx, ask: Ask, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Entry> {
         let local = cx.zone();
         let mut owners = self.owners.all();
+        owners.retain(|member| is_wanted(member.node));
         owners.sort_by_key(|member| {
             (cx.is_suspected(member.node), member.node != cx.config.node, member.zone != local)
         });
-        owners.into_iter().map(|member| member.node).collect()
-    }
-
-    /// The same request for each replica, in order of preference.
-    pub(super) fn ask_all(&self, cx: &Ctx, ask: Ask) -> Vec<(NodeId, Ask)> {
-        self.by_preference(cx).into_iter().map(|node| (node, ask.clone())).collect()
+        let asks = std::iter::repeat_n(ask, owners.len());
+        owners.iter().zip(asks).map(|(member, ask)| Entry::new(member.node, ask)).collect()
     }
 
     /// Sends the request of one entry, for the first time or again.

@@ -56,7 +56,7 @@ impl Coordinator {
     pub(super) fn start_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let rest = if pending.manner == Manner::Consensus { Ask::Read } else { Ask::Digest };
         let mut asks = pending.ask_all(cx, rest);
-        asks.iter_mut().take(1).for_each(|(_, ask)| *ask = Ask::Read);
+        asks.iter_mut().take(1).for_each(|entry| entry.ask = Ask::Read);
         let first = if cx.config.ask == AskFirst::Everyone { First::Everyone } else { First::Enough };
         pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
         self.begin(cx, &mut pending, asks, first);

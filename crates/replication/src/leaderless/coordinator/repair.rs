@@ -67,9 +67,7 @@ impl Coordinator {
             self.repairing.insert((pending.key.clone(), newest), repairing);
         }
         cx.event(Event::Repaired { key: pending.key.clone(), owners: behind.len() });
-        let owners = pending.by_preference(cx);
-        let writers = owners.into_iter().filter(|node| !has_it(*node));
-        let asks: Vec<_> = writers.map(|node| (node, Ask::Write { record: bytes.clone() })).collect();
+        let asks = pending.ask_those(cx, Ask::Write { record: bytes }, |node| !has_it(node));
         let earlier = pending.round.tally.clone();
         let current: Vec<NodeId> =
             replies.iter().map(|(node, _)| *node).filter(|node| has_it(*node)).collect();

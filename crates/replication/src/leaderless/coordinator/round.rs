@@ -41,10 +41,14 @@ pub(super) enum State {
     Refused(Refusal),
 }
 
+impl Entry {
+    pub(super) fn new(node: NodeId, ask: Ask) -> Self {
+        Self { node, ask, state: State::Unsent, asked: Time::ZERO }
+    }
+}
+
 impl Round {
-    pub(super) fn new(tally: Tally, asks: Vec<(NodeId, Ask)>) -> Self {
-        let entry = |(node, ask)| Entry { node, ask, state: State::Unsent, asked: Time::ZERO };
-        let entries = asks.into_iter().map(entry).collect();
+    pub(super) fn new(tally: Tally, entries: Vec<Entry>) -> Self {
         Self { tally, entries, resend_at: Time::MAX, resends: 0, has_resent: false, hedge: None }
     }
 
@@ -70,18 +74,17 @@ impl Round {
 
     /// Adds a request, and returns its index.
     pub(super) fn add(&mut self, node: NodeId, ask: Ask) -> usize {
-        self.entries.push(Entry { node, ask, state: State::Unsent, asked: Time::ZERO });
+        self.entries.push(Entry::new(node, ask));
         self.entries.len() - 1
     }
 
     /// How many entries, from the first, would meet the level.
     pub(super) fn enough(&self, is_suspected: impl Fn(NodeId) -> bool) -> usize {
-        let nodes: Vec<NodeId> = self.entries.iter().map(|entry| entry.node).collect();
         let meets = |count: usize| {
-            let counted = &nodes[..count];
-            self.tally.short(|node| counted.contains(&node) && !is_suspected(node)).is_none()
+            let is_counted = |node| self.entries[..count].iter().any(|entry| entry.node == node);
+            self.tally.short(|node| is_counted(node) && !is_suspected(node)).is_none()
         };
-        (1..=nodes.len()).find(|count| meets(*count)).unwrap_or(nodes.len())
+        (1..self.entries.len()).find(|count| meets(*count)).unwrap_or(self.entries.len())
     }
 
     /// Whether a node has answered, or still may.

@@ -171,11 +171,8 @@ impl Coordinator {
         context: Context,
         has_it: Option<Reply>,
     ) {
-        let owners = pending.by_preference(cx);
-        let lack = owners
-            .into_iter()
-            .filter(|node| has_it.is_none_or(|by| by.from != *node || by.epoch != cx.epoch));
-        let asks: Vec<_> = lack.map(|node| (node, Ask::Write { record: record.clone() })).collect();
+        let lacks = |node| has_it.is_none_or(|by| by.from != node || by.epoch != cx.epoch);
+        let asks = pending.ask_those(cx, Ask::Write { record: record.clone() }, lacks);
         pending.phase = Phase::Write { record, context };
         pending.overtaken.owners.clear();
         pending.overtaken.tied.clear();
