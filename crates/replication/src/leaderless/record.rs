@@ -177,7 +177,7 @@ impl Record {
                 Ok(*this != before)
             }
             (Self::LastWriter(this), Self::LastWriter(other)) => {
-                let is_later = other.rank() > this.rank();
+                let is_later = other.outranks(this);
                 if is_later {
                     *this = other.clone();
                 }
@@ -198,7 +198,7 @@ impl Record {
     /// Whether another one takes its place as a whole, when the two are merged.
     pub(crate) fn gives_way_to(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::LastWriter(this), Self::LastWriter(other)) => other.rank() > this.rank(),
+            (Self::LastWriter(this), Self::LastWriter(other)) => other.outranks(this),
             (Self::Register(this), Self::Register(other)) => other.tag > this.tag,
             _ => false,
         }
@@ -279,8 +279,10 @@ impl Record {
 impl Latest {
     /// The later stamp wins. Stamps are unique as long as no clock is broken; if two are not, the values decide, so that
     /// all replicas choose the same.
-    fn rank(&self) -> (Stamp, u64, Option<&Bytes>) {
-        (self.stamp, self.value.as_deref().map_or(0, xxh3_64), self.value.as_ref())
+    fn outranks(&self, other: &Self) -> bool {
+        let hash = |latest: &Self| latest.value.as_deref().map_or(0, xxh3_64);
+        let by_value = || (hash(self), &self.value).cmp(&(hash(other), &other.value));
+        self.stamp.cmp(&other.stamp).then_with(by_value).is_gt()
     }
 }
 

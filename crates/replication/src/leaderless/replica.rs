@@ -5,6 +5,7 @@ mod arrivals;
 mod counters;
 mod held;
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
@@ -184,16 +185,18 @@ impl Replica {
 
     /// Runs a job as soon as the key's record is in memory.
     pub(super) fn submit(&mut self, cx: &mut Ctx, observer: &mut impl Observer, key: Key, job: Job) {
-        match self.slots.get_mut(&key) {
-            Some(Slot::Loading(.., later)) => later.push(job),
-            Some(Slot::Held(held)) => {
-                let mut held = std::mem::take(held);
-                self.run(cx, observer, &key, &mut held, job);
-                self.slots.insert(key, Slot::Held(held));
-            }
-            None => {
-                self.slots.insert(key.clone(), Slot::Loading(cx.epoch, job, Vec::new()));
-                cx.outbox.push(Output::Load { key });
+        match self.slots.entry(key) {
+            Entry::Occupied(mut slot) => match slot.get_mut() {
+                Slot::Loading(.., later) => later.push(job),
+                Slot::Held(held) => {
+                    let (mut held, key) = (std::mem::take(held), slot.key().clone());
+                    self.run(cx, observer, &key, &mut held, job);
+                    self.slots.insert(key, Slot::Held(held));
+                }
+            },
+            Entry::Vacant(slot) => {
+                cx.outbox.push(Output::Load { key: slot.key().clone() });
+                slot.insert(Slot::Loading(cx.epoch, job, Vec::new()));
             }
         }
     }
@@ -282,8 +285,7 @@ impl Replica {
         if held.manner == Some(Manner::LastWriter) {
             self.arrivals.note(key, cx.now);
         }
-        let record =
-            held.bytes.clone().map(|record| Stored { record, written: held.written }.encode(key.into()));
+        let record = held.bytes.as_ref().map(|record| Stored::encode(record, held.written, key.into()));
         held.sequence = cx.outbox.write(Write::Record { key: key.clone(), record });
         self.counters.count_batch(cx, held.sequence);
         cx.use_keyspace(key.keyspace);
@@ -326,12 +328,12 @@ impl Replica {
 
     /// Drops the records whose changes are durable from memory.
     pub(super) fn evict_durable(&mut self, cx: &Ctx) {
-        while let Some((_, key)) = self.unpersisted.front().filter(|(batch, _)| cx.outbox.is_durable(*batch))
-        {
-            if matches!(self.slots.get(key), Some(Slot::Held(held)) if cx.outbox.is_durable(held.sequence)) {
-                self.slots.remove(key);
+        let count = self.unpersisted.partition_point(|(batch, _)| cx.outbox.is_durable(*batch));
+        for (_, key) in self.unpersisted.drain(..count) {
+            let Entry::Occupied(slot) = self.slots.entry(key) else { continue };
+            if matches!(slot.get(), Slot::Held(held) if cx.outbox.is_durable(held.sequence)) {
+                slot.remove();
             }
-            self.unpersisted.pop_front();
         }
     }
 }

@@ -14,15 +14,22 @@ impl Record {
     /// The record in bytes: version of the layout, manner, body, and four bytes of checksum, so that damage is found
     /// before it is merged into what is sound.
     pub(crate) fn encode(&self) -> Bytes {
-        let value = match self {
-            Self::LastWriter(Latest { value, .. }) | Self::Register(Tagged { value, .. }) => value.as_ref(),
-            Self::Causal(_) | Self::Consensus(_) => None,
+        let siblings = match self {
+            Self::Causal(set) => set.to_bytes(encode_sibling),
+            _ => Vec::new(),
         };
-        let mut out = BytesMut::with_capacity(HEAD + value.map_or(0, Bytes::len));
+        let length = match self {
+            Self::LastWriter(Latest { value, .. }) | Self::Register(Tagged { value, .. }) => {
+                value.as_ref().map_or(0, Bytes::len)
+            }
+            Self::Causal(_) => siblings.len(),
+            Self::Consensus(acceptor) => proposal_length(&acceptor.accepted),
+        };
+        let mut out = BytesMut::with_capacity(HEAD + length);
         out.put_u8(VERSION);
         out.put_u8(self.manner().to_u8());
         match self {
-            Self::Causal(set) => out.put_slice(&set.to_bytes(encode_sibling)),
+            Self::Causal(_) => out.put_slice(&siblings),
             Self::LastWriter(latest) => {
                 out.put_u64_le(latest.stamp.hybrid.as_u64());
                 out.put_u128_le(latest.stamp.store.get());
@@ -71,7 +78,11 @@ impl Record {
 
     /// Reads [`encode`](Self::encode) back. Values are slices of `bytes`.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, WireError> {
-        let manner = Self::check(bytes)?;
+        Self::decode_checked(bytes, Self::check(bytes)?)
+    }
+
+    /// Decodes bytes for which [`check`](Self::check) has returned `manner`.
+    pub(crate) fn decode_checked(bytes: &Bytes, manner: Manner) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes.slice(2..bytes.len() - 4));
         let record = match manner {
             Manner::Causal => {
@@ -102,7 +113,7 @@ impl Record {
 }
 
 fn encode_sibling(sibling: &Sibling, out: &mut Vec<u8>) {
-    let mut bytes = BytesMut::new();
+    let mut bytes = BytesMut::with_capacity(HEAD + sibling.value.as_ref().map_or(0, Bytes::len));
     sibling.dependencies.write_to(&mut bytes);
     bytes.put_u64_le(sibling.write);
     put_writes(&mut bytes, &sibling.replaced);
@@ -158,6 +169,7 @@ fn read_value(reader: &mut Reader) -> Result<Option<Bytes>, WireError> {
 
 /// Ballot, lineage, and the value up to the end.
 pub(crate) fn put_proposal(out: &mut BytesMut, proposal: &Proposal) {
+    out.reserve(proposal_length(proposal));
     put_ordinal(out, proposal.ballot);
     out.put_u8(u8::from(proposal.is_cut));
     out.put_u8(proposal.lineage.len() as u8);
@@ -165,6 +177,10 @@ pub(crate) fn put_proposal(out: &mut BytesMut, proposal: &Proposal) {
         put_ordinal(out, *change);
     }
     put_value(out, proposal.value.as_ref());
+}
+
+fn proposal_length(proposal: &Proposal) -> usize {
+    ORDINAL_BYTES * (1 + proposal.lineage.len()) + 3 + proposal.value.as_ref().map_or(0, Bytes::len)
 }
 
 pub(crate) fn read_proposal(reader: &mut Reader) -> Result<Proposal, WireError> {
@@ -187,5 +203,6 @@ pub(crate) fn read_proposal(reader: &mut Reader) -> Result<Proposal, WireError> 
 }
 
 const VERSION: u8 = 1;
+const ORDINAL_BYTES: usize = 24;
 /// What the bytes of a record take beside its value, mostly.
 const HEAD: usize = 64;

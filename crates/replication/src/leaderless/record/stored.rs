@@ -16,10 +16,10 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    pub(crate) fn encode(&self, location: Location) -> Bytes {
-        let mut out = BytesMut::with_capacity(self.record.len() + SUFFIX_BYTES);
-        out.put_slice(&self.record);
-        out.put_u32_le(self.written);
+    pub(crate) fn encode(record: &[u8], written: u32, location: Location) -> Bytes {
+        let mut out = BytesMut::with_capacity(record.len() + SUFFIX_BYTES);
+        out.put_slice(record);
+        out.put_u32_le(written);
         let trailer = location.trailer(&out[out.len().saturating_sub(COVERED_BYTES)..]);
         out.put_slice(&trailer);
         out.freeze()
@@ -58,7 +58,7 @@ mod tests {
         ) {
             let [here, elsewhere] = [b"a", b"c"].map(|key| Location::record(KeyspaceId::new(1), key));
             let record = Record::Register(Tagged { tag: Ordinal::ZERO, value: Some(value.into()), deleted: 0 }).encode();
-            let stored = Stored { record: record.clone(), written }.encode(here);
+            let stored = Stored::encode(&record, written, here);
             prop_assert!(Record::check(&Stored::decode(elsewhere, stored.clone()).record).is_err());
             for (bytes, written) in [(stored, written), (record.clone(), 0)] {
                 let read = Stored::decode(here, bytes.clone());

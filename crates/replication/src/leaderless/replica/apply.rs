@@ -62,8 +62,8 @@ impl Replica {
             }
             _ => {}
         }
-        let bytes = held.bytes.clone();
-        let record = held.read()?;
+        held.read()?;
+        let (record, bytes) = (held.record.as_ref(), held.bytes.as_ref());
         let (from, call, ask) = match job {
             Job::Request { from, call, ask } => (*from, *call, ask),
             Job::Transferred { record: pulled, .. } => {
@@ -75,7 +75,7 @@ impl Replica {
             observer.contended(key);
         }
         match ask {
-            Ask::Read | Ask::Digest => Ok((Answer::Record(bytes), None)),
+            Ask::Read | Ask::Digest => Ok((Answer::Record(bytes.cloned()), None)),
             Ask::Tag => match record {
                 Some(Record::Register(tagged)) => Ok((Answer::Tag(tagged.tag), None)),
                 Some(other) => Err(Refusal::Manner(other.manner())),
@@ -98,7 +98,7 @@ impl Replica {
             Ask::Hint { .. } => Err(Refusal::NotOwner),
             Ask::Purge { digest: wanted } => {
                 let is_unchanged =
-                    |record: &&Record| record.tombstone().is_some() && digest(bytes.as_ref()) == *wanted;
+                    |record: &&Record| record.tombstone().is_some() && digest(bytes) == *wanted;
                 self.counters.purged(cx, record.filter(is_unchanged).ok_or(Refusal::Changed)?);
                 Ok((Answer::Done, Some(Change::removed())))
             }
@@ -150,8 +150,8 @@ impl Replica {
         if source == Source::Coordinator && other.len() > cx.config.record_bytes_max.saturating_mul(unions) {
             return Err(Refusal::TooLarge);
         }
-        // Copy, so that the record does not pin a network buffer.
-        let bytes = Bytes::copy_from_slice(other);
+        // This pins a network buffer only until the write is durable. The storage gets a copy.
+        let bytes = other.clone();
         let other = Record::decode(&bytes).map_err(|_| Refusal::Malformed)?;
         if other.manner() != manner {
             return Err(Refusal::Manner(manner));
@@ -270,7 +270,7 @@ impl Replica {
 }
 
 /// Promises a ballot, unless a higher one was promised.
-fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<Bytes>, ballot: Ordinal) -> Applied {
+fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: Ordinal) -> Applied {
     if !cx.ordinals.observe(ballot) {
         return Err(Refusal::Malformed);
     }
@@ -279,7 +279,7 @@ fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<Bytes>, ballot: O
     }
     if ballot == acceptor.promised {
         // The request comes again: its answer was lost.
-        return Ok((Answer::Promised(bytes), None));
+        return Ok((Answer::Promised(bytes.cloned()), None));
     }
     acceptor.promised = ballot;
     let record = Record::Consensus(acceptor);

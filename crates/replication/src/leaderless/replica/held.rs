@@ -62,8 +62,10 @@ impl Held {
 
     /// The record, if there is one.
     pub(super) fn read(&mut self) -> Result<Option<&Record>, Refusal> {
-        if let (None, Some(bytes), false) = (&self.record, &self.bytes, self.is_damaged) {
-            match Record::decode(bytes) {
+        if let (None, Some(bytes), Some(manner), false) =
+            (&self.record, &self.bytes, self.manner, self.is_damaged)
+        {
+            match Record::decode_checked(bytes, manner) {
                 Ok(record) => self.record = Some(record),
                 Err(_) => self.is_damaged = true,
             }
