@@ -3,33 +3,50 @@
 mod answer;
 mod ask;
 mod body;
+mod writer;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
 
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
+use self::writer::Writer;
 use crate::leaderless::message::{Epoch, Message};
 use crate::leaderless::record::{Record, SUFFIX_BYTES, Traits};
-use crate::wire::{NONE, Reader, ReaderExt, WireError, Writer};
+use crate::wire::{NONE, Reader, ReaderExt, WireError};
 
 /// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB in total
 /// are copied into the head, which is cheaper.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
-    let mut writer = Writer { head: BytesMut::with_capacity(HEAD), payloads: Vec::new() };
+    let mut head = BytesMut::with_capacity(HEAD);
+    let payloads = encode_into(message, &mut head);
+    (head.freeze(), payloads)
+}
+
+/// Encodes messages in a reused buffer, so that a head takes one allocation of its exact size.
+#[cfg(feature = "driver")]
+#[derive(Default)]
+pub(crate) struct Encoder(BytesMut);
+
+#[cfg(feature = "driver")]
+impl Encoder {
+    /// Gives the same result as [`encode`].
+    pub(crate) fn encode(&mut self, message: &Message) -> (Bytes, Vec<Bytes>) {
+        self.0.clear();
+        let payloads = encode_into(message, &mut self.0);
+        (Bytes::copy_from_slice(&self.0), payloads)
+    }
+}
+
+/// Appends the head, and returns the payloads that are too long to copy.
+fn encode_into(message: &Message, head: &mut BytesMut) -> Vec<Bytes> {
+    let mut writer = Writer::new(head);
     writer.head.put_u8(VERSION);
     writer.head.put_u8(body::kind(&message.body));
     writer.head.put_u128_le(message.store.get());
     writer.head.put_u64_le(message.epoch.view);
     writer.head.put_u64_le(message.epoch.roster);
     body::encode(&message.body, &mut writer);
-    let Writer { mut head, payloads } = writer;
-    let length: usize = payloads.iter().map(|payload| payload.len()).sum();
-    if length > COPIED_MAX {
-        return (head.freeze(), payloads.into_iter().cloned().collect());
-    }
-    head.reserve(length);
-    payloads.iter().for_each(|payload| head.put_slice(payload));
-    (head.freeze(), Vec::new())
+    writer.finish()
 }
 
 /// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
@@ -103,7 +120,5 @@ pub(crate) fn read_nodes(reader: &mut Reader) -> Result<Vec<NodeId>, WireError> 
 }
 
 const VERSION: u8 = 1;
-/// Up to so many bytes, byte strings are copied behind the head.
-const COPIED_MAX: usize = 1024;
 /// What the fields and a short value take.
 const HEAD: usize = 256;

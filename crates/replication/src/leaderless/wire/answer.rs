@@ -21,7 +21,7 @@ pub(super) fn encode<'a>(answer: &'a Answer, writer: &mut Writer<'a>) {
         }
         Answer::Tag(tag) => {
             writer.head.put_u8(3);
-            put_ordinal(&mut writer.head, *tag);
+            put_ordinal(writer.head, *tag);
         }
         Answer::Done => writer.head.put_u8(4),
         Answer::Promised(accepted) => {
@@ -30,7 +30,7 @@ pub(super) fn encode<'a>(answer: &'a Answer, writer: &mut Writer<'a>) {
         }
         Answer::Outbid(ballot) => {
             writer.head.put_u8(6);
-            put_ordinal(&mut writer.head, *ballot);
+            put_ordinal(writer.head, *ballot);
         }
         Answer::Later { stamp, held } => {
             writer.head.put_u8(8);

@@ -25,14 +25,14 @@ pub(super) fn encode<'a>(ask: &'a Ask, writer: &mut Writer<'a>) {
         Ask::Write { record } => writer.bytes(record),
         Ask::Mint { context, writes, value, dependencies, is_doubled } => {
             writer.head.put_u8(u8::from(*is_doubled));
-            put_vector(&mut writer.head, context);
-            put_writes(&mut writer.head, writes);
-            dependencies.write_to(&mut writer.head);
+            put_vector(writer.head, context);
+            put_writes(writer.head, writes);
+            dependencies.write_to(writer.head);
             writer.optional(value.as_ref());
         }
-        Ask::Prepare { ballot } => put_ordinal(&mut writer.head, *ballot),
+        Ask::Prepare { ballot } => put_ordinal(writer.head, *ballot),
         Ask::Accept { proposal, promise } => {
-            put_ordinal(&mut writer.head, promise.unwrap_or(Ordinal::ZERO));
+            put_ordinal(writer.head, promise.unwrap_or(Ordinal::ZERO));
             writer.bytes(proposal);
         }
         Ask::Hint { owner, record } => {

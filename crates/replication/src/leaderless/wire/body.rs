@@ -24,18 +24,18 @@ pub(super) fn kind(body: &Body) -> u8 {
 pub(super) fn encode<'a>(body: &'a Body, writer: &mut Writer<'a>) {
     match body {
         Body::Request { call, key, manner, ask } => {
-            put_call(&mut writer.head, *call);
+            put_call(writer.head, *call);
             writer.head.put_u32_le(key.keyspace.get());
             writer.head.put_u8(manner.to_u8());
             writer.bytes(&key.bytes);
             ask::encode(ask, writer);
         }
         Body::Reply { call, answer } => {
-            put_call(&mut writer.head, *call);
+            put_call(writer.head, *call);
             answer::encode(answer, writer);
         }
-        Body::View(view) => put_view(view, &mut writer.head),
-        Body::Roster(roster) => put_roster(roster, &mut writer.head),
+        Body::View(view) => put_view(view, writer.head),
+        Body::Roster(roster) => put_roster(roster, writer.head),
         Body::Register { generation } => writer.head.put_u32_le(*generation),
         Body::Pull { fill, keyspace, from, bytes_max } => {
             writer.head.put_u64_le(*fill);
