@@ -149,15 +149,10 @@ impl Peers {
 
     /// Releases the queued messages to the driver, with the hellos and pings that must accompany them.
     pub(crate) fn flush(&mut self, cx: &mut Ctx) {
-        while let Some(output) = cx.outbox.pop_unreleased() {
-            let Output::Send { to, ref message, urgency } = output else {
-                cx.outbox.release(output);
-                continue;
-            };
-            let transfer = Transfer::of(&message.body, urgency);
-            if self.before_send(cx, to, transfer) {
-                cx.outbox.release(output);
-            }
+        while let Some((to, body, urgency)) = cx.outbox.next_unreleased() {
+            let transfer = Transfer::of(body, urgency);
+            let is_sent = self.before_send(cx, to, transfer);
+            cx.outbox.resolve(is_sent);
             if transfer.is_some() {
                 self.probe(cx, to, urgency);
             }

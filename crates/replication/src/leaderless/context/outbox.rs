@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use quorate_core::{BootId, NodeId};
 
 use crate::storage::checksum::Location;
-use crate::{Answer, Body, CallId, Epoch, Key, Message, Output, ScanId, StateName, Write, WriteId};
+use crate::{Answer, Body, CallId, Epoch, Key, Message, Output, ScanId, StateName, Urgency, Write, WriteId};
 
 /// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is durable.
 ///
@@ -24,9 +24,9 @@ pub(crate) struct Outbox {
     staged: Vec<Write>,
     /// Sorted by batch.
     deferred: VecDeque<(u64, Deferred)>,
-    /// Messages that the peers component has yet to release, and the outputs queued behind them.
-    unreleased: VecDeque<Output>,
-    ready: VecDeque<Output>,
+    outputs: VecDeque<Output>,
+    /// How many outputs the driver may take. The rest start with a message that the peers component has yet to release.
+    released: usize,
     /// Messages from this node to itself.
     pub(crate) loopback: VecDeque<Message>,
     last_number: u64,
@@ -65,26 +65,46 @@ impl Outbox {
         self.last_number
     }
 
+    #[inline]
     pub(crate) fn push(&mut self, output: Output) {
-        if self.unreleased.is_empty() && !matches!(output, Output::Send { .. }) {
-            self.release(output);
-        } else {
-            self.unreleased.push_back(output);
+        if self.released == self.outputs.len() && !matches!(output, Output::Send { .. }) {
+            self.released += 1;
+        }
+        self.outputs.push_back(output);
+    }
+
+    /// Releases the outputs before the next unreleased message, and returns that message. It stays in place, because
+    /// outputs are large. Follow with [`resolve`](Self::resolve).
+    #[inline]
+    pub(crate) fn next_unreleased(&mut self) -> Option<(NodeId, &Body, Urgency)> {
+        loop {
+            if let Output::Send { to, message, urgency } = self.outputs.get(self.released)? {
+                return Some((*to, &message.body, *urgency));
+            }
+            self.released += 1;
         }
     }
 
-    pub(crate) fn pop_unreleased(&mut self) -> Option<Output> {
-        self.unreleased.pop_front()
+    /// Releases or drops the message that [`next_unreleased`](Self::next_unreleased) returned.
+    pub(crate) fn resolve(&mut self, is_sent: bool) {
+        if is_sent {
+            self.released += 1;
+        } else {
+            self.outputs.remove(self.released);
+        }
     }
 
-    /// Makes an output available to the driver.
+    /// Makes an output available to the driver, ahead of the unreleased ones.
     pub(crate) fn release(&mut self, output: Output) {
-        self.ready.push_back(output);
+        self.outputs.insert(self.released, output);
+        self.released += 1;
     }
 
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Output> {
-        debug_assert!(self.unreleased.is_empty(), "the node flushes messages after each input");
-        self.ready.pop_front()
+        debug_assert_eq!(self.released, self.outputs.len(), "the node flushes messages after each input");
+        self.released = self.released.checked_sub(1)?;
+        self.outputs.pop_front()
     }
 
     /// Adds a write to the open batch, and returns that batch.
