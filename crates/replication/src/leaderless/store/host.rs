@@ -17,11 +17,13 @@ use crate::driver::alarms::{Alarm, Events};
 use crate::driver::health::HealthChecks;
 use crate::driver::network::Network;
 use crate::driver::{Stop, StopReason};
+use crate::key::NumberMap;
 use crate::leaderless::io::{Event, Input, Output};
 use crate::leaderless::node::{Node, Status};
 use crate::leaderless::operation::{Failure, Operation, OperationId, Success};
 use crate::leaderless::view::View;
-use crate::{AnswerTimes, Epoch, Progress, StorageError, wire};
+use crate::leaderless::wire::Encoder;
+use crate::{AnswerTimes, Epoch, Progress, StorageError};
 
 /// A caller's request.
 pub(crate) enum Request {
@@ -39,11 +41,12 @@ type Reply = oneshot::Sender<Result<Success, Failure>>;
 pub(crate) struct StoreHost {
     network: Network,
     addresses: AddressBook,
+    encoder: Encoder,
     events: Events<Event>,
     wall: Box<dyn TimeSource + Send>,
     liveness: Option<Detector>,
     suspected: BTreeMap<NodeId, bool>,
-    waiting: BTreeMap<OperationId, Reply>,
+    waiting: NumberMap<OperationId, Reply>,
     operations: u64,
     commands: Commands,
     health: HealthChecks,
@@ -78,11 +81,12 @@ impl StoreHost {
         Self {
             network,
             addresses,
+            encoder: Encoder::default(),
             events,
             wall,
             liveness,
             suspected: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            waiting: NumberMap::default(),
             operations: 0,
             commands: Commands::default(),
             health: HealthChecks::default(),
@@ -171,7 +175,7 @@ impl Host for StoreHost {
     fn output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         match output {
             Output::Send { to, message, urgency } => {
-                let (head, slices) = wire::encode(&message);
+                let (head, slices) = self.encoder.encode(&message);
                 self.network.send(to, head, slices, urgency);
             }
             Output::Reply { id, result } => {
