@@ -113,7 +113,7 @@ pub use quorate_core::{
 };
 #[cfg(feature = "redb")]
 #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
-pub use storage::Redb;
+pub use storage::{Redb, RedbOptions};
 pub use storage::{
     MemoryStorage, Scanned, SimulatedStorage, StateName, Storage, StorageError, Tenant, Write,
 };

@@ -19,7 +19,7 @@ use crate::io::Recovered;
 use crate::{Key, KeyspaceId};
 
 #[cfg(feature = "redb")]
-pub use self::redb::Redb;
+pub use self::redb::{Redb, RedbOptions};
 pub use memory::MemoryStorage;
 pub use simulated::SimulatedStorage;
 pub use tenant::Tenant;
@@ -77,7 +77,8 @@ pub trait Storage: Send + 'static {
     }
 
     /// Checks that the storage is still usable, for example that its file was not deleted. A node calls it every two
-    /// seconds, and stops on an error. The default finds nothing. A wrapper should forward it.
+    /// seconds, and stops on an error. It may also do a bounded step of maintenance. The default does nothing. A
+    /// wrapper should forward it.
     fn check_health(&self) -> Result<(), StorageError> {
         Ok(())
     }

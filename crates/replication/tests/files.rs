@@ -9,9 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replication::multi_leader::{self, Site};
-use quorate_replication::{ClusterId, Config, Member, NodeId, Redb, Start, StopReason, Store, View};
+use quorate_replication::{
+    ClusterId, Config, Key, KeyspaceId, Member, NodeId, Redb, RedbOptions, Start, StopReason, Storage, Store,
+    View, Write,
+};
 use quorate_transport::{MemoryNetwork, MemoryTransport};
 use tokio::time::timeout;
+
+use crate::leaders_driver::Warnings;
+
+const KEYSPACE: KeyspaceId = KeyspaceId::new(100);
 
 fn transport() -> Arc<MemoryTransport> {
     Arc::new(MemoryNetwork::new(ClusterId::new(1)).join(NodeId::new(1)))
@@ -62,4 +69,66 @@ async fn only_the_owner_can_read_records_and_backups() {
     let [records, backup] = ["records", "backup"].map(|name| directory.path().join(name));
     site(&records).await.backup(&backup).await.unwrap();
     assert_eq!([records, backup].map(|path| fs::metadata(path).unwrap().mode() & 0o077), [0, 0]);
+}
+
+fn write(storage: &mut Redb, numbers: impl Iterator<Item = u32>, bytes: Option<usize>) {
+    let write = |number: u32| Write::Record {
+        key: Key::new(KEYSPACE, number.to_be_bytes().to_vec()),
+        record: bytes.map(|bytes| vec![1; bytes].into()),
+    };
+    for batch in numbers.map(write).collect::<Vec<_>>().chunks(500) {
+        storage.write(batch).and_then(|()| storage.sync()).unwrap();
+    }
+}
+
+/// Removes 90 % of the records, and compares the file with what redb's compaction makes of it.
+async fn space_comes_back(count: u32, bytes: usize) {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, compacted] = ["records", "compacted"].map(|name| directory.path().join(name));
+    let size = |path| fs::metadata(path).unwrap().len();
+    let mut storage = Redb::open_with(&path, RedbOptions::default().cache_bytes(4 << 20)).unwrap();
+    write(&mut storage, 0..count, Some(bytes));
+    let full = size(&path);
+    write(&mut storage, (0..count).filter(|number| number % 10 != 0), None);
+    let site = Site::start(transport(), storage, multi_leader::Config::new(1)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    site.put("key", "value").await.unwrap();
+    fs::copy(&path, &compacted).unwrap();
+    redb::Database::open(&compacted).unwrap().compact().unwrap();
+    let sizes = (full, size(&path), size(&compacted));
+    assert!(sizes.1 < sizes.0 / 3 && sizes.1 < 3 * sizes.2, "{sizes:?}");
+    site.shutdown().await;
+    let left = Redb::open(&path).unwrap().scan(KEYSPACE, &[], usize::MAX).unwrap();
+    assert_eq!(left.records.len(), count as usize / 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_file_shrinks_after_removals() {
+    space_comes_back(1000, 7000).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_large_file_shrinks_after_removals() {
+    space_comes_back(16_000, 7000).await;
+}
+
+#[test]
+fn repairs_are_logged_and_a_clean_start_is_not() {
+    let (directory, (log, _guard)) = (tempfile::tempdir().unwrap(), Warnings::capture());
+    let [path, crashed] = ["records", "crashed"].map(|name| directory.path().join(name));
+    drop(Redb::open(&path).unwrap());
+    let mut storage = Redb::open(&path).unwrap();
+    assert!(!log.contains("redb"));
+    write(&mut storage, 0..1, Some(1000));
+    let mut bytes = fs::read(&path).unwrap();
+    fs::write(&crashed, &bytes).unwrap();
+    drop(Redb::open(&crashed).unwrap());
+    assert!(log.contains("not closed cleanly") && !log.contains("rolls it back"));
+
+    let record = bytes.windows(1000).position(|window| window == [1; 1000]).unwrap();
+    bytes[record + 500] = 0;
+    fs::write(&crashed, &bytes).unwrap();
+    drop(Redb::open(&crashed).unwrap());
+    assert!(log.contains("rolls it back"));
 }

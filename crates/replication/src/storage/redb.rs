@@ -1,22 +1,33 @@
-use std::fs::File;
-use std::io;
-use std::ops::Bound;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+mod compaction;
+mod engine;
+mod file;
+mod replacement;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use quorate_core::{Outcome, StoreId};
-use redb::backends::FileBackend;
-use redb::{Database, Durability, Error, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use quorate_core::Outcome;
+use redb::Database;
 
-use super::file::{private, sync_name};
-use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
+use self::engine::{Engine, guarded};
+use self::file::Watched;
+use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
 ///
 /// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
-/// is about 1.5 times the size of the records, and larger after many deletions.
+/// is about 1.5 times the size of the records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
+///
+/// # Disk space
+///
+/// The file is compacted when it is over three times the size of the records plus 2 MiB, and a third of the data has
+/// been removed since the last time. Up to 8 MiB of records are compacted in place, in one call. More are copied to
+/// `<path>.compacting`, which then replaces the file. Each sync copies 256 KiB, and each
+/// [health check](Storage::check_health) 8 MiB. If the copy fails, as on a full disk, it is deleted and a warning is
+/// logged. Opening compacts an oversized file in place.
 ///
 /// # Corruption
 ///
@@ -24,6 +35,8 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 ///
 /// - After a crash, corruption in the last commit looks like an unfinished sync, and that commit is rolled back.
 /// - redb does not verify pages while the file is open. The nodes' record checksums cover that time.
+///
+/// The repair after a crash and the rollback of a commit are logged as warnings.
 ///
 /// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics abort.
 ///
@@ -34,36 +47,39 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
-pub struct Redb {
-    /// `None` only during the drop.
-    database: Option<Database>,
-    /// A read transaction that lasts until the next write or sync.
-    snapshot: OnceLock<Records>,
-    /// `None` for a database that the caller opened.
-    file: Option<Watched>,
-    store: StoreId,
-    /// Whether there is a batch that no sync has covered.
-    is_dirty: bool,
-    has_failed: bool,
+pub struct Redb(Mutex<Engine>);
+
+/// Settings for [`Redb::open_with`].
+///
+/// ```
+/// use quorate_replication::{Redb, RedbOptions};
+///
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let storage = Redb::open_with(data.join("records.redb"), RedbOptions::default().cache_bytes(64 << 20))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct RedbOptions {
+    cache_bytes: usize,
 }
 
-#[derive(Debug)]
-struct Watched {
-    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix counts a file's names"))]
-    file: File,
-    path: PathBuf,
+impl Default for RedbOptions {
+    fn default() -> Self {
+        Self { cache_bytes: 1 << 30 }
+    }
 }
 
-impl Watched {
-    /// Whether the file still has a name. On Unix, that may be a new one.
-    fn check(&self) -> Result<(), Error> {
-        #[cfg(unix)]
-        let exists = std::os::unix::fs::MetadataExt::nlink(&self.file.metadata()?) > 0;
-        #[cfg(not(unix))]
-        let exists = self.path.try_exists()?;
-        let deleted =
-            || format!("{} was deleted while it was open; replace this node's disk", self.path.display());
-        if exists { Ok(()) } else { Err(Error::Io(io::Error::new(io::ErrorKind::NotFound, deleted()))) }
+impl RedbOptions {
+    /// Sets the memory for redb's page cache, in bytes. Default: 1 GiB. Any value is valid.
+    ///
+    /// The cache fills as pages are read, and opening reads all of them. A smaller one costs more reads from the
+    /// operating system. During a [compaction](Redb#disk-space), the new file has a second cache of this size.
+    #[doc(alias("cache size", "memory"))]
+    #[must_use]
+    pub fn cache_bytes(mut self, bytes: usize) -> Self {
+        self.cache_bytes = bytes;
+        self
     }
 }
 
@@ -77,238 +93,64 @@ impl Redb {
     ///
     /// Fails if the file cannot be opened, is in use, or is [corrupt](Self#corruption).
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        let path = path.as_ref();
-        let create = || {
-            let file = private().read(true).create(true).truncate(false).open(path)?;
-            // Also for an existing file: its creator may have been killed before this sync.
-            sync_name(path)?;
-            let watched = Watched { file: file.try_clone()?, path: path.canonicalize()? };
-            Ok((
-                Database::builder()
-                    .set_check_integrity_on_open(true)
-                    .create_with_backend(FileBackend::new(file)?)?,
-                watched,
-            ))
-        };
-        let opened =
-            guarded("opening", create).and_then(|(database, file)| Self::verified(database, Some(file)));
-        opened.map_err(|error| at_path(error, path))
+        Self::open_with(path, RedbOptions::default())
     }
 
-    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed.
+    /// Like [`open`](Self::open), with other settings.
+    ///
+    /// # Errors
+    ///
+    /// As for [`open`](Self::open).
+    pub fn open_with(path: impl AsRef<Path>, options: RedbOptions) -> Result<Self, StorageError> {
+        let path = path.as_ref();
+        let opened = guarded("opening", || Watched::open(path, options.cache_bytes));
+        let engine = opened.and_then(|(database, file)| Engine::new(database, Some(file)));
+        engine.map(|engine| Self(Mutex::new(engine))).map_err(|error| at_path(error, path))
+    }
+
+    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it is
+    /// [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
     ///
     /// # Errors
     ///
     /// Fails if the database cannot be read or is [corrupt](Self#corruption).
     pub fn new(mut database: Database) -> Result<Self, StorageError> {
-        Self::verified(guarded("opening", move || Ok(database.check_integrity().map(|_| database)?))?, None)
-    }
-
-    fn verified(database: Database, file: Option<Watched>) -> Result<Self, StorageError> {
-        let draw = || {
-            let halves = [getrandom::u64(), getrandom::u64()];
-            let [Ok(high), Ok(low)] = halves else {
-                return Err(Error::Io(io::Error::other("the system's random number generator failed")));
-            };
-            Ok(StoreId::new(u128::from(high) << 64 | u128::from(low)))
-        };
-        let (store, database) = guarded("opening", move || Ok((identify(&database, draw)?, database)))?;
-        let store = store.ok_or_else(|| StorageError::Damaged {
-            what: "the store ID".to_owned(),
-            reason: "expected 16 bytes".to_owned(),
-        })?;
-        Ok(Self {
-            database: Some(database),
-            snapshot: OnceLock::new(),
-            file,
-            store,
-            is_dirty: false,
-            has_failed: false,
-        })
-    }
-
-    fn database(&self) -> &Database {
-        self.database.as_ref().expect("only the drop takes the database")
-    }
-
-    fn records(&self) -> Result<&Records, Error> {
-        if let Some(table) = self.snapshot.get() {
-            return Ok(table);
+        let (was_intact, database) = guarded("opening", move || Ok((database.check_integrity()?, database)))?;
+        if !was_intact {
+            tracing::warn!("the database failed its integrity check, and redb has repaired it");
         }
-        let table = self.database().begin_read()?.open_table(RECORDS)?;
-        Ok(self.snapshot.get_or_init(|| table))
+        Engine::new(database, None).map(|engine| Self(Mutex::new(engine)))
     }
 
-    fn check(&self, doing: &'static str) -> Result<(), StorageError> {
-        if self.has_failed {
-            let reason = "an earlier write or sync failed; check the disk and reopen the storage".to_owned();
-            return Err(StorageError::Failed { doing, reason, outcome: Outcome::NotDone });
-        }
-        Ok(())
-    }
-
-    fn states(&self) -> Result<Vec<(StateName, Bytes)>, Error> {
-        let table = self.database().begin_read()?.open_table(STATES)?;
-        let mut states = Vec::new();
-        for row in table.range::<u16>(..)? {
-            let (name, value) = row?;
-            states.push((StateName(name.value()), Bytes::copy_from_slice(value.value())));
-        }
-        Ok(states)
-    }
-
-    fn record(&self, key: &Key) -> Result<Option<Bytes>, Error> {
-        let found = self.records()?.get((key.keyspace.get(), &key.bytes[..]))?;
-        Ok(found.map(|record| Bytes::copy_from_slice(record.value())))
-    }
-
-    fn part(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, Error> {
-        let table = self.records()?;
-        let from = (keyspace.get(), from);
-        // No key of the next keyspace comes before the empty one.
-        let end = match keyspace.get().checked_add(1) {
-            Some(next) => Bound::Excluded((next, &[][..])),
-            None => Bound::Unbounded,
-        };
-        let mut scanned = Scanned { records: Vec::new(), ended: true };
-        let mut bytes = 0;
-        for row in table.range::<(u32, &[u8])>((Bound::Included(from), end))? {
-            let (key, record) = row?;
-            let (key, record) = (key.value().1, record.value());
-            bytes += key.len() + record.len();
-            if bytes > bytes_max && !scanned.records.is_empty() {
-                scanned.ended = false;
-                break;
-            }
-            scanned.records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(record)));
-        }
-        Ok(scanned)
-    }
-
-    fn apply(&mut self, batch: &[Write]) -> Result<(), Error> {
-        self.snapshot.take();
-        let mut transaction = self.database().begin_write()?;
-        transaction.set_durability(Durability::None)?;
-        {
-            let mut records = transaction.open_table(RECORDS)?;
-            let mut states = transaction.open_table(STATES)?;
-            for write in batch {
-                match write {
-                    Write::Record { key, record } => {
-                        let place = (key.keyspace.get(), &key.bytes[..]);
-                        match record {
-                            Some(record) => drop(records.insert(place, &record[..])?),
-                            None => drop(records.remove(place)?),
-                        }
-                    }
-                    Write::State { name, value } => drop(states.insert(name.0, &value[..])?),
-                }
-            }
-        }
-        Ok(transaction.commit()?)
+    /// The lock lets a health check, which has `&self`, continue the compaction of an idle node.
+    fn engine(&self) -> MutexGuard<'_, Engine> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Storage for Redb {
     fn recover(&self) -> Result<Recovered, StorageError> {
-        let states = guarded("reading", || self.states())?;
-        Ok(Recovered { store: self.store, states })
+        self.engine().recover()
     }
 
     fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
-        self.check("reading")?;
-        guarded("reading", || self.record(key))
+        self.engine().get(key)
     }
 
     fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
-        self.check("reading")?;
-        guarded("reading", || self.part(keyspace, from, bytes_max))
+        self.engine().scan(keyspace, from, bytes_max)
     }
 
     fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
-        self.check("writing")?;
-        self.is_dirty = true;
-        let result = guarded("writing", || self.apply(batch));
-        // A later sync must not commit on top of a corrupt tree.
-        self.has_failed = matches!(result, Err(StorageError::Damaged { .. }));
-        result
+        self.engine().write(batch)
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.check("syncing")?;
-        if !self.is_dirty {
-            return Ok(());
-        }
-        let result = caught(|| {
-            self.snapshot.take();
-            self.database().begin_write()?.commit()?;
-            self.file.as_ref().map_or(Ok(()), Watched::check)
-        });
-        self.has_failed = result.is_err();
-        self.is_dirty = false;
-        // Even on a full disk, the earlier batches may have become durable.
-        result.map_err(|error| StorageError::Failed {
-            doing: "syncing",
-            reason: error.to_string(),
-            outcome: Outcome::Unknown,
-        })
+        self.engine().sync()
     }
 
     fn check_health(&self) -> Result<(), StorageError> {
-        guarded("checking its file", || self.file.as_ref().map_or(Ok(()), Watched::check))
-    }
-}
-
-impl Drop for Redb {
-    fn drop(&mut self) {
-        // Closing commits, which reads pages. After a failure, the next open recovers the file.
-        let _ = caught(|| {
-            drop((self.snapshot.take(), self.database.take()));
-            Ok(())
-        });
-    }
-}
-
-/// Which storage it is: drawn, and durable, when it is first opened. `None` if what stands there is none.
-fn identify(
-    database: &Database,
-    draw: impl FnOnce() -> Result<StoreId, Error>,
-) -> Result<Option<StoreId>, Error> {
-    let transaction = database.begin_write()?;
-    let known = {
-        // All tables are there from now on.
-        transaction.open_table(RECORDS)?;
-        transaction.open_table(STATES)?;
-        let mut table = transaction.open_table(IDENTITY)?;
-        let known = table.get(())?.map(|known| known.value().try_into().map(u128::from_le_bytes).ok());
-        match known {
-            Some(known) => known.map(StoreId::new),
-            None => {
-                let drawn = draw()?;
-                table.insert((), &drawn.get().to_le_bytes()[..])?;
-                Some(drawn)
-            }
-        }
-    };
-    transaction.commit()?;
-    Ok(known)
-}
-
-fn guarded<T>(doing: &'static str, call: impl FnOnce() -> Result<T, Error>) -> Result<T, StorageError> {
-    caught(call).map_err(|error| failed(doing, error))
-}
-
-/// redb trusts the pages that it reads, and panics on some corrupt ones.
-fn caught<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-    catch_unwind(AssertUnwindSafe(call))
-        .unwrap_or_else(|_| Err(Error::Corrupted("redb panicked while reading it".to_owned())))
-}
-
-fn failed(doing: &'static str, error: Error) -> StorageError {
-    match error {
-        Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => StorageError::Full,
-        Error::Corrupted(reason) => StorageError::Damaged { what: "the database".to_owned(), reason },
-        error => StorageError::Failed { doing, reason: error.to_string(), outcome: Outcome::Unknown },
+        self.engine().check_health()
     }
 }
 
@@ -333,10 +175,3 @@ fn at_path(error: StorageError, path: &Path) -> StorageError {
         other => other,
     }
 }
-
-type Records = ReadOnlyTable<(u32, &'static [u8]), &'static [u8]>;
-
-/// By keyspace and key, in the order of both.
-const RECORDS: TableDefinition<(u32, &[u8]), &[u8]> = TableDefinition::new("records");
-const STATES: TableDefinition<u16, &[u8]> = TableDefinition::new("states");
-const IDENTITY: TableDefinition<(), &[u8]> = TableDefinition::new("identity");

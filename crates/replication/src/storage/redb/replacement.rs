@@ -1,0 +1,144 @@
+//! Compacts a database in bounded steps, by copying it to a new file that then takes its name.
+//!
+//! redb's own compaction reads all live pages in one exclusive call. It has no incremental form, and ordinary writes
+//! do not move pages towards the start of the file.
+//!
+//! Records are copied in key order, and writes to keys that were copied already go to both files. The original is
+//! complete until the rename, and the copy is durable before it.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use redb::backends::FileBackend;
+use redb::{
+    Database, Durability, Error, ReadableDatabase, ReadableTable, ReadableTableMetadata, WriteTransaction,
+};
+
+use super::engine::{IDENTITY, RECORDS, STATES};
+use super::file::Watched;
+use crate::Write;
+use crate::storage::file::private;
+
+/// A copy in progress. Dropping it deletes its file.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    database: Database,
+    file: File,
+    name: Temporary,
+    /// The first keyspace and key that is not copied yet.
+    next: (u32, Vec<u8>),
+    unsynced: u64,
+}
+
+#[derive(Debug)]
+struct Temporary(PathBuf);
+
+impl Replacement {
+    pub(super) fn create(original: &Watched) -> Result<Self, Error> {
+        original.check_replaceable()?;
+        let file = private().read(true).create_new(true).open(original.replacement_path())?;
+        let name = Temporary(original.replacement_path());
+        let backend = FileBackend::new(file.try_clone()?)?;
+        let database =
+            Database::builder().set_cache_size(original.cache_bytes).create_with_backend(backend)?;
+        Ok(Self { database, file, name, next: (0, Vec::new()), unsynced: 0 })
+    }
+
+    /// Applies the writes to records that were copied already.
+    pub(super) fn mirror(&mut self, batch: &[Write]) -> Result<(), Error> {
+        let transaction = self.begin()?;
+        let mut records = transaction.open_table(RECORDS)?;
+        for write in batch {
+            let Write::Record { key, record } = write else { continue };
+            let place = (key.keyspace.get(), &key.bytes[..]);
+            if place < (self.next.0, &self.next.1) {
+                match record {
+                    Some(record) => drop(records.insert(place, &record[..])?),
+                    None => drop(records.remove(place)?),
+                }
+                self.unsynced += cost(place.1, record.as_deref().unwrap_or_default());
+            }
+        }
+        drop(records);
+        Ok(transaction.commit()?)
+    }
+
+    /// Copies about `bytes` more. Returns whether all records are copied.
+    pub(super) fn step(&mut self, original: &Database, bytes: u64) -> Result<bool, Error> {
+        let source = original.begin_read()?.open_table(RECORDS)?;
+        let transaction = self.begin()?;
+        let mut records = transaction.open_table(RECORDS)?;
+        let (mut copied, mut next) = (0, None);
+        for row in source.range((self.next.0, &self.next.1[..])..)? {
+            let (place, record) = row?;
+            let (place, record) = (place.value(), record.value());
+            if copied >= bytes {
+                next = Some((place.0, place.1.to_vec()));
+                break;
+            }
+            records.insert(place, record)?;
+            copied += cost(place.1, record);
+        }
+        if next.is_none() && records.len()? != source.len()? {
+            return Err(Error::Corrupted("the records do not match their count".to_owned()));
+        }
+        drop(records);
+        transaction.commit()?;
+        self.unsynced += copied;
+        Ok(next.map(|next| self.next = next).is_none())
+    }
+
+    /// Completes the copy and renames it over the original. The caller must sync the directory.
+    pub(super) fn install(self, original: &Database, watched: &Watched) -> Result<(Database, File), Error> {
+        let (source, mut transaction) = (original.begin_read()?, self.database.begin_write()?);
+        // Otherwise a repair could fall back to the previous commit, which is not the whole database.
+        transaction.set_two_phase_commit(true);
+        for row in source.open_table(STATES)?.iter()? {
+            let (name, value) = row?;
+            transaction.open_table(STATES)?.insert(name.value(), value.value())?;
+        }
+        for row in source.open_table(IDENTITY)?.iter()? {
+            transaction.open_table(IDENTITY)?.insert((), row?.1.value())?;
+        }
+        // The table must exist even if it is empty.
+        transaction.open_table(STATES)?;
+        transaction.commit()?;
+
+        let metadata = watched.file.metadata()?;
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt, fchown};
+            fchown(&self.file, Some(metadata.uid()), Some(metadata.gid()))?;
+        }
+        self.file.set_permissions(metadata.permissions())?;
+        self.file.sync_all()?;
+        watched.check_replaceable()?;
+        fs::rename(&self.name.0, &watched.path)?;
+        Ok((self.database, self.file))
+    }
+
+    /// Begins a transaction, which is durable now and then so that no sync has much to write.
+    fn begin(&mut self) -> Result<WriteTransaction, Error> {
+        let mut transaction = self.database.begin_write()?;
+        if self.unsynced < UNSYNCED_BYTES_MAX {
+            transaction.set_durability(Durability::None)?;
+        } else {
+            self.unsynced = 0;
+        }
+        Ok(transaction)
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // It is gone after the rename. After any other failure, the next open tries again.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// The work of copying a record, in bytes. An insertion has a fixed cost too.
+fn cost(key: &[u8], record: &[u8]) -> u64 {
+    (key.len() + record.len()).max(256) as u64
+}
+
+const UNSYNCED_BYTES_MAX: u64 = 4 << 20;

@@ -1,0 +1,90 @@
+//! Compaction in steps, with steps small enough for a small file.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use quorate_core::Rng;
+
+use super::*;
+use crate::StateName;
+
+type Model = BTreeMap<Key, Bytes>;
+
+fn write(storage: &mut Redb, model: &mut Model, numbers: impl Iterator<Item = u64>, fill: Option<u8>) {
+    let write = |number: u64| {
+        let key = Key::new(KeyspaceId::new(number as u32 % 3), number.to_be_bytes().to_vec());
+        let record = fill.map(|fill| Bytes::from(vec![fill; 15_000]));
+        match &record {
+            Some(record) => model.insert(key.clone(), record.clone()),
+            None => model.remove(&key),
+        };
+        Write::Record { key, record }
+    };
+    storage.write(&numbers.map(write).collect::<Vec<_>>()).and_then(|()| storage.sync()).unwrap();
+}
+
+fn contents(storage: &Redb) -> Model {
+    let records = |keyspace| {
+        let records = storage.scan(keyspace, &[], usize::MAX).unwrap().records;
+        records.into_iter().map(move |(key, record)| (Key::new(keyspace, key), record))
+    };
+    (0..3).map(KeyspaceId::new).flat_map(records).collect()
+}
+
+/// Storage that has begun a copy, after 90 % of its records were removed.
+fn copying(path: &Path) -> (Redb, Model) {
+    let (mut storage, mut model) = (Redb::open(path).unwrap(), Model::new());
+    storage.engine().compaction.step_bytes = 100_000;
+    write(&mut storage, &mut model, 0..400, Some(0));
+    write(&mut storage, &mut model, (0..400).filter(|number| number % 10 != 0), None);
+    assert!(path.with_extension("compacting").exists());
+    (storage, model)
+}
+
+#[test]
+fn writes_during_a_copy_survive_it_and_a_crash_at_any_step() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, copy, crashed] = ["a", "a.compacting", "b"].map(|name| directory.path().join(name));
+    let ((mut storage, mut model), mut rng) = (copying(&path), Rng::from_seed(1));
+    let before = fs::metadata(&path).unwrap().len();
+    for step in 0.. {
+        storage.write(&[Write::State { name: StateName(1), value: vec![step].into() }]).unwrap();
+        let numbers = [(); 4].map(|()| rng.next_u64() % 40 * 10);
+        write(&mut storage, &mut model, numbers.into_iter(), (step % 3 != 0).then_some(step));
+        storage.check_health().unwrap();
+        // Windows does not let a locked file be read.
+        if cfg!(unix) {
+            fs::copy(&path, &crashed).unwrap();
+            fs::write(crashed.with_extension("compacting"), "partial").unwrap();
+            let reopened = Redb::open(&crashed).unwrap();
+            assert!(contents(&reopened) == model && !crashed.with_extension("compacting").exists());
+            let [ours, theirs] = [&reopened, &storage].map(|storage| storage.recover().unwrap());
+            assert_eq!((ours.store, ours.states), (theirs.store, theirs.states));
+        }
+        if !copy.exists() {
+            assert!(step > 2, "the copy takes several steps");
+            break;
+        }
+    }
+    assert!(fs::metadata(&path).unwrap().len() < before / 4);
+    assert!(Redb::open(&path).is_err(), "the new file is locked");
+    write(&mut storage, &mut model, 0..2, Some(9));
+    drop(storage);
+    assert!(contents(&Redb::open(&path).unwrap()) == model);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_copy_replaces_no_other_file_and_the_next_open_compacts_instead() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, moved] = ["a", "b"].map(|name| directory.path().join(name));
+    let (mut storage, mut model) = copying(&path);
+    fs::rename(&path, &moved).and_then(|()| fs::write(&path, "other")).unwrap();
+    (0..10).for_each(|_| storage.check_health().unwrap());
+    write(&mut storage, &mut model, 0..2, Some(9));
+    drop(storage);
+    assert!(fs::read(&path).unwrap() == b"other" && !path.with_extension("compacting").exists());
+    let before = fs::metadata(&moved).unwrap().len();
+    assert!(contents(&Redb::open(&moved).unwrap()) == model);
+    assert!(fs::metadata(&moved).unwrap().len() < before / 4);
+}
