@@ -1,23 +1,32 @@
 //! Online backup and restore of one node's storage, for all three replication styles.
 //!
 //! A backup copies the storage page by page, together with the writes made meanwhile. Replaying both in order gives the
-//! storage as it was when the backup ended.
+//! storage as it was when the last page was copied. The hints of a separate log follow, in the form that they have in
+//! the storage.
 
 mod file;
+mod info;
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_clocks::{TimeSource, WallSource};
 use quorate_core::{Outcome, StoreId};
+use quorate_transport::NodeIdentity;
 
 use self::file::{BackupReader, BackupWriter};
+pub use self::info::BackupInfo;
+use self::info::Description;
 use crate::key::after;
+use crate::leaderless::hints::shared::WeakHints;
+use crate::leaderless::hints::stored::HINTS;
 use crate::storage::file::{private, sync_name};
-use crate::storage::restored::{self, STATE_RESTORED};
-use crate::storage::shared::{Inner, Journal, WeakStorage};
-use crate::{Key, KeyspaceId, Storage, StorageError, Write};
+use crate::storage::restored;
+use crate::storage::shared::{Inner, Journal, WeakStorage, write_bytes};
+use crate::{Key, KeyspaceId, Recovered, Storage, StorageError, Tenant, Write};
 
 /// Why a backup or restore failed.
 #[derive(Debug, thiserror::Error)]
@@ -65,7 +74,10 @@ impl BackupError {
 /// Restores a backup file into empty storage, for the node that made the backup. Blocks on I/O.
 ///
 /// The file comes from `backup` on a [`Store`](crate::Store), [`Replica`](crate::single_leader::Replica) or
-/// [`Site`](crate::multi_leader::Site). Those methods describe how the restored node rejoins.
+/// [`Site`](crate::multi_leader::Site). Those methods describe how the restored node rejoins. Use
+/// [`BackupInfo::read`] to check first which cluster, node and time the file is from, and whether it is complete.
+///
+/// Under another [`ClusterId`](crate::ClusterId) than the backup's, the restored nodes form a separate cluster.
 ///
 /// # Errors
 ///
@@ -77,56 +89,82 @@ pub fn restore(path: impl AsRef<Path>, storage: &mut dyn Storage) -> Result<(), 
         return Err(BackupError::NotEmpty);
     }
     let mut file = BufReader::new(File::open(&path).map_err(&failed)?);
-    let mut check = BackupReader::new(&mut file).map_err(&failed)?;
-    while check.batch().map_err(&failed)?.is_some() {}
+    let info = BackupReader::new(&mut file).and_then(BackupReader::verify).map_err(&failed)?;
 
     file.rewind().map_err(&failed)?;
     let mut reader = BackupReader::new(file).map_err(&failed)?;
     storage.write(&[restored::started()])?;
+    let mut unsynced = 0;
     while let Some(mut batch) = reader.batch().map_err(&failed)? {
-        batch.retain(|write| !matches!(write, Write::State { name: STATE_RESTORED, .. }));
+        batch.retain(|write| !restored::is_mark(write));
         storage.write(&batch)?;
+        unsynced += batch.iter().map(write_bytes).sum::<usize>();
         // Bounds the memory that the storage needs for unsynced writes.
-        storage.sync()?;
+        if unsynced >= PAGE_BYTES {
+            storage.sync()?;
+            unsynced = 0;
+        }
     }
-    storage.write(&[restored::finished(reader.store)])?;
+    storage.write(&restored::finished(info.store, info.cluster))?;
     Ok(storage.sync()?)
 }
 
-/// Copies the metadata and the listed keyspaces to a new file.
-pub(crate) async fn backup(
-    storage: &WeakStorage,
+/// The parts of a running node that a backup reads. They do not keep the node's files open.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) local: NodeIdentity,
+    pub(crate) storage: WeakStorage,
+    /// The hint log, unless it is the one in the storage.
+    pub(crate) hints: Option<WeakHints>,
+}
+
+/// What a replication style puts into a backup.
+struct Contents {
+    style: Tenant,
     keyspaces: Vec<KeyspaceId>,
-    path: &Path,
-) -> Result<(), BackupError> {
-    let (storage, path) = (storage.clone(), path.to_owned());
-    let task = tokio::task::spawn_blocking(move || Backup::start(storage)?.save(&keyspaces, &path));
-    task.await.unwrap_or(Err(BackupError::NotRunning))
+    /// Judges the metadata that is copied.
+    is_caught_up: Box<dyn Fn(&Recovered) -> bool + Send>,
+}
+
+impl Source {
+    /// Copies the metadata, the listed keyspaces and the hints to a new file.
+    pub(crate) async fn backup(
+        &self,
+        style: Tenant,
+        keyspaces: Vec<KeyspaceId>,
+        is_caught_up: impl Fn(&Recovered) -> bool + Send + 'static,
+        path: &Path,
+    ) -> Result<(), BackupError> {
+        let contents = Contents { style, keyspaces, is_caught_up: Box::new(is_caught_up) };
+        let (source, path) = (self.clone(), path.to_owned());
+        let task = tokio::task::spawn_blocking(move || Backup::start(source)?.save(&contents, &path));
+        task.await.unwrap_or(Err(BackupError::NotRunning))
+    }
 }
 
 /// A backup in progress. The storage keeps a journal until this is dropped.
 struct Backup {
-    storage: WeakStorage,
+    source: Source,
     store: StoreId,
 }
 
 impl Backup {
-    fn start(storage: WeakStorage) -> Result<Self, BackupError> {
-        let shared = storage.upgrade().ok_or(BackupError::NotRunning)?;
+    fn start(source: Source) -> Result<Self, BackupError> {
+        let shared = source.storage.upgrade().ok_or(BackupError::NotRunning)?;
         let mut inner = shared.lock();
         if inner.journal.is_some() {
             return Err(BackupError::Busy);
         }
         let store = inner.storage.recover()?.store;
         inner.journal = Some(Journal::default());
-        Ok(Self { storage, store })
+        Ok(Self { source, store })
     }
 
-    fn save(&self, keyspaces: &[KeyspaceId], path: &Path) -> Result<(), BackupError> {
+    fn save(&self, contents: &Contents, path: &Path) -> Result<(), BackupError> {
         let failed = BackupError::file(path);
         let file = private().create_new(true).open(path).map_err(&failed)?;
         let sync = |()| file.sync_all().and_then(|()| sync_name(path)).map_err(&failed);
-        let saved = self.copy(keyspaces, &file, path).and_then(sync);
+        let saved = self.copy(contents, &file, path).and_then(sync);
         if saved.is_err() {
             // Best effort: `restore` rejects an incomplete file.
             let _ = std::fs::remove_file(path);
@@ -134,10 +172,11 @@ impl Backup {
         saved
     }
 
-    fn copy(&self, keyspaces: &[KeyspaceId], file: &File, path: &Path) -> Result<(), BackupError> {
+    fn copy(&self, contents: &Contents, file: &File, path: &Path) -> Result<(), BackupError> {
         let failed = BackupError::file(path);
         let mut writer = BackupWriter::new(BufWriter::new(file), self.store).map_err(&failed)?;
-        for &keyspace in keyspaces {
+        let has_stored_hints = contents.style == Tenant::Quorums && self.source.hints.is_none();
+        for &keyspace in contents.keyspaces.iter().chain(has_stored_hints.then_some(&HINTS)) {
             let mut next = Some(Bytes::new());
             while let Some(from) = next {
                 let (mut batch, page) = self.read(|storage| storage.scan(keyspace, &from, PAGE_BYTES))?;
@@ -149,8 +188,38 @@ impl Backup {
             }
         }
         let (mut batch, recovered) = self.read(|storage| storage.recover())?;
+        let since_epoch = Duration::from_nanos(WallSource::new().reading().as_nanos());
+        let was_caught_up = (contents.is_caught_up)(&recovered);
         batch.extend(recovered.states.into_iter().map(|(name, value)| Write::State { name, value }));
-        writer.batch(&batch).and_then(|()| writer.finish()).map_err(&failed)
+        writer.batch(&batch).map_err(&failed)?;
+        let has_all_hints = self.copy_hints(|batch| writer.batch(batch).map_err(&failed))?;
+        let (NodeIdentity { cluster, node, .. }, style) = (self.source.local, contents.style);
+        if !(was_caught_up && has_all_hints) {
+            tracing::warn!(%node, was_caught_up, has_all_hints, "the backup {} is incomplete", path.display());
+        }
+        let description = Description { cluster, node, since_epoch, style, was_caught_up, has_all_hints };
+        writer.finish(description).map_err(&failed)
+    }
+
+    /// Copies the hints of a separate log, and returns whether it got all. The records are worth keeping without them.
+    fn copy_hints(
+        &self,
+        mut write: impl FnMut(&[Write]) -> Result<(), BackupError>,
+    ) -> Result<bool, BackupError> {
+        let Some(weak) = &self.source.hints else { return Ok(true) };
+        let hints = || weak.upgrade().ok_or(BackupError::NotRunning);
+        let (queued, mut has_all) = (hints()?.indexes(), true);
+        if !hints()?.has_keyspace() {
+            return Ok(queued.is_empty());
+        }
+        for (owner, indexes) in queued {
+            for index in indexes {
+                let exported = hints()?.export(owner, index);
+                has_all &= exported.is_ok();
+                write(exported.unwrap_or_default().as_slice())?;
+            }
+        }
+        Ok(has_all)
     }
 
     /// Reads from the storage, and takes the writes made before that moment.
@@ -158,7 +227,7 @@ impl Backup {
         &self,
         read: impl FnOnce(&dyn Storage) -> Result<T, StorageError>,
     ) -> Result<(Vec<Write>, T), BackupError> {
-        let shared = self.storage.upgrade().ok_or(BackupError::NotRunning)?;
+        let shared = self.source.storage.upgrade().ok_or(BackupError::NotRunning)?;
         let Inner { storage, journal } = &mut *shared.lock();
         let writes = journal.as_mut().and_then(Journal::take).ok_or(BackupError::Overrun)?;
         Ok((writes, read(storage.as_ref())?))
@@ -167,7 +236,7 @@ impl Backup {
 
 impl Drop for Backup {
     fn drop(&mut self) {
-        if let Some(shared) = self.storage.upgrade() {
+        if let Some(shared) = self.source.storage.upgrade() {
             shared.lock().journal = None;
         }
     }

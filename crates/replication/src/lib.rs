@@ -13,7 +13,7 @@
 //! | Tune hinted handoff, read repair and anti-entropy | [`HandOff`], [`Repair`], [`AntiEntropy`] |
 //! | Add or remove nodes | [`View`], [`Store::change`] |
 //! | Page through keys | [`LastWriter::scan`], [`Page`] |
-//! | Back up and restore | [`Store::backup`], [`restore`] |
+//! | Back up and restore | [`Store::backup`], [`BackupInfo`], [`restore`] |
 //! | Watch hints and repair | [`Store::progress`] |
 //! | One primary with read replicas | [`single_leader`] |
 //! | Local writes in several regions | [`multi_leader`] |
@@ -111,17 +111,17 @@ pub use manner::{Keyspace, MergeFn};
 pub use quorate_core::{
     BootId, ClusterId, Core, Fingerprint, Liveness, NodeId, Outcome, Placement, Rng, StoreId, Time,
 };
-#[cfg(feature = "redb")]
-#[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
-pub use storage::{Redb, RedbOptions};
 pub use storage::{
     MemoryStorage, Scanned, SimulatedStorage, StateName, Storage, StorageError, Tenant, Write,
 };
+#[cfg(feature = "redb")]
+#[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
+pub use storage::{Redb, RedbOptions};
 pub use work::{Finished, ReadId, Work};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use {
-    backup::{BackupError, restore},
+    backup::{BackupError, BackupInfo, restore},
     driver::StopReason,
     leaderless::store::{
         Builder, Causal, Changed, Consensus, KeyspaceError, LastWriter, Page, QUORUM_PROTOCOL, Register,

@@ -1,7 +1,8 @@
-//! Backup file format 1. Integers are little-endian.
+//! Backup file format 2. Integers are little-endian.
 //!
 //! The magic number is followed by frames: a length (4 bytes), a payload and a checksum (8 bytes) that is seeded with
-//! the previous one. The first frame holds the store ID, the next ones hold batches of writes, and the last is empty.
+//! the previous one. The first frame holds the store ID, the next ones hold batches of writes, and an empty one
+//! ends them. The last frame holds the [description](super::info). Format 1 has another magic number and no description.
 
 use std::io::{self, Read};
 
@@ -9,6 +10,7 @@ use bytes::{BufMut, Bytes};
 use quorate_core::StoreId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::info::{BackupInfo, Description};
 use crate::wire::{Reader, ReaderExt, WireError};
 use crate::{Key, KeyspaceId, StateName, Write};
 
@@ -45,8 +47,9 @@ impl<W: io::Write> BackupWriter<W> {
         if payload.is_empty() { Ok(()) } else { self.frame(&payload) }
     }
 
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    pub(super) fn finish(mut self, description: Description) -> io::Result<()> {
         self.frame(&[])?;
+        self.frame(&description.encode())?;
         self.file.flush()
     }
 
@@ -61,17 +64,27 @@ impl<W: io::Write> BackupWriter<W> {
 pub(super) struct BackupReader<R> {
     file: R,
     checksum: u64,
-    pub(super) store: StoreId,
+    store: StoreId,
+    is_format_1: bool,
 }
 
 impl<R: Read> BackupReader<R> {
     pub(super) fn new(file: R) -> io::Result<Self> {
-        let mut reader = Self { file, checksum: 0, store: StoreId::new(0) };
-        if reader.bytes(MAGIC.len() as u32)? != MAGIC {
-            return Err(invalid("it is not a replication backup, or is from a newer version"));
+        let mut reader = Self { file, checksum: 0, store: StoreId::new(0), is_format_1: false };
+        match &reader.bytes(MAGIC.len() as u32)?[..] {
+            MAGIC => {}
+            MAGIC_1 => reader.is_format_1 = true,
+            _ => return Err(invalid("it is not a replication backup, or is from a newer version")),
         }
         reader.store = StoreId::new(Reader::new(reader.frame()?).u128().map_err(invalid)?);
         Ok(reader)
+    }
+
+    /// Reads all frames, and returns the description.
+    pub(super) fn verify(mut self) -> io::Result<BackupInfo> {
+        while self.batch()?.is_some() {}
+        let frame = (!self.is_format_1).then(|| self.frame()).transpose()?;
+        Ok(BackupInfo::new(self.store, frame.map(Description::decode).transpose().map_err(invalid)?))
     }
 
     /// Returns the next batch, or `None` at the end.
@@ -123,7 +136,8 @@ fn invalid(reason: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::E
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-const MAGIC: &[u8] = b"quorate replication backup 1\n";
+const MAGIC: &[u8] = b"quorate replication backup 2\n";
+const MAGIC_1: &[u8] = b"quorate replication backup 1\n";
 const RECORD: u8 = 1;
 const REMOVAL: u8 = 2;
 const STATE: u8 = 3;
@@ -135,8 +149,18 @@ mod tests {
     use super::*;
 
     fn read(file: &[u8]) -> io::Result<Vec<Write>> {
+        BackupReader::new(file)?.verify()?;
         let mut reader = BackupReader::new(file)?;
         Ok(std::iter::from_fn(|| reader.batch().transpose()).collect::<io::Result<Vec<_>>>()?.concat())
+    }
+
+    #[test]
+    fn format_1_has_no_description() {
+        let mut file = MAGIC_1.to_vec();
+        let mut writer = BackupWriter { file: &mut file, checksum: 0 };
+        writer.frame(&7u128.to_le_bytes()).and_then(|()| writer.frame(&[])).unwrap();
+        let info = BackupReader::new(&file[..]).and_then(BackupReader::verify).unwrap();
+        assert_eq!((info.format, info.store.get(), info.cluster, info.is_complete()), (1, 7, None, false));
     }
 
     proptest! {
@@ -153,7 +177,7 @@ mod tests {
             let mut file = Vec::new();
             let mut writer = BackupWriter::new(&mut file, StoreId::new(1))?;
             batch.chunks(3).try_for_each(|chunk| writer.batch(chunk))?;
-            writer.finish()?;
+            writer.finish(Description::decode(vec![1; 27].into())?)?;
             prop_assert_eq!(read(&file)?, batch);
             let bit = at.index(file.len() * 8);
             prop_assert!(read(&file[..bit / 8]).is_err());

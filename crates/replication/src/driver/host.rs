@@ -15,8 +15,9 @@ use super::alarms::{Alarm, Events, Observer};
 use super::health::{HealthCheck, HealthChecks};
 use super::network::{Network, check_node, fit};
 use super::{Stop, StopReason, recover};
+use crate::backup::Source;
 use crate::io::Urgency;
-use crate::storage::shared::{SharedStorage, WeakStorage};
+use crate::storage::shared::SharedStorage;
 use crate::wire::WireError;
 use crate::work::{Finished, Work};
 use crate::{ConfigError, StartError, Storage, StorageError};
@@ -53,7 +54,7 @@ pub(crate) enum Effect<R, E> {
 pub(crate) struct Running<C: Hosted> {
     driver: Driver<WorkHost<C>>,
     status: watch::Receiver<C::Status>,
-    pub(crate) storage: WeakStorage,
+    pub(crate) source: Source,
 }
 
 /// Checks that a node fits its transport, then creates its core from the stored state.
@@ -85,7 +86,8 @@ impl<C: Hosted> Running<C> {
         observer: Observer<C::Event>,
         requests_max: usize,
     ) -> Result<Self, StartError> {
-        let node = transport.local().node;
+        let local = *transport.local();
+        let node = local.node;
         let builder = super::builder::<WorkHost<C>>(node, requests_max);
         let host = WorkHost {
             network: Network::register(transport, protocol, builder.inbox(), C::decode)?,
@@ -98,8 +100,9 @@ impl<C: Hosted> Running<C> {
             health: HealthChecks::default(),
         };
         let shared = SharedStorage::new(storage);
-        let (status, storage) = (host.status.subscribe(), shared.downgrade());
-        Ok(Self { driver: builder.start(core, host, shared), status, storage })
+        let (status, source) =
+            (host.status.subscribe(), Source { local, storage: shared.downgrade(), hints: None });
+        Ok(Self { driver: builder.start(core, host, shared), status, source })
     }
 
     /// Once polled, the request continues even if the future is dropped.

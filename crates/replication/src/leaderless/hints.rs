@@ -3,6 +3,8 @@
 mod log;
 mod memory;
 #[cfg(feature = "driver")]
+pub(crate) mod shared;
+#[cfg(feature = "driver")]
 pub(crate) mod stored;
 #[cfg(feature = "wal")]
 mod wal;

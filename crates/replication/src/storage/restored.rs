@@ -1,14 +1,63 @@
-//! The metadata entry that marks storage as restored from a backup.
+//! The metadata entries that mark storage as restored from a backup.
 //!
-//! It is one byte during the restore, then the original store ID with a checksum, and empty once a node has handled it.
+//! The first is one byte during the restore, then the original store ID with a checksum, and empty once a node has handled it.
+//! The second is the backup's cluster ID with a checksum, if the backup names one.
 
 use bytes::Bytes;
+#[cfg(feature = "driver")]
+use quorate_core::ClusterId;
 use quorate_core::StoreId;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::checksum::Location;
 use crate::{StateName, StorageError, Write};
 
-pub(crate) const STATE_RESTORED: StateName = StateName(0xff01);
+const STATE_RESTORED: StateName = StateName(0xff01);
+#[cfg(feature = "driver")]
+const STATE_CLUSTER: StateName = StateName(0xff02);
+/// Never stored. [`start_in`] adds it to the recovered entries, with the backup's and the node's cluster IDs.
+const STATE_MOVED: StateName = StateName(0xff03);
+
+/// Renames the IDs by which nodes recognize their cluster, if a backup is started under another cluster ID.
+///
+/// All nodes that are restored together rename alike. Without this, a staging cluster that was seeded from production's
+/// backups would share those IDs with production, which would then admit staging's backups.
+#[derive(Clone, Copy)]
+pub(crate) struct Rename(u64);
+
+impl Rename {
+    pub(crate) fn of(states: &[(StateName, Bytes)]) -> Option<Self> {
+        let (_, clusters) = states.iter().find(|(name, _)| *name == STATE_MOVED)?;
+        Some(Self(xxh3_64(clusters)))
+    }
+
+    pub(crate) fn tag(self, tag: u64) -> u64 {
+        xxh3_64_with_seed(&tag.to_le_bytes(), self.0)
+    }
+
+    /// Each half is renamed on its own, because rebuilds of a single-leader group share the lower one.
+    pub(crate) fn store(self, store: StoreId) -> StoreId {
+        let [high, low] = [store.get() >> 64, store.get()].map(|half| u128::from(self.tag(half as u64)));
+        StoreId::new(high << 64 | low)
+    }
+}
+
+/// Tells [`Rename`] which cluster the node starts in.
+#[cfg(feature = "driver")]
+pub(crate) fn start_in(states: &mut Vec<(StateName, Bytes)>, cluster: ClusterId) {
+    let entry = states.iter().find(|(name, _)| *name == STATE_CLUSTER);
+    let (Some((_, stored)), Ok(Some(_))) = (entry, source(states)) else { return };
+    let id = cluster.get().to_le_bytes();
+    // A corrupt entry counts as another cluster, which is the safe side.
+    if Location::from(STATE_CLUSTER).verify(stored).is_none_or(|stored| stored != id[..]) {
+        tracing::warn!(
+            %cluster,
+            "the restored backup was made under another cluster ID; this node joins only nodes that are empty or were \
+             restored with it"
+        );
+        states.push((STATE_MOVED, [&stored[..], &id].concat().into()));
+    }
+}
 
 /// Returns the ID of the store that was backed up, if the storage is restored and no node has handled that yet.
 pub(crate) fn source(states: &[(StateName, Bytes)]) -> Result<Option<StoreId>, StorageError> {
@@ -32,7 +81,15 @@ pub(crate) fn started() -> Write {
 }
 
 #[cfg(feature = "driver")]
-pub(crate) fn finished(source: StoreId) -> Write {
-    let value = Location::from(STATE_RESTORED).protect(&source.get().to_le_bytes());
-    Write::State { name: STATE_RESTORED, value }
+pub(crate) fn finished(source: StoreId, cluster: Option<ClusterId>) -> Vec<Write> {
+    let state = |name, value: &[u8]| Write::State { name, value: Location::from(name).protect(value) };
+    let mut batch = vec![state(STATE_RESTORED, &source.get().to_le_bytes())];
+    batch.extend(cluster.map(|cluster| state(STATE_CLUSTER, &cluster.get().to_le_bytes())));
+    batch
+}
+
+/// Whether a write in a backup is left from an earlier restore.
+#[cfg(feature = "driver")]
+pub(crate) fn is_mark(write: &Write) -> bool {
+    matches!(write, Write::State { name: STATE_RESTORED | STATE_CLUSTER, .. })
 }

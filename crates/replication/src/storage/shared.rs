@@ -34,12 +34,7 @@ impl Journal {
     }
 
     fn append(&mut self, batch: &[Write]) {
-        self.bytes = batch.iter().fold(self.bytes, |bytes, write| {
-            bytes.saturating_add(size_of::<Write>()).saturating_add(match write {
-                Write::Record { key, record } => key.bytes.len() + record.as_ref().map_or(0, Bytes::len),
-                Write::State { value, .. } => value.len(),
-            })
-        });
+        self.bytes = batch.iter().map(write_bytes).fold(self.bytes, usize::saturating_add);
         if self.bytes <= JOURNAL_BYTES_MAX {
             self.writes.extend_from_slice(batch);
         }
@@ -99,6 +94,15 @@ impl Storage for SharedStorage {
     fn check_health(&self) -> Result<(), StorageError> {
         self.lock().storage.check_health()
     }
+}
+
+/// The memory that a write takes.
+pub(crate) fn write_bytes(write: &Write) -> usize {
+    size_of::<Write>()
+        + match write {
+            Write::Record { key, record } => key.bytes.len() + record.as_ref().map_or(0, Bytes::len),
+            Write::State { value, .. } => value.len(),
+        }
 }
 
 const JOURNAL_BYTES_MAX: usize = 256 << 20;

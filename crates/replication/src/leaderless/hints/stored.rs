@@ -51,9 +51,7 @@ impl HintLog for HintsInStorage {
     }
 
     fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
-        let key = key(owner, index);
-        let record = Some(Location::from(&key).protect(hint));
-        self.storage.write(&[Write::Record { key, record }])?;
+        self.storage.write(&[write(owner, index, hint)])?;
         self.note(owner, index);
         Ok(())
     }
@@ -79,6 +77,12 @@ impl HintLog for HintsInStorage {
     fn blocks(&self) -> bool {
         self.storage.blocks()
     }
+}
+
+/// The write that stores a hint.
+pub(super) fn write(owner: NodeId, index: u64, hint: &Bytes) -> Write {
+    let key = key(owner, index);
+    Write::Record { record: Some(Location::from(&key).protect(hint)), key }
 }
 
 fn key(owner: NodeId, index: u64) -> Key {

@@ -10,6 +10,8 @@ use crate::StorageError;
 
 /// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
 ///
+/// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its storage.
+///
 /// ```
 /// # let directory = tempfile::tempdir()?;
 /// # let data = directory.path();
