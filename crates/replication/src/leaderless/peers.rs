@@ -10,12 +10,13 @@ mod flight;
 mod forsaken;
 mod marks;
 pub(crate) mod message;
+pub(super) mod origin;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
 use quorate_core::{NodeId, StoreId, Time};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::addresses::Addresses;
 use self::encoding::{Encoding, Support};
@@ -39,6 +40,7 @@ pub(crate) struct Peers {
     marks: Marks,
     pub(super) encoding: Encoding,
     pub(super) addresses: Addresses,
+    pub(super) origin: origin::Origin,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -90,8 +92,8 @@ enum State {
 impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
         let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
-        let (links, held, encoding, addresses) = Default::default();
-        Self { links, held, starting, marks, encoding, addresses }
+        let (links, held, encoding, addresses, origin) = Default::default();
+        Self { links, held, starting, marks, encoding, addresses, origin }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -266,9 +268,6 @@ impl Peers {
     fn hello(&self, cx: &Ctx, peer: NodeId) -> Hello {
         let mut view = BytesMut::new();
         put_view(&cx.view, &mut view);
-        let hash = |(node, (_, store)): (&NodeId, &(u32, StoreId))| {
-            xxh3_64_with_seed(&store.get().to_le_bytes(), node.get())
-        };
         let is_new = !cx.has_cluster() && !cx.standing.is_founding && cx.layout.used().is_empty();
         let is_initial = cx.view.epoch == cx.config.view.epoch && cx.plan.is_none();
         Hello {
@@ -285,10 +284,7 @@ impl Peers {
             // Too short to reveal the secret.
             secret: cx.config.anti_entropy.map(|entropy| xxh3_64(&entropy.secret) as u16),
             grace: cx.config.tombstones_after.as_secs(),
-            stores: match cx.has_cluster() {
-                true => cx.roster.stores.iter().map(hash).collect(),
-                false => self.marks.cluster.clone(),
-            },
+            stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
             provenance: Some(Provenance { has_plan: cx.plan.is_some(), is_configured: is_new && is_initial }),

@@ -35,12 +35,10 @@ pub use self::start::{Builder, QUORUM_PROTOCOL, StartError};
 pub use self::typed::Typed;
 use crate::driver::StopReason;
 use crate::key::KeyspaceId;
-use crate::leaderless::hints::stored::HINTS;
 use crate::leaderless::io::Input;
 use crate::leaderless::node::Status;
 use crate::leaderless::view::View;
 use crate::manner::{Keyspace, Manner};
-use crate::storage::shared::WeakStorage;
 use crate::{AnswerTimes, BackupError, Error, Progress};
 
 /// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
@@ -71,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) is_ready: watch::Receiver<bool>,
     pub(crate) times: watch::Receiver<AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) storage: WeakStorage,
+    pub(crate) source: crate::backup::Source,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
     /// The greatest replication factor with which a record fits in a message.
@@ -150,7 +148,8 @@ impl Store {
     /// [`restore`](crate::restore) loads the file into empty storage. What happens next depends on
     /// [`Config::start`](crate::Config::start):
     ///
-    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes.
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes. A
+    ///   node that [had not caught up](crate::BackupInfo::was_caught_up) does so from the others first.
     /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
     ///
     /// ```
@@ -173,8 +172,11 @@ impl Store {
     /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
     #[doc(alias = "snapshot")]
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        let keyspaces = self.0.keyspaces.keys().copied().chain([HINTS]).collect();
-        crate::backup::backup(&self.0.storage, keyspaces, path.as_ref()).await
+        let keyspaces = self.0.keyspaces.keys().copied().collect();
+        self.0
+            .source
+            .backup(crate::Tenant::Quorums, keyspaces, crate::Recovered::is_caught_up, path.as_ref())
+            .await
     }
 
     /// Returns a copy of the current membership view. Takes a lock.

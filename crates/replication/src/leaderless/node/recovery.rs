@@ -21,7 +21,7 @@ use crate::leaderless::io::{
 };
 use crate::leaderless::membership::Membership;
 use crate::leaderless::membership::message::Votes;
-use crate::leaderless::peers::{Addresses, Marks, Peers};
+use crate::leaderless::peers::{Addresses, Marks, Peers, origin};
 use crate::leaderless::replica::{Counters, Replica};
 use crate::leaderless::state_transfer::{Checkpoint, StateTransfer};
 use crate::leaderless::storage_scan::Maintenance;
@@ -59,21 +59,18 @@ impl Node {
             reason: "stored metadata is corrupt or from a newer version",
         })?;
         states.check(&config, source.unwrap_or(recovered.store))?;
+        // A backup of a node that had not caught up bootstraps nothing.
+        let is_incomplete = source.is_some() && !states.standing.is_some_and(|standing| standing.is_full);
+        let start = if is_incomplete { Start::Join } else { config.start };
         if source.is_some() {
-            (states.marks, states.checkpoint) = (None, None);
-            // A restored cluster may be on other machines, and must not contact the original.
-            (states.losses, states.addresses) = Default::default();
-            if config.start == Start::Found {
-                // The backups seed a new cluster.
-                (states.standing, states.roster) = (None, None);
-            }
+            states.restore(config.start, restored::Rename::of(&recovered.states));
         }
         let (has_run_before, store) = (states.standing.is_some(), recovered.store);
         let standing = states.standing.unwrap_or(Standing {
             is_full: false,
-            is_founding: config.start == Start::Found,
+            is_founding: start == Start::Found,
             filled: 0,
-            generation: u32::from(config.start == Start::Join),
+            generation: u32::from(start == Start::Join),
             leftovers: if source.is_some() { Leftovers::Unowned } else { Leftovers::Nothing },
         });
         let mut roster = states.roster.unwrap_or_default();
@@ -106,6 +103,7 @@ impl Node {
         let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint, states.votes);
         node.peers.addresses = states.addresses;
         node.peers.encoding.has_switched = states.has_switched;
+        node.peers.origin = states.origin;
         if let Some(stored) = states.views {
             let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
             node.adopt(PlannedView { view: stored.current, plan }, Origin::Stored);
@@ -120,7 +118,8 @@ impl Node {
             [STATE_LOSSES, STATE_ADDRESSES]
                 .into_iter()
                 .for_each(|name| _ = node.cx.outbox.write_state(name, &[0; 4]));
-            if has_run_before {
+            node.peers.origin.write(&mut node.cx);
+            if has_run_before || (is_incomplete && node.peers.origin != Default::default()) {
                 node.rejoin(0);
             }
         }
@@ -183,9 +182,27 @@ struct States {
     votes: Votes,
     losses: Losses,
     addresses: Addresses,
+    origin: origin::Origin,
 }
 
 impl States {
+    /// Drops what a restored backup cannot vouch for.
+    fn restore(&mut self, start: Start, rename: Option<restored::Rename>) {
+        (self.marks, self.checkpoint) = (None, None);
+        // A restored cluster may be on other machines, and must not contact the original.
+        (self.losses, self.addresses) = Default::default();
+        if let Some((roster, rename)) = self.roster.as_mut().zip(rename) {
+            roster.stores.values_mut().for_each(|(_, store)| *store = rename.store(*store));
+        }
+        if start == Start::Found {
+            // The backups seed a new cluster. A node that had neither caught up nor met a peer is of no cluster.
+            let was_full = self.standing.take().is_some_and(|standing| standing.is_full);
+            if let Some(roster) = self.roster.take().filter(|roster| was_full || roster.stores.len() > 1) {
+                self.origin = origin::Origin::of(&roster);
+            }
+        }
+    }
+
     /// Rejects a configuration that contradicts the stored state of `store`.
     fn check(&self, config: &Config, store: StoreId) -> Result<(), ConfigError> {
         let view = self.views.as_ref().map(|views| &views.current);
@@ -246,6 +263,7 @@ impl States {
             votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
             losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
             addresses: entries.read(STATE_ADDRESSES, Addresses::decode)?.unwrap_or_default(),
+            origin: origin::Origin::read(&recovered.states)?,
         })
     }
 }
@@ -284,6 +302,15 @@ impl Recovered {
     #[cfg(feature = "driver")]
     pub(crate) fn view(&self) -> Option<View> {
         Some(Entries::new(self).read(STATE_VIEW, Views::decode).ok()??.current)
+    }
+
+    /// Whether these are the entries of a leaderless node that has caught up.
+    #[cfg(feature = "driver")]
+    pub(crate) fn is_caught_up(&self) -> bool {
+        matches!(
+            Entries::new(self).read(STATE_STANDING, Standing::decode),
+            Ok(Some(Standing { is_full: true, .. }))
+        )
     }
 
     /// Lets a leaderless node start without a keyspace that its storage holds records of.

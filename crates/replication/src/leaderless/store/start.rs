@@ -12,8 +12,8 @@ use super::{Detector, Shared, Store};
 use crate::driver;
 use crate::driver::alarms::Events;
 use crate::driver::network::{Network, check_node};
-use crate::leaderless::hints::stored::{HINTS, HintsInStorage};
-use crate::leaderless::hints::{HintLog, HintsInMemory, Shelf};
+use crate::leaderless::hints::stored::HINTS;
+use crate::leaderless::hints::{self, HintLog, Shelf};
 use crate::leaderless::io::{Event, Input};
 use crate::leaderless::node::Node;
 use crate::leaderless::peers::Addresses;
@@ -204,11 +204,10 @@ impl Builder {
         } = self;
         check_node(&*transport, config.node)?;
         let shared = SharedStorage::new(storage);
-        let storage = shared.downgrade();
-        let hints = hints.unwrap_or_else(|| match config.keyspaces.contains_key(&HINTS) {
-            true => Box::new(HintsInMemory::new()),
-            false => Box::new(HintsInStorage::new(shared.clone())),
-        });
+        let (hints, weak) =
+            hints::shared::open(hints, (!config.keyspaces.contains_key(&HINTS)).then(|| shared.clone()));
+        let source =
+            crate::backup::Source { local: *transport.local(), storage: shared.downgrade(), hints: weak };
         let (blocks, limits) = (shared.blocks() || hints.blocks(), config.hints);
         let read = move || {
             let recovered = shared.recover()?;
@@ -216,6 +215,7 @@ impl Builder {
             Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered))
         };
         let (disk, mut recovered) = driver::recover(blocks, read).await?;
+        crate::storage::restored::start_in(&mut recovered.states, source.local.cluster);
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let mut addresses = Addresses::default();
         if !self.seeds.is_empty() {
@@ -267,7 +267,7 @@ impl Builder {
             #[cfg(feature = "typed")]
             value_bytes_max: config.value_bytes_max,
             driver: builder.start(core, host, disk),
-            storage,
+            source,
             keyspaces: config.keyspaces,
             operation_max: config.operation_max,
             replicas_max,
