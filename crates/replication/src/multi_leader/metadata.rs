@@ -124,6 +124,9 @@ impl Metadata {
         }
         identity.writes_before = counts.writes;
         identity.epochs.begin(recovered.store, boot, counts.changes);
+        if let Some(rename) = restored::Rename::of(&recovered.states) {
+            identity.roster.rename(rename, config.links.keys().copied().chain([config.node]));
+        }
         identity.roster.add(recovered.store, config.node);
         writes.extend([counts.write(), identity.write(), knowledge.write(), evicted.write()]);
         writes.extend(source.map(|_| restored::handled()));

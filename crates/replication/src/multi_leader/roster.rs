@@ -12,6 +12,7 @@ use super::epochs::store_tag;
 use super::header::{Header, VALUE_MAX};
 use super::io::Event;
 use super::node::Node;
+use crate::storage::restored::Rename;
 
 /// The stores that this site has met, directly or through other sites.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -49,6 +50,15 @@ impl Roster {
 
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (u64, u64)> + '_ {
         self.members.iter().map(|(store, node)| (*store, *node))
+    }
+
+    /// Adapts the roster of a backup that was made under another cluster ID. Each of `nodes` gets a placeholder store,
+    /// which only sites restored with this one share. So it does not pass for a new site if it never met its peers.
+    pub(crate) fn rename(&mut self, rename: Rename, nodes: impl Iterator<Item = NodeId>) {
+        let placeholders = nodes.map(|node| (node.get(), node.get()));
+        for (store, node) in std::mem::take(self).members.into_iter().chain(placeholders) {
+            self.insert(rename.tag(store), node);
+        }
     }
 
     fn is_stranger(&self, own: NodeId, peer: NodeId, theirs: &[(u64, u64)]) -> bool {

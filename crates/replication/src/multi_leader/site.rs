@@ -80,7 +80,11 @@ impl Site {
         let (node, requests_max) = (config.node, config.requests_max);
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let new = |recovered, boot| Node::new(config, &recovered, boot, Time::ZERO);
+        let cluster = transport.local().cluster;
+        let new = |mut recovered: Recovered, boot| {
+            crate::storage::restored::start_in(&mut recovered.states, cluster);
+            Node::new(config, &recovered, boot, Time::ZERO)
+        };
         let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
         let running = Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?;
         Ok(Self(Arc::new(running)))
@@ -178,7 +182,13 @@ impl Site {
     ///
     /// Fails if the file exists or cannot be written, another backup is running, or the site stops.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        crate::backup::backup(&self.0.storage, vec![RECORDS, CHANGES, REMOVED, LINKS], path.as_ref()).await
+        let is_caught_up =
+            self.status().links.iter().all(|(_, lag)| lag.time < Duration::MAX && lag.changes.is_some());
+        let keyspaces = vec![RECORDS, CHANGES, REMOVED, LINKS];
+        self.0
+            .source
+            .backup(crate::Tenant::MultiLeader, keyspaces, move |_| is_caught_up, path.as_ref())
+            .await
     }
 
     /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and

@@ -94,6 +94,13 @@ impl Metadata {
     }
 }
 
+/// Whether these are the entries of a node that has caught up.
+#[cfg(feature = "driver")]
+pub(super) fn is_caught_up(recovered: &crate::Recovered) -> bool {
+    let stored = recovered.states.iter().find(|(name, _)| *name == STATE_STANDING);
+    stored.and_then(|(name, stored)| Location::from(*name).verify(stored)) == Some(Standing::Full.to_bytes())
+}
+
 impl Group {
     fn encode(&self) -> BytesMut {
         let mut out = BytesMut::new();

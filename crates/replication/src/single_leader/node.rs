@@ -209,6 +209,8 @@ impl Node {
             node.stage.write(restored::handled());
         }
         if is_backup && !is_new {
+            node.history = restored::Rename::of(&recovered.states)
+                .map_or(node.history, |rename| rename.store(node.history));
             node.restored(Restore::Backup);
         }
         node.migrate();

@@ -93,7 +93,11 @@ impl Replica {
         let (node, requests_max) = (config.node, config.writes_max.saturating_add(config.reads_max));
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let new = |recovered, boot| Node::new(config, &recovered, boot, Time::ZERO);
+        let cluster = transport.local().cluster;
+        let new = |mut recovered: Recovered, boot| {
+            crate::storage::restored::start_in(&mut recovered.states, cluster);
+            Node::new(config, &recovered, boot, Time::ZERO)
+        };
         let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
         let host =
             Arc::new(Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?);
@@ -215,7 +219,8 @@ impl Replica {
     ///
     /// Fails if the file exists or cannot be written, another backup is in progress, or the node stops.
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        crate::backup::backup(&self.host.storage, vec![RECORDS, CHECKSUMS, LOG, STAGED], path.as_ref()).await
+        let (style, keyspaces) = (crate::Tenant::SingleLeader, vec![RECORDS, CHECKSUMS, LOG, STAGED]);
+        self.host.source.backup(style, keyspaces, super::metadata::is_caught_up, path.as_ref()).await
     }
 
     /// Returns the node's status, which can be 100 ms old. Takes a lock.
