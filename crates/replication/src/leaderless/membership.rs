@@ -192,6 +192,8 @@ impl Membership {
             let has_joined = is_now(old.next.as_ref(), planned_replicas) && cx.standing.filled >= old.epoch;
             cx.standing.is_full =
                 has_joined || (cx.standing.is_full && is_now(Some(&old.members), old.replicas));
+            // A restored node holds the keys of the old members only.
+            cx.standing.is_founding &= is_now(Some(&old.members), old.replicas);
         }
         let is_same = old.members == cx.view.members && old.replicas == cx.view.replicas;
         let keys_moved = old.epoch > 0 && (old.next.is_some() || !is_same);

@@ -230,15 +230,15 @@ impl StateTransfer {
         }
     }
 
-    /// The new standing is durable. If the cluster has changed since, reverts it and returns `false`.
+    /// The new standing is durable. If the cluster has changed since, reverts it. Returns whether nothing is left to pull.
     pub(super) fn finish(&mut self, cx: &mut Ctx, epoch: Epoch) -> bool {
         if self.active.take_if(|transfer| epoch == cx.epoch && transfer.is_done).is_none() {
             cx.write_standing();
             return false;
         }
         cx.standing = caught_up(cx);
-        cx.event(Event::Filled { epoch: cx.view.epoch });
-        true
+        cx.event(Event::Filled { epoch: cx.standing.filled });
+        cx.standing.filled == cx.view.epoch
     }
 }
 
@@ -336,7 +336,9 @@ fn register(cx: &mut Ctx) {
 /// The node's standing after a finished transfer.
 fn caught_up(cx: &Ctx) -> Standing {
     let is_full = cx.standing.is_full || cx.is_member();
-    Standing { is_full, is_founding: false, filled: cx.view.epoch, ..cx.standing }
+    // A bootstrap pulls nothing, so a restored member still lacks the keys that a joint view moves to it.
+    let lacks_next = cx.standing.is_founding && cx.is_member() && cx.view.next.is_some() && cx.view.epoch > 1;
+    Standing { is_full, is_founding: false, filled: cx.view.epoch - u64::from(lacks_next), ..cx.standing }
 }
 
 /// Beyond this many doubted records, further ones are stored.
