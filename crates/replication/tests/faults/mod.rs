@@ -10,6 +10,7 @@ mod losses;
 mod ordering;
 mod procedures;
 mod resends;
+mod restores;
 mod scans;
 mod sessions;
 #[cfg(feature = "typed")]

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, StoreId};
 use quorate_replication::multi_leader::{Config, Error, Site};
-use quorate_replication::{SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore};
+use quorate_replication::{
+    BackupInfo, SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore,
+};
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 
@@ -70,4 +72,39 @@ async fn merge_with_admits_another_cluster() {
     one.merge_with(2).await.unwrap();
     sleep(Duration::from_secs(10)).await;
     assert_eq!(one.get("foreign").await, Ok(Some("value".into())));
+}
+
+async fn restored(site: &Site, store: u128) -> (SimulatedStorage, BackupInfo) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (path, mut disk) = (directory.path().join("backup"), empty(store));
+    site.backup(&path).await.expect("the backup is written");
+    restore(&path, &mut disk).expect("the backup is restored");
+    (disk, BackupInfo::read(&path).expect("the backup is intact"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_of_another_cluster_changes_nothing_in_a_running_one() {
+    for is_seeded in [false, true] {
+        let [production, staging] = [1, 2].map(|cluster| MemoryNetwork::new(ClusterId::new(cluster)));
+        let one = start(&production, 1, empty(11)).await.unwrap();
+        let two = start(&production, 2, empty(12)).await.unwrap();
+        one.put("key", "production").await.unwrap();
+        sleep(Duration::from_secs(10)).await;
+        // Staging is either seeded from production's backups, or one site that never met its peer.
+        let seed = if is_seeded { restored(&one, 21).await.0 } else { empty(21) };
+        let other = start(&staging, 1, seed).await.unwrap();
+        other.put("key", "staging").await.unwrap();
+        other.put("extra", "staging").await.unwrap();
+        if is_seeded {
+            let peer = start(&staging, 2, restored(&two, 22).await.0).await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(peer.get("key").await, Ok(Some("staging".into())));
+        }
+        let (disk, info) = restored(&other, 31).await;
+        assert_eq!((info.cluster, info.is_complete()), (Some(ClusterId::new(2)), is_seeded));
+        one.shutdown().await;
+        let _one = start(&production, 1, disk).await.unwrap();
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!((two.get("key").await, two.get("extra").await), (Ok(Some("production".into())), Ok(None)));
+    }
 }

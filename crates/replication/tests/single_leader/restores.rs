@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_replication::single_leader::{Acknowledge, Config, Error, Event, Freshness, Promotion};
-use quorate_replication::{SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore};
+use quorate_replication::{
+    BackupInfo, SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore,
+};
 
 use super::disks::{copy, empty};
 use super::group::{Group, invalid_field, map, settle};
@@ -130,4 +132,44 @@ async fn another_nodes_backup_and_an_unfinished_restore_are_refused() {
     disk.write(&[Write::State { name: StateName(0xff01), value: vec![0].into() }]).unwrap();
     let started = group.try_start(Config::new(1, [1, 2]), disk).await;
     assert!(matches!(started, Err(StartError::Storage(StorageError::Damaged { .. }))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_of_a_group_that_was_seeded_from_this_one_changes_nothing() {
+    let mut production = Group::of(2).await;
+    production.node(1).put("key", "production").await.unwrap();
+    settle().await;
+    let mut staging = Group::new(|node| Config::new(node, 1..=2));
+    staging.network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(2));
+    for node in [1, 2] {
+        staging.start(node, restored(&production, node).await).await;
+    }
+    staging.node(1).promote(Promotion::Forced).await.unwrap();
+    staging.node(1).put("key", "staging").await.unwrap();
+    staging.assert_all(&[("key", "staging")]).await;
+    production.start(1, restored(&staging, 1).await).await;
+    settle().await;
+    assert_eq!(production.records(2), map(&[("key", "production")]));
+    assert!(!production.node(1).status().is_full);
+    // A restored node follows a rebuild of its group, which staging must not pass for.
+    production.start(2, restored(&production, 2).await).await;
+    production.node(1).promote(Promotion::Forced).await.unwrap();
+    settle().await;
+    assert_eq!(production.records(2), map(&[("key", "production")]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_says_whether_the_node_had_caught_up() {
+    let (mut group, directory) = (Group::of(2).await, tempfile::tempdir().unwrap());
+    group.network.isolate(NodeId::new(2));
+    group.start(2, empty(200)).await;
+    for node in [1, 2] {
+        let path = directory.path().join(node.to_string());
+        group.node(node).backup(&path).await.unwrap();
+        let info = BackupInfo::read(&path).unwrap();
+        assert_eq!((info.node, info.is_complete()), (Some(NodeId::new(node)), node == 1));
+    }
+    group.start(2, restored(&group, 2).await).await;
+    settle().await;
+    assert!(!group.node(2).status().is_full);
 }
