@@ -55,7 +55,7 @@ pub use tenant::Tenant;
 pub trait Storage: Send + 'static {
     /// Returns the store ID and all metadata entries. Acknowledgements and versions are bound to the ID.
     ///
-    /// There are at most ten entries. They usually total a few KiB, but one can reach 2 MiB.
+    /// There are at most twenty entries. They usually total a few KiB, but one can reach 2 MiB.
     fn recover(&self) -> Result<Recovered, StorageError>;
 
     /// Returns the record of a key, if any.

@@ -137,14 +137,7 @@ fn a_view_of_another_cluster_costs_no_record() {
         cluster.run_for(Duration::from_secs(5));
         for node in [1, 2, 4] {
             let status = cluster.hosts[&NodeId::new(node)].node.as_ref().expect("it is up").status();
-            let events = |node| &cluster.hosts[&NodeId::new(node)].events;
-            assert_eq!(
-                (status.epoch.view, status.is_full),
-                (3, true),
-                "node {node} DBG {:?} {:?} {status:?}",
-                events(1),
-                events(4)
-            );
+            assert_eq!((status.epoch.view, status.is_full), (3, true), "node {node}");
             assert!(cluster.record(node, &key).is_some(), "node {node}");
         }
     }

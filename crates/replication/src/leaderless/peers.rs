@@ -328,7 +328,10 @@ impl Peers {
             Extension::Hello(Box::new(answer)).send(cx, from, Urgency::Normal);
         }
         // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
-        let may_adopt = conflict.is_none() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
+        // Other new storage with a view from its configuration is no witness: it may have been misconfigured.
+        let is_witness = theirs.provenance.is_none_or(|provenance| !provenance.is_configured);
+        let may_adopt =
+            is_witness && conflict.is_none() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
         if may_adopt && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
             self.marks.cluster.clone_from(&theirs.stores);
             self.write_marks(cx);

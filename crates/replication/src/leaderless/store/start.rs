@@ -81,7 +81,7 @@ impl Store {
 impl Builder {
     /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
     ///
-    /// With any seed, [`Config::view`] and [`Config::start`] are ignored, so the node never bootstraps a cluster. It is no
+    /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
     /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
     #[doc(alias = "join")]
     #[must_use]
@@ -219,10 +219,12 @@ impl Builder {
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let mut addresses = Addresses::default();
         if !self.seeds.is_empty() {
-            config.start = Start::Join;
             match recovered.view() {
                 Some(view) => config.view = view,
-                None => (config.view, addresses) = discover(&transport, protocol, &self.seeds).await?,
+                None => {
+                    (config.view, addresses) = discover(&transport, protocol, &self.seeds).await?;
+                    config.start = Start::Join;
+                }
             }
         }
         if config.message_bytes_max(config.view.replicas) > transport.body_max() {
