@@ -55,6 +55,8 @@ pub(crate) struct Coordinator {
     purges: BTreeMap<u64, Purge>,
     /// The number of background operations.
     background: usize,
+    /// Release 0.1.1 cannot decode a session token with an epoch.
+    tokens_have_epochs: bool,
     /// Blocking read repairs, by key and digest.
     repairing: BTreeMap<(Key, u128), Repairing>,
     /// Keys that were recently repaired in the background, and when they may be again.
@@ -333,7 +335,11 @@ impl Coordinator {
                 if result.is_err() {
                     pending.remember_attempt();
                 }
-                let session = pending.session.take();
+                let mut session = pending.session.take();
+                if let Some(token) = session.as_mut().filter(|_| self.tokens_have_epochs && cx.view.epoch > 1)
+                {
+                    token.epoch = token.epoch.max(cx.view.epoch);
+                }
                 let result = match result {
                     Ok(done) => Ok(Success { done, session }),
                     Err(error) => Err(Failure { error, session }),

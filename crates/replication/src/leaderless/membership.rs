@@ -94,7 +94,12 @@ impl Membership {
         }
         match witness {
             Witness::Known => return Some(value),
-            Witness::Configured => return begins_change(cx, view).then_some(value),
+            Witness::Configured if begins_change(cx, view) => return Some(value),
+            Witness::Configured => {
+                // If the view is real, its members answer with it.
+                ask_standing(cx, view.nodes().into_iter().filter(|node| *node != from).collect());
+                return None;
+            }
             Witness::Older if !view.may_follow(current) => {
                 cx.refuse(from, "the view cannot follow the current one");
                 return None;

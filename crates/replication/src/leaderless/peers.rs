@@ -26,6 +26,7 @@ pub(super) use self::marks::Marks;
 use self::message::{Extension, Hello, Provenance};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
+use super::view::PlannedView;
 use super::wire::put_view;
 use crate::{Body, Event, Message, Output, Urgency, View};
 
@@ -62,6 +63,8 @@ struct Link {
     epoch: u64,
     /// From that hello. Releases up to 0.1.1 send none.
     provenance: Option<Provenance>,
+    /// Whether that hello showed this node's cluster, or any cluster to new storage.
+    is_related: bool,
     /// Whether the peer caught up without this node's records.
     has_forsaken: bool,
 }
@@ -69,11 +72,11 @@ struct Link {
 /// How far a peer vouches for a view that it sends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Witness {
-    /// A known store of this cluster, which adopts only views that are agreed or need no agreement.
+    /// A node of this cluster, which adopts only views that are agreed or need no agreement.
     Known,
-    /// Such a node that the current view or the roster does not list.
+    /// Such a node that may belong to another cluster.
     Unknown,
-    /// New storage that has the view only from its configuration.
+    /// New storage that may have the view only from its configuration.
     Configured,
     /// A release up to 0.1.1.
     Older,
@@ -134,15 +137,25 @@ impl Peers {
         cx.view.members.iter().any(|member| self.is_older(member.node))
     }
 
-    pub(crate) fn witness(&self, cx: &Ctx, peer: NodeId, store: StoreId, view: &View) -> Witness {
-        match self.links.get(&peer).and_then(|link| Some((link.epoch, link.provenance?))) {
+    /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this one.
+    pub(crate) fn is_ahead(&self, cx: &Ctx, peer: NodeId) -> bool {
+        let is_ahead =
+            |link: &Link| link.epoch > cx.view.epoch && link.provenance.is_some_and(|it| it.is_configured);
+        self.links.get(&peer).is_some_and(is_ahead)
+    }
+
+    pub(crate) fn witness(&self, peer: NodeId, value: &PlannedView) -> Witness {
+        match self.links.get(&peer).and_then(|link| Some((link.provenance?, link.is_related))) {
             None => Witness::Older,
-            Some((epoch, provenance)) if provenance.is_configured && epoch == view.epoch => {
-                Witness::Configured
-            }
-            Some(_) if cx.view.member(peer).is_some() && cx.roster.has(peer, store) => Witness::Known,
-            Some(_) => Witness::Unknown,
+            Some((provenance, _)) if provenance.is_configured && value.plan.is_none() => Witness::Configured,
+            Some((_, true)) => Witness::Known,
+            Some((_, false)) => Witness::Unknown,
         }
+    }
+
+    /// Whether the handshake with this store has succeeded, in whichever view.
+    pub(crate) fn has_met(&self, peer: NodeId, store: StoreId) -> bool {
+        !self.is_starting() && self.state(peer) == State::Verified(store)
     }
 
     fn state(&self, peer: NodeId) -> State {
@@ -269,7 +282,6 @@ impl Peers {
         let mut view = BytesMut::new();
         put_view(&cx.view, &mut view);
         let is_new = !cx.has_cluster() && !cx.standing.is_founding && cx.layout.used().is_empty();
-        let is_initial = cx.view.epoch == cx.config.view.epoch && cx.plan.is_none();
         Hello {
             asks: false,
             boot: cx.boot,
@@ -287,7 +299,10 @@ impl Peers {
             stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
-            provenance: Some(Provenance { has_plan: cx.plan.is_some(), is_configured: is_new && is_initial }),
+            provenance: Some(Provenance {
+                has_plan: cx.plan.is_some(),
+                is_configured: is_new && cx.plan.is_none(),
+            }),
             addresses: self.addresses.of_view(cx),
         }
     }
@@ -313,6 +328,7 @@ impl Peers {
             None => cx.peer_clocks.remove(&from),
         };
         (link.epoch, link.provenance, link.has_forsaken) = (epoch, theirs.provenance, theirs.has_forsaken);
+        link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
@@ -329,9 +345,10 @@ impl Peers {
         }
         // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
         // Other new storage with a view from its configuration is no witness: it may have been misconfigured.
-        let is_witness = theirs.provenance.is_none_or(|provenance| !provenance.is_configured);
-        let may_adopt =
-            is_witness && conflict.is_none() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
+        let may_adopt = !theirs.is_configured()
+            && conflict.is_none()
+            && theirs.answers == Some(cx.boot)
+            && !cx.has_cluster();
         if may_adopt && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
             self.marks.cluster.clone_from(&theirs.stores);
             self.write_marks(cx);

@@ -39,7 +39,7 @@ struct Run {
     poll_at: Time,
     /// Whether it has done something that may take effect.
     has_acted: bool,
-    /// Whether it has seen a change in progress that meets its goal.
+    /// Whether it has seen its goal met, by a change in progress or since it acted.
     has_begun: bool,
     phase: Phase,
     waiting_for: Vec<NodeId>,
@@ -83,6 +83,11 @@ impl Procedures {
             transferred: run.reports.values().fold(0, |sum, report| report.transferred.saturating_add(sum)),
         };
         self.running.values().map(progress).collect()
+    }
+
+    /// Makes each procedure look at the new view. One that missed a view could undo another's work for ever.
+    pub(super) fn view_changed(&mut self, cx: &Ctx) {
+        self.running.values_mut().for_each(|(_, run)| run.poll_at = cx.now);
     }
 
     /// Lets the changes that remove a node go on without it.

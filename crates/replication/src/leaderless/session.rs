@@ -67,11 +67,16 @@ use crate::wire::{Reader, WireError};
 /// The filter is cleared after one grace period without an eviction. It holds no versions, so it cannot tell if an
 /// evicted version lost its only copy. [`has_overflowed`](Self::has_overflowed) reports when a token takes that risk.
 ///
+/// On a node that has missed a membership change, a session first reads from a quorum, which tells the node of it.
+///
 /// Writes keep their own level. A causal write first reads its key if the session saw it longer ago than a hint lives.
 #[doc(alias = "session token")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Token {
     pub(crate) dependencies: Dependencies,
+    /// The latest view epoch that the session has met, or zero. It has dropped the keys that all replicas of that view
+    /// hold, and those of an earlier view may lack them.
+    pub(crate) epoch: u64,
 }
 
 impl Token {
@@ -86,7 +91,12 @@ impl Token {
     /// Encodes the token for [`from_bytes`](Self::from_bytes).
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(VERSION);
+        if self.epoch == 0 {
+            out.put_u8(VERSION);
+        } else {
+            out.put_u8(VERSION_WITH_EPOCH);
+            out.put_u64_le(self.epoch);
+        }
         self.dependencies.write_to(&mut out);
         out.freeze()
     }
@@ -98,18 +108,22 @@ impl Token {
     /// Fails if the bytes are not a valid token.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WireError> {
         let mut reader = Reader::new(bytes.into());
-        match reader.u8()? {
-            VERSION => {}
+        let epoch = match reader.u8()? {
+            VERSION => 0,
+            VERSION_WITH_EPOCH => {
+                Some(reader.u64()?).filter(|epoch| *epoch > 0).ok_or(WireError::Field("epoch"))?
+            }
             other => return Err(WireError::Version(other)),
-        }
+        };
         let dependencies = Dependencies::read_from(&mut reader)?;
         reader.finish()?;
-        Ok(Self { dependencies })
+        Ok(Self { dependencies, epoch })
     }
 
     /// Adds what another session has seen.
     pub fn merge(&mut self, other: &Self) {
         self.dependencies.merge(&other.dependencies);
+        self.epoch = self.epoch.max(other.epoch);
     }
 
     /// Whether the token has evicted a version that no quorum was known to hold, or inherited such an eviction.
@@ -419,6 +433,7 @@ pub(crate) fn hash(key: &Key) -> u64 {
 }
 
 const VERSION: u8 = 1;
+const VERSION_WITH_EPOCH: u8 = 2;
 /// That the latest stamp follows.
 const LATEST: u8 = 0x10;
 /// That the mark of forgotten keys follows.

@@ -1,6 +1,6 @@
 //! Membership changes with the older calls lose nothing and have one outcome.
 
-use quorate_replication::{Error, Outcome, Sloppy, StoreError};
+use quorate_replication::{Error, Outcome, Sloppy, StoreError, Token};
 
 use super::*;
 
@@ -146,6 +146,24 @@ async fn a_new_node_does_not_complete_a_change_by_its_configuration() {
     let _new = network.start(&disk(4), config(4, &joint.complete())).await;
     settle().await;
     assert!(stores.iter().all(|store| store.view() == joint));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_reads_nothing_old_from_a_node_that_has_missed_its_removal() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    names(&stores[0]).at(Level::ALL).put("key", "old").await.unwrap();
+    network.links.isolate(NodeId::new(3));
+    stores[0].remove_node(3).await.unwrap();
+    let session = stores[0].session();
+    names(&stores[0]).at(Level::ALL).in_session(&session).put("key", "new").await.unwrap();
+    let moved =
+        quorate_replication::Session::from_token(Token::from_bytes(session.token().to_bytes()).unwrap());
+    let stale = names(&stores[2]).at(Level::ONE).in_session(&moved);
+    stale.get("key").await.unwrap_err();
+    assert_eq!(stale.put("effect", "of the new value").await.unwrap_err().outcome(), Outcome::NotDone);
+    network.links.mend_all();
+    assert_eq!(stale.get("key").await, Ok(Some("new".into())));
 }
 
 #[cfg(feature = "serde")]

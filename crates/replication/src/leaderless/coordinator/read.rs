@@ -154,6 +154,9 @@ impl Coordinator {
             Action::PutSloppy { sloppy, .. } => Level::AtLeast(sloppy.nodes.max(1)),
             _ => return self.repair(cx, pending, found),
         };
+        if pending.manner != Manner::Causal {
+            return self.start_latest(cx, pending);
+        }
         // This read has checked an old session entry for a causal write.
         if let (Some(token), Some(now)) = (&mut pending.session, cx.seconds()) {
             token.dependencies.renew(&pending.key, now);

@@ -14,8 +14,8 @@ use crate::leaderless::peers::Peers;
 use crate::leaderless::session::Floor;
 use crate::leaderless::tally::{Short, Tally};
 use crate::{
-    Action, Change, Dependencies, Epoch, Error, Key, Level, Manner, Member, Operation, OperationId, Ordinal,
-    Output, Owners, Sloppy, Token,
+    Action, Change, Epoch, Error, Key, Level, Manner, Member, Operation, OperationId, Ordinal, Output,
+    Owners, Sloppy, Token,
 };
 
 impl Coordinator {
@@ -66,8 +66,9 @@ impl Coordinator {
         let owners = cx.owners(&key);
         if let Some(token) = &mut session {
             self.settle_session(cx, token);
+            self.tokens_have_epochs = peers.all_are_upgraded(cx);
             if let Action::Read { .. } = action {
-                level = session_level(&token.dependencies, &key, level, &owners);
+                level = session_level(cx, token, &key, level, &owners);
             }
         }
         let place = (key, manner, owners);
@@ -101,6 +102,14 @@ impl Coordinator {
         match (&pending.action, pending.manner) {
             (Action::Read { .. } | Action::ReadRegister | Action::Change(Change::Read), _) => {
                 self.start_read(cx, pending)
+            }
+            // This node may have been removed, and its readers would not see what the write depends on.
+            (Action::Put { .. } | Action::PutSloppy { .. }, _)
+                if !pending.maybe_written
+                    && pending.session.as_ref().is_some_and(|it| it.epoch > cx.view.epoch) =>
+            {
+                pending.level = Level::QUORUM;
+                self.start_read(cx, pending);
             }
             // The version that the write would depend on may have been purged.
             (_, Manner::Causal) if pending.attempt == 0 && pending.has_old_session_entry(cx) => {
@@ -207,10 +216,15 @@ fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
 }
 
 /// The level at which a session reads a key, if it is to be read at this one.
-fn session_level(dependencies: &Dependencies, key: &Key, mut level: Level, owners: &Owners) -> Level {
+fn session_level(cx: &Ctx, token: &Token, key: &Key, mut level: Level, owners: &Owners) -> Level {
+    let dependencies = &token.dependencies;
     let majority = owners.sets().map(|set| set.len() / 2 + 1).max().unwrap_or(1) as u8;
     // Also for a key that is named: that may be by an older version, or by a sibling, of the one that was forgotten.
     level = at_least(level, dependencies.floor(key), majority);
+    if token.epoch > cx.view.epoch {
+        // This node may have been removed. A quorum tells it so.
+        level = at_least(level, Floor::Quorum, majority);
+    }
     if dependencies.is_full() && !level.is_local() {
         // What a quorum has is forgotten at a lower price. Who keeps to a zone may have no other within reach.
         level = at_least(level, Floor::Quorum, majority);

@@ -114,9 +114,12 @@ impl Membership {
         for view in &self.submitted.views {
             let relation = relation(cx, view);
             let lagging = self.lagging(cx, view, cx.view.epoch);
+            // A member that was started with this view on a new disk catches up afterwards, as after any lost disk.
+            let spare = view.members.len().min(view.replicas.into()).saturating_sub(1) / 2;
+            let is_ready = lagging.len() <= spare && lagging.iter().all(|node| peers.is_ahead(cx, *node));
             match relation {
                 Relation::Begins => return Some(view.clone()),
-                Relation::Completes if !lagging.is_empty() => super::ask_standing(cx, lagging),
+                Relation::Completes if !is_ready => super::ask_standing(cx, lagging),
                 // The members answer with their view if it is later.
                 Relation::Distant => super::ask_standing(cx, view.nodes()),
                 // Releases up to 0.1.1 do not vote.

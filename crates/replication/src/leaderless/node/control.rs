@@ -63,15 +63,16 @@ impl Node {
         let roster = if control.is_voting() { message.epoch.roster } else { cx.epoch.roster };
         let epoch = Epoch { roster, ..message.epoch };
         match control {
-            Control::View(value) => self.view_received(from, message.store, value),
+            Control::View(value) => self.view_received(from, value),
             Control::Seek(_) | Control::Found(..) => {}
             Control::Losses(losses) => {
                 if cx.merge_losses(losses) {
                     self.loss_accepted();
                 }
             }
-            // Only a member's registered store may vote, and only in the epoch that it is asked about.
-            _ if !cx.accepts_epoch(from, epoch) || !roster::recognise(cx, from, message) => {}
+            _ if !cx.accepts_epoch(from, epoch) => {}
+            // Only a member's registered store may vote.
+            _ if control.is_voting() && !roster::recognise(cx, from, message) => {}
             Control::Propose { ballot, value } => membership.agreement.proposed(cx, from, ballot, value),
             Control::Vote { ballot, votes } => {
                 membership.agreement.voted(cx, peers, from, ballot, votes);

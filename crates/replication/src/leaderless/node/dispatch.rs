@@ -143,6 +143,12 @@ impl Node {
                 Extension::Control(Box::new(found)).send(cx, from, Urgency::Normal);
             }
             extension if !peers.is_verified(cx, from, &message) => match (extension, &message.body) {
+                // The handshake agrees on this view only once both nodes have its plan.
+                (Some(Ok(Extension::Control(control))), _)
+                    if matches!(*control, Control::View(_)) && peers.has_met(from, message.store) =>
+                {
+                    self.control_received(from, &message, *control);
+                }
                 // Nodes with rival views still vote on the next one, for which they need the same roster.
                 (Some(Ok(Extension::Control(control))), _)
                     if peers.is_rival(cx, from) && control.is_voting() =>
@@ -189,7 +195,7 @@ impl Node {
                 replica.requested(cx, &mut observers, Request { from, epoch, call, key, manner }, ask);
             }
             Body::Reply { call, answer } => self.answered(Reply { from, store, epoch, call }, answer),
-            Body::View(view) => self.view_received(from, store, view.into()),
+            Body::View(view) => self.view_received(from, view.into()),
             Body::Roster(roster) => self.roster_received(from, &roster),
             Body::Register { generation } => self.registered(from, epoch, generation, store),
             Body::Standing { filled, asks } => {

@@ -27,11 +27,11 @@ impl Node {
         self.complete_views();
     }
 
-    pub(super) fn view_received(&mut self, from: NodeId, store: StoreId, value: PlannedView) {
+    pub(super) fn view_received(&mut self, from: NodeId, value: PlannedView) {
         if !check_view(&mut self.cx, from, &value.view) {
             return;
         }
-        let witness = self.peers.witness(&self.cx, from, store, &value.view);
+        let witness = self.peers.witness(from, &value);
         if let Some(value) = self.membership.follow(&mut self.cx, value, from, witness) {
             self.adopt(value, Origin::New);
         }
@@ -55,6 +55,7 @@ impl Node {
             self.restart_scan();
         }
         let cx = &mut self.cx;
+        self.procedures.view_changed(cx);
         if origin == Origin::New {
             cx.write_standing();
             cx.outbox.fence = cx.write_view();

@@ -15,6 +15,7 @@ use crate::wire::{Reader, WireError};
 pub(crate) struct Addresses(pub(crate) BTreeMap<NodeId, String>);
 
 impl Addresses {
+    #[cfg(feature = "driver")]
     pub(crate) const BYTES_MAX: usize = 255;
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {

@@ -57,6 +57,11 @@ impl Peers {
         }
     }
 
+    /// Whether the cluster may use formats that release 0.1.1 cannot read.
+    pub(crate) fn all_are_upgraded(&self, cx: &Ctx) -> bool {
+        (self.encoding.has_switched || self.encoding.is_allowed.is_none()) && !self.is_held_off(cx)
+    }
+
     /// Whether to write self-describing values, or `None` while the handshakes that decide it are awaited.
     #[cfg(feature = "driver")]
     pub(crate) fn writes_self_describing(&self, cx: &Ctx) -> Option<bool> {

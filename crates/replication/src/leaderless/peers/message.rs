@@ -64,7 +64,7 @@ pub(crate) struct Hello {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Provenance {
     pub(super) has_plan: bool,
-    /// Whether the sender has new storage, and the view only from its configuration.
+    /// Whether the sender has new storage, and may have the view only from its configuration.
     pub(super) is_configured: bool,
 }
 
@@ -94,6 +94,10 @@ pub(crate) struct Listed {
 }
 
 impl Hello {
+    pub(super) fn is_configured(&self) -> bool {
+        self.provenance.is_some_and(|provenance| provenance.is_configured)
+    }
+
     pub(crate) fn has_plan(&self) -> bool {
         self.provenance.is_some_and(|provenance| provenance.has_plan)
     }

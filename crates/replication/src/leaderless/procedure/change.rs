@@ -34,6 +34,7 @@ impl Run {
         let lost = lost(cx, change, &members);
         let adds_lost = is_joint && lost.len() > cx.plan.as_ref().map_or(0, |plan| plan.lost.len());
         if is_met && !is_joint {
+            self.has_begun = self.has_acted;
             return Ok(self.drain(cx, change));
         }
         let behind = self.behind(nodes(&target.members), |report| report.is_caught_up);

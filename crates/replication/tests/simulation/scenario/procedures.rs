@@ -130,13 +130,30 @@ impl Cluster {
         Ok(())
     }
 
+    /// New storage that has waited while all stores were replaced counts as another cluster's. It needs a new start.
+    fn replace_strays(&mut self, view: &View) -> Result<(), Violation> {
+        let is_stray = |(node, host): &(NodeId, &super::Host)| {
+            let is_rejected = host.core().progress().mismatches.iter().any(|(_, field)| *field == "cluster");
+            is_rejected && !view.is_member(*node) && host.core().status().filled == 0
+        };
+        let strays: Vec<NodeId> = self.world.alive().filter(is_stray).map(|(node, _)| node).collect();
+        strays.into_iter().try_for_each(|node| {
+            let disk = Disk::new(&mut self.rng);
+            self.swap_disk(node, disk)
+        })
+    }
+
     /// Lets the calls that are still running end, and completes what the older calls have left open.
     pub(super) fn end_changes(&mut self) -> Result<(), Violation> {
         self.split.take().into_iter().for_each(|cut| self.world.mend(cut));
         let limit = self.world.now() + QUIET * 2;
         let mut quiet_since = self.world.now();
         while self.world.now() < limit {
-            let view = self.board.notes().view.clone();
+            // A crash may have taken the only copy of a view.
+            let latest = self.world.alive().map(|(_, host)| host.core().view()).max_by_key(|view| view.epoch);
+            let view = latest.expect("all nodes are up").clone();
+            self.board.notes().view = view.clone();
+            self.replace_strays(&view)?;
             let cores = || self.world.alive().map(|(_, host)| host.core());
             let is_idle = cores().all(|core| core.progress().procedures.is_empty());
             if !is_idle
@@ -161,12 +178,7 @@ impl Cluster {
             self.run_until(self.world.now() + self.options.resend_after)?;
         }
         let state = |(_, host): (NodeId, &super::Host)| {
-            format!(
-                "{:?}\n  {:?}\n  {:?}",
-                host.core().status(),
-                host.core().view(),
-                host.core().progress().procedures
-            )
+            format!("{:?}\n  {:?}\n  {:?}", host.core().status(), host.core().view(), host.core().progress())
         };
         Err(Violation::new(
             "a change comes to its end",
