@@ -280,11 +280,14 @@ impl Host {
 
     /// Lets the disk fail by chance in what is to be done now: where the faults are loose, and the node may go down.
     fn tempt_disk(&mut self) -> Chances {
-        let faults = &self.options.faults.disks;
-        let chances = Chances { failures: faults.failures, full: faults.full, ..Chances::none() };
-        let chances = if self.may_stop() { chances } else { Chances::none() };
+        let chances = if self.may_stop() { self.disk_chances() } else { Chances::none() };
         self.disk.medium.disk.set_chances(chances);
         chances
+    }
+
+    fn disk_chances(&self) -> Chances {
+        let faults = &self.options.faults.disks;
+        Chances { failures: faults.failures, full: faults.full, ..Chances::none() }
     }
 
     /// A node whose storage has failed stops: it must not go on as if nothing had happened.

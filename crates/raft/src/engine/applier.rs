@@ -128,7 +128,8 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// # Errors
     ///
-    /// [`ApplyError::StateMachine`] if a command does not decode or the state machine fails.
+    /// [`ApplyError::StateMachine`] if a command does not decode or the state machine fails, or
+    /// [`ApplyError::Storage`] if the file of idle sessions cannot be read or written.
     pub fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Answer<S::Response>>, ApplyError> {
         self.session_file.load(&mut self.checkpoint.ledger)?;
         let count = batch.len();

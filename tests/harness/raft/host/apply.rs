@@ -109,7 +109,11 @@ impl Host {
         let outline =
             |entry: &Committed| (entry.id, entry.proposal, matches!(entry.payload, EntryPayload::Command(_)));
         let entries: Vec<_> = batch.iter().map(outline).collect();
-        let mut results = self.application.apply(batch).map_err(|error| self.misdriven(error))?.into_iter();
+        let mut results = match self.application.apply(batch) {
+            // A state machine on disk keeps its idle sessions in a file of the log.
+            Err(error @ ApplyError::Storage(_)) => return self.storage_failed(self.disk_chances(), &error),
+            results => results.map_err(|error| self.misdriven(error))?.into_iter(),
+        };
         self.check_versions()?;
         let registers = self.application.registers();
         let executions = std::mem::take(&mut registers.shared.lock().executions);
