@@ -27,6 +27,8 @@ pub(super) struct Membership {
     waiting: Vec<WaitingView>,
     /// The latest view epoch for which each peer reports that it has caught up.
     caught_up: BTreeMap<NodeId, u64>,
+    /// When the members of an unconfirmed view may be asked again.
+    probe_at: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -62,7 +64,7 @@ impl WaitingView {
 impl Membership {
     pub(super) fn new(votes: Votes) -> Self {
         let (submitted, waiting, caught_up) = Default::default();
-        Self { submitted, agreement: Agreement::new(votes), waiting, caught_up }
+        Self { submitted, agreement: Agreement::new(votes), waiting, caught_up, probe_at: Time::ZERO }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -96,8 +98,11 @@ impl Membership {
             Witness::Known => return Some(value),
             Witness::Configured if begins_change(cx, view) => return Some(value),
             Witness::Configured => {
-                // If the view is real, its members answer with it.
-                ask_standing(cx, view.nodes().into_iter().filter(|node| *node != from).collect());
+                // If the view is real, its members answer with it. Their answers can lead here again.
+                if self.probe_at <= cx.now {
+                    self.probe_at = cx.now + cx.config.resend_after;
+                    ask_standing(cx, view.nodes());
+                }
                 return None;
             }
             Witness::Older if !view.may_follow(current) => {

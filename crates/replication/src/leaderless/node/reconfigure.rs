@@ -5,6 +5,7 @@ use quorate_core::{NodeId, StoreId};
 use super::Node;
 use crate::leaderless::context::metadata::Leftovers;
 use crate::leaderless::membership::{check_view, roster};
+use crate::leaderless::peers::Witness;
 use crate::leaderless::peers::message::Hello;
 use crate::leaderless::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::leaderless::storage_scan::Step;
@@ -32,6 +33,11 @@ impl Node {
             return;
         }
         let witness = self.peers.witness(from, &value);
+        if witness == Witness::Configured && value.view.epoch > self.cx.view.epoch {
+            // It may have caught up since its last hello.
+            self.flush();
+            self.peers.greet(&mut self.cx, from);
+        }
         if let Some(value) = self.membership.follow(&mut self.cx, value, from, witness) {
             self.adopt(value, Origin::New);
         }
