@@ -71,7 +71,9 @@ impl Coordinator {
         };
         let dependencies: Dependencies =
             pending.session.as_ref().map(|token| token.dependencies.clone()).unwrap_or_default();
-        let ask = Ask::Mint { context, writes, value: value.clone(), dependencies, is_doubled: false };
+        // A replica that has left since may have assigned a dot, although it refused the repeated request.
+        let is_doubled = pending.maybe_written;
+        let ask = Ask::Mint { context, writes, value: value.clone(), dependencies, is_doubled };
         let asks = pending.ask_all(cx, ask);
         pending.phase = Phase::Mint;
         self.begin(cx, &mut pending, asks, First::One);
