@@ -87,7 +87,8 @@ impl Replica {
             Ask::Write { record: written } => self.merge(cx, key, record, written, Source::Coordinator),
             Ask::Mint { context, writes, value, dependencies, is_doubled } => {
                 // This node's own requests go to no second replica, so a first attempt needs no ID.
-                let write = if from == cx.config.node && !is_doubled { 0 } else { write_id(call, *is_doubled) };
+                let write =
+                    if from == cx.config.node && !is_doubled { 0 } else { write_id(call, *is_doubled) };
                 let deleted = cx.deletion_time(value.as_ref());
                 let (value, dependencies) = (value.clone(), dependencies.clone());
                 let new = Sibling { value, dependencies, write, replaced: writes.clone(), deleted };
