@@ -25,11 +25,11 @@ async fn restart(network: &Network, stores: &mut [Store], volumes: [SimulatedSto
 }
 
 async fn set(store: &Store, value: &'static str) {
-    store.consensus(LOCKS).unwrap().set("lock", value).await.unwrap();
+    store.consensus(LOCKS).expect("configured").set("lock", value).await.expect("a quorum is up");
 }
 
 async fn assert_new(store: &Store) {
-    assert_eq!(store.consensus(LOCKS).unwrap().get("lock").await, Ok(Some("new".into())));
+    assert_eq!(store.consensus(LOCKS).expect("configured").get("lock").await, Ok(Some("new".into())));
 }
 
 #[tokio::test(start_paused = true)]

@@ -27,14 +27,14 @@ impl Operator {
             let mut changes = 0;
             while !ends.load(Ordering::Relaxed) {
                 let chosen = choose(&nodes, nodes.len().saturating_sub(1).min(2), &mut rng);
-                for (verb, node) in
-                    ["REMOVE", "ADD"].iter().flat_map(|verb| chosen.iter().map(move |node| (verb, node)))
-                {
-                    // The caller may be killed, and then another node takes the call over.
-                    while !change(&view, verb, *node, &mut rng).await {
-                        sleep(PAUSE).await;
+                for verb in ["REMOVE", "ADD"] {
+                    for node in &chosen {
+                        // The caller may be killed, and then another node takes the call over.
+                        while !change(&view, verb, *node, &mut rng).await {
+                            sleep(PAUSE).await;
+                        }
+                        changes += 1;
                     }
-                    changes += 1;
                 }
                 sleep(PAUSE).await;
             }

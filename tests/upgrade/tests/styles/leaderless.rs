@@ -91,11 +91,21 @@ async fn a_store_is_upgraded_one_node_at_a_time_and_then_changes_members() {
         let store = new::start(&network, &file(if node == 3 { 13 } else { node }), node, false).await;
         tokio::time::timeout(Duration::from_secs(60), store.filled()).await.unwrap().unwrap();
         news.push(store);
+        if node == 3 {
+            assert!(matches!(news[0].remove_node(4).await, Err(current::ProcedureError::OlderRelease(_))));
+            // Submitted views still work while the releases are mixed.
+            let joint = news[0].view().joint(news[0].view().members);
+            news[0].change(joint.clone()).await.unwrap();
+            news[0].change(joint.complete()).await.unwrap();
+            news[0].viewed(joint.complete().epoch).await.unwrap();
+        }
     }
     let joint = news[0].view().joint([2, 3, 4].map(|node| current::Member::new(node.into())));
     news[0].change(joint.clone()).await.unwrap();
     news[0].change(joint.complete()).await.unwrap();
     news[0].viewed(joint.complete().epoch).await.unwrap();
+    use_all(&olds, &news).await;
+    news[1].replace_node(4, 1).await.unwrap();
     use_all(&olds, &news).await;
     assert!(news.iter().all(|store| store.progress().mismatches.is_empty()));
 }
