@@ -264,7 +264,7 @@ async fn commands_answer_as_redis_does() {
         ("CLIENT NO-EVICT on", "+OK\r\n"),
         ("CLIENT ID x", "-ERR wrong number of arguments for 'client|id' command\r\n"),
         ("CLIENT NOSUCH", "-ERR unknown subcommand 'NOSUCH'. Try CLIENT HELP.\r\n"),
-        ("COMMAND COUNT", ":45\r\n"),
+        ("COMMAND COUNT", ":46\r\n"),
         ("COMMAND INFO nosuch", "*1\r\n$-1\r\n"),
         ("CONFIG GET save", "*2\r\n$4\r\nsave\r\n$0\r\n\r\n"),
         ("CONFIG GET nosuch", "*0\r\n"),

@@ -194,8 +194,8 @@ impl Node {
     }
 
     /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
-    pub(crate) fn addresses(&mut self) -> &mut std::collections::BTreeMap<NodeId, String> {
-        &mut self.peers.addresses.0
+    pub(crate) fn addresses(&mut self) -> &mut super::peers::Addresses {
+        &mut self.peers.addresses
     }
 
     /// Sets whether the cluster may write self-describing values. Call it before the first input.

@@ -200,7 +200,7 @@ impl Store {
     /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
     /// which may show that its storage is out of date.
     ///
-    /// There is no timeout: it waits forever if the cluster was not bootstrapped with
+    /// There is no timeout: it waits forever if the node is not a member, or if the cluster was not bootstrapped with
     /// [`Start::Found`](crate::Start::Found).
     ///
     /// # Cancel safety

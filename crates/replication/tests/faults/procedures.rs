@@ -175,3 +175,48 @@ async fn a_repair_brings_each_write_to_all_its_replicas() {
     stores[0].repair().await.unwrap();
     assert_eq!(disks.each_ref().map(records), [KEYS; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn members_that_move_find_each_other_through_a_late_seed() {
+    let mut addressed = MemoryConfig::default();
+    addressed.require_addresses = true;
+    let links = MemoryNetwork::with_config(ClusterId::new(1), addressed);
+    let disks = [1, 2, 3].map(disk);
+    let start = async |node: u64, place: &str| {
+        let transport = Arc::new(links.join_at(NodeId::new(node), &format!("{place}-{node}")));
+        let config = Config::single_node(node).keyspace(LOCKS, Keyspace::CONSENSUS);
+        let seeds = (node > 1).then(|| format!("memory:{place}-1"));
+        Store::builder(transport, disks[node as usize - 1].clone(), config)
+            .seeds(seeds)
+            .start()
+            .await
+            .unwrap()
+    };
+    let stores = [start(1, "old").await, start(2, "old").await, start(3, "old").await];
+    stores[0].change_members(MemberChange::new().add_node(2).add_node(3)).await.unwrap();
+    for store in stores {
+        store.shutdown().await;
+    }
+    (1..=3).for_each(|node| links.crash(NodeId::new(node)));
+    let moved = [start(2, "new").await, start(3, "new").await];
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let seed = start(1, "new").await;
+    settle().await;
+    settle().await;
+    seed.shutdown().await;
+    moved[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_of_another_cluster_is_reported() {
+    let network = Network::new();
+    let _cluster = cluster(&network, 1).await;
+    let own = disk(2);
+    let alone =
+        network.start(&own, Config { start: Start::Found, ..config(2, &View::new(3, members([2]))) }).await;
+    alone.filled().await.unwrap();
+    alone.shutdown().await;
+    let restarted = join(&network, 2, &own, 1).await.unwrap();
+    settle().await;
+    assert_eq!(restarted.progress().mismatches, [(NodeId::new(1), "cluster")]);
+}

@@ -209,7 +209,7 @@ mod tests {
                 VIEW => Control::View(value).encode(&mut bytes),
                 PROPOSE => Control::Propose { ballot, value: Some(value) }.encode(&mut bytes),
                 VOTE => Control::Vote { ballot, votes }.encode(&mut bytes),
-                FOUND => Control::Found(value, Addresses([(NodeId::new(1), "a:1".into())].into())).encode(&mut bytes),
+                FOUND => Control::Found(value, Addresses([(NodeId::new(1), (7, "a:1".into()))].into())).encode(&mut bytes),
                 _ => bytes.extend([kind].into_iter().chain([0; 40])),
             }
             for (at, byte) in &edits {

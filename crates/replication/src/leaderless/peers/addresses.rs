@@ -11,16 +11,18 @@ use crate::leaderless::io::STATE_ADDRESSES;
 use crate::leaderless::wire::put_list;
 use crate::wire::{Reader, WireError};
 
+/// Each node's address, after a count of how often it was seen to change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Addresses(pub(crate) BTreeMap<NodeId, String>);
+pub(crate) struct Addresses(pub(crate) BTreeMap<NodeId, (u32, String)>);
 
 impl Addresses {
     #[cfg(feature = "driver")]
     pub(crate) const BYTES_MAX: usize = 255;
 
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        put_list(out, &self.0, |(node, address), out| {
+        put_list(out, &self.0, |(node, (version, address)), out| {
             out.put_u64_le(node.get());
+            out.put_u32_le(*version);
             out.put_u8(address.len() as u8);
             out.put_slice(address.as_bytes());
         });
@@ -28,9 +30,9 @@ impl Addresses {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let entry = |reader: &mut Reader| {
-            let (node, length) = (NodeId::new(reader.u64()?), reader.u8()?);
+            let (node, version, length) = (NodeId::new(reader.u64()?), reader.u32()?, reader.u8()?);
             let address = String::from_utf8(reader.bytes(length.into())?.into());
-            Ok((node, address.map_err(|_| WireError::Field("address"))?))
+            Ok((node, (version, address.map_err(|_| WireError::Field("address"))?)))
         };
         reader.list(entry).map(Self)
     }
@@ -47,15 +49,18 @@ impl Addresses {
         )
     }
 
-    /// A peer's own address replaces a known one. Those that it passes on only fill gaps.
+    /// A peer's own address replaces a known one. One that it passes on does if it is newer.
     pub(crate) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
         let mut is_news = false;
-        for (node, address) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {
-            let is_gap = cx.view.member(*node).is_some() && !self.0.contains_key(node);
-            if is_gap || (*node == from && self.0.get(node) != Some(address)) {
-                self.0.insert(*node, address.clone());
-                is_news = true;
-            }
+        for (node, (version, address)) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {
+            let version = match self.0.get(node) {
+                Some((known, old)) if *node == from && old != address => known.saturating_add(1),
+                Some((known, _)) if *node != from && known < version => *version,
+                None if *node == from || cx.view.member(*node).is_some() => *version,
+                _ => continue,
+            };
+            self.0.insert(*node, (version, address.clone()));
+            is_news = true;
         }
         if self.0.len() > 3 * View::MEMBERS_MAX {
             *self = self.of_view(cx);

@@ -163,7 +163,8 @@ pub enum ProcedureError {
     Superseded,
     /// There was no progress for 600 times [`resend_after`](crate::Config::resend_after): a minute by default.
     #[error(
-        "no progress in phase {phase:?}, waiting for nodes {}; {}; start those nodes and repeat the call, or remove them",
+        "no progress in phase {phase:?}, waiting for nodes {}; {}; start those nodes and repeat the call, or remove \
+         them in one `MemberChange`, with `remove_lost_node` if they are too many",
         list(waiting_for),
         if *outcome == Outcome::NotDone { "nothing was changed" } else { "the work goes on when they return" }
     )]

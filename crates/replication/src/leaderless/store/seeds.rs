@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};
-use quorate_transport::{Handler, Incoming, NodeIdentity, ProtocolId, Transport};
+use quorate_transport::{AddressError, Handler, Incoming, NodeIdentity, ProtocolId, Transport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -46,24 +46,29 @@ async fn ask(
     seed: String,
     failed: mpsc::Sender<(String, String)>,
 ) {
-    let body = Extension::Control(Box::new(Control::Seek(own_address(&*transport)))).encode();
-    let request = wire::encode_whole(&Message { store: StoreId::new(0), epoch: Epoch::default(), body });
     let mut failed = Some(failed);
     loop {
-        match transport.dial(&seed).await {
-            Ok(node) if node == transport.local().node => return,
-            Ok(node) => {
-                _ = transport.try_send(node, quorate_transport::Message::new(protocol, request.clone()))
-            }
-            Err(error) => _ = failed.take().map(|failed| failed.try_send((seed.clone(), error.to_string()))),
+        if let Err(error) = seek(&*transport, protocol, &seed).await {
+            failed.take().map(|failed| failed.try_send((seed.clone(), error.to_string())));
         }
         sleep(RETRY).await;
     }
 }
 
+/// Connects to a seed and asks for its view.
+async fn seek(transport: &dyn Transport, protocol: ProtocolId, seed: &str) -> Result<(), AddressError> {
+    let node = transport.dial(seed).await?;
+    if node != transport.local().node {
+        let body = Extension::Control(Box::new(Control::Seek(own_address(transport)))).encode();
+        let request = wire::encode_whole(&Message { store: StoreId::new(0), epoch: Epoch::default(), body });
+        let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
+    }
+    Ok(())
+}
+
 pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
     let address = transport.advertised_address().filter(|address| address.len() <= Addresses::BYTES_MAX);
-    Addresses(address.map(|address| (transport.local().node, address)).into_iter().collect())
+    Addresses(address.map(|address| (transport.local().node, (0, address))).into_iter().collect())
 }
 
 struct Answers(mpsc::Sender<(View, Addresses)>);
@@ -84,30 +89,30 @@ pub(super) struct AddressBook {
     transport: Arc<dyn Transport>,
     /// The latest address of each node, and whether the transport has it from here.
     known: BTreeMap<NodeId, (String, bool)>,
-    /// Connects to the seeds once, in case that the stored addresses are out of date.
+    /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that follows the
+    /// answer shows if the seed is of another cluster.
     _dialling: JoinSet<()>,
 }
 
 impl AddressBook {
-    pub(super) fn new(transport: Arc<dyn Transport>, seeds: Vec<String>) -> Self {
+    pub(super) fn new(transport: Arc<dyn Transport>, protocol: ProtocolId, seeds: Vec<String>) -> Self {
         let mut dialling = JoinSet::new();
         for seed in seeds {
             let transport = Arc::clone(&transport);
             dialling.spawn(async move {
-                let _ = timeout(PATIENCE, async {
-                    while transport.dial(&seed).await.is_err() {
-                        sleep(RETRY).await;
-                    }
-                })
-                .await;
+                let mut pause = RETRY;
+                while seek(&*transport, protocol, &seed).await.is_err() {
+                    sleep(pause).await;
+                    pause = (pause * 2).min(RETRY_MAX);
+                }
             });
         }
         Self { transport, known: BTreeMap::new(), _dialling: dialling }
     }
 
-    pub(super) fn update(&mut self, addresses: &BTreeMap<NodeId, String>) {
+    pub(super) fn update(&mut self, Addresses(addresses): &Addresses) {
         self.known.retain(|node, _| addresses.contains_key(node));
-        for (node, address) in addresses {
+        for (node, (_, address)) in addresses {
             let known = self.known.get(node);
             if known.is_none_or(|(known, _)| known != address) {
                 let may_set =
@@ -122,3 +127,4 @@ impl AddressBook {
 const SILENT: &str = "no store answered; it may be this node, or run an older release or another protocol ID";
 const PATIENCE: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(4);

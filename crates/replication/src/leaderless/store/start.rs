@@ -241,14 +241,14 @@ impl Builder {
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
-        core.addresses().append(&mut addresses.0);
-        core.addresses().remove(&config.node);
-        core.addresses().extend(own_address(&*transport).0);
-        let mut addresses = AddressBook::new(Arc::clone(&transport), self.seeds);
-        addresses.update(core.addresses());
+        core.addresses().0.append(&mut addresses.0);
+        core.addresses().0.remove(&config.node);
+        core.addresses().0.extend(own_address(&*transport).0);
         let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
         let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
-        let network = Network::register(transport, protocol, builder.inbox(), decode)?;
+        let network = Network::register(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
+        let mut addresses = AddressBook::new(transport, protocol, self.seeds);
+        addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
         let host = StoreHost::new(&core, network, addresses, events, wall, liveness, disk.hints.clone());
         Ok(Store(Arc::new(Shared {
