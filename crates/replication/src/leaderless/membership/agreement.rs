@@ -152,7 +152,7 @@ impl Agreement {
 
     /// Ends the phase if it has a quorum. Returns whether it had.
     fn advance(&mut self, cx: &mut Ctx, peers: &Peers) -> bool {
-        let Some(mut round) = self.round.take_if(|round| round.has_quorum(cx)) else { return false };
+        let Some(mut round) = self.round.take_if(|round| round.has_quorum(cx, peers)) else { return false };
         if round.is_accepting {
             self.chosen = Some(round.value);
             return true;
@@ -240,14 +240,18 @@ impl Round {
     }
 
     /// A majority of members that remember their votes, or all members that are not forsaken.
-    fn has_quorum(&self, cx: &Ctx) -> bool {
+    fn has_quorum(&self, cx: &Ctx, peers: &Peers) -> bool {
         let (members, forsaken) = (&cx.view.members, self.forsaken(cx));
         let has_majority = match members.as_slice() {
             // The first one breaks the tie, so that it can remove the other if that is dead.
             [first, _] => self.voters.get(&first.node) == Some(&true),
             _ => self.voters.values().filter(|remembers| **remembers).count() > members.len() / 2,
         };
-        has_majority || (!self.voters.is_empty() && self.missing(cx).all(|node| forsaken.contains(&node)))
+        // New storage that was started with a later view cannot vote, and has nothing to report.
+        let is_empty = |node| self.voters.len() > members.len() / 2 && peers.is_ahead(cx, node);
+        has_majority
+            || (!self.voters.is_empty()
+                && self.missing(cx).all(|node| forsaken.contains(&node) || is_empty(node)))
     }
 
     fn send(&mut self, cx: &mut Ctx, peers: &Peers) {
