@@ -38,7 +38,7 @@ impl Addresses {
     }
 
     /// Those of this node and of the view's nodes.
-    pub(crate) fn of_view(&self, cx: &Ctx) -> Self {
+    pub(in crate::leaderless) fn of_view(&self, cx: &Ctx) -> Self {
         let is_listed = |node: NodeId| node == cx.config.node || cx.view.member(node).is_some();
         Self(
             self.0
@@ -50,7 +50,7 @@ impl Addresses {
     }
 
     /// A peer's own address replaces a known one. One that it passes on does if it is newer.
-    pub(crate) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
+    pub(in crate::leaderless) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
         let mut is_news = false;
         for (node, (version, address)) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {
             let version = match self.0.get(node) {

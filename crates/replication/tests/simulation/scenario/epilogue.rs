@@ -65,7 +65,10 @@ impl Cluster {
         self.swap_disk(newer, newer_volume)?;
         let (caller, lost) = if self.rng.chance(500_000) { (older, newer) } else { (newer, older) };
         let delay = Duration::from_millis(self.rng.range(0..2) * 1_000);
-        self.world.task(caller, delay, Task::Forsake(lost));
+        // With more replicas, the two nodes do not wait for each other, so there is no loss to accept.
+        if view.members.len().min(view.replicas.into()) == 3 {
+            self.world.task(caller, delay, Task::Forsake(lost));
+        }
         let waits_for_all = self.rng.chance(500_000);
         self.world.demand("a forsake ends the wait", QUIET, |world| {
             let is_ready = |node| world.node(node).is_some_and(|host| host.core().is_ready());
