@@ -101,6 +101,11 @@ impl Ctx {
         self.merge_losses(Losses(vec![loss]));
     }
 
+    /// The nodes that were forsaken here, if this node still waits to catch up.
+    pub(crate) fn open_loss(&self) -> Vec<NodeId> {
+        self.own_loss().filter(|_| !self.standing.is_full).map_or(Vec::new(), |loss| loss.forsaken.clone())
+    }
+
     /// Returns whether any was news.
     pub(crate) fn merge_losses(&mut self, Losses(others): Losses) -> bool {
         let is_news = |cx: &Self, loss: &Loss| {

@@ -156,6 +156,7 @@ impl Node {
     /// storage lacks.
     pub(super) fn rejoin(&mut self, after: u32) {
         let cx = &mut self.cx;
+        let forsaken = cx.open_loss();
         roster::next_generation(cx, after);
         self.peers.forget_forsaken(cx, |_, _| true);
         self.replica.change_actor(cx);
@@ -167,6 +168,8 @@ impl Node {
         self.cx.event(Event::Filling { epoch: self.cx.view.epoch });
         self.restart_scan();
         self.restart_transfer();
+        // Peers can report one loss in several steps.
+        forsaken.into_iter().for_each(|node| self.forsake(node));
     }
 
     /// Keeps the records of outdated storage, because no replica is known to hold anything newer.
