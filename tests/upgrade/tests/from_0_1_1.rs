@@ -7,3 +7,4 @@ mod typed;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;
+const CAN_CHANGE_MEMBERS: bool = true;

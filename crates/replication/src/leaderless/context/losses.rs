@@ -103,7 +103,12 @@ impl Ctx {
 
     /// The nodes that were forsaken here, if this node still waits to catch up.
     pub(crate) fn open_loss(&self) -> Vec<NodeId> {
-        self.own_loss().filter(|_| !self.standing.is_full).map_or(Vec::new(), |loss| loss.forsaken.clone())
+        // The roster may already list the store that this node is about to supersede.
+        let (this, own) = (self.config.node, Some((self.standing.generation, self.store)));
+        let is_open =
+            |loss: &&Loss| loss.by == this && loss.epoch == self.view.epoch && loss.stores.known(this) == own;
+        let open = self.losses.0.iter().find(is_open).filter(|_| !self.standing.is_full);
+        open.map_or(Vec::new(), |loss| loss.forsaken.clone())
     }
 
     /// Returns whether any was news.

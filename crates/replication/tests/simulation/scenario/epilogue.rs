@@ -10,6 +10,7 @@ use quorate_sim::Violation;
 
 use super::super::disk::Disk;
 use super::super::host::Task;
+use super::super::options::CONSENSUS;
 use super::{Cluster, QUIET, apart};
 
 impl Cluster {
@@ -55,6 +56,10 @@ impl Cluster {
         self.clients.hurry(self.world.now());
         self.serve(Duration::from_secs(2))?;
         let newer_volume = copy(self, newer);
+        // A key that the cut did not touch may have been deleted and purged. A forsake lets an older copy bring it back.
+        let may_purge =
+            self.options.keyspace == CONSENSUS && self.options.deletes > 0 && view.members.len() > 3;
+        let older_volume = if may_purge { copy(self, older) } else { older_volume };
         for node in [older, newer] {
             let empty = Disk::new(&mut self.rng);
             self.swap_disk(node, empty)?;
