@@ -306,7 +306,13 @@ impl Cluster {
                 Some(Error::Behind) if self.options.loses_copies() && !self.options.expires_sessions() => {
                     self.clients.renew(place)
                 }
-                Some(_) => self.run_until(self.world.now() + Duration::from_millis(200))?,
+                Some(_) => {
+                    if self.options.procedures {
+                        let view = self.board.notes().view.clone();
+                        self.replace_strays(&view)?;
+                    }
+                    self.run_until(self.world.now() + Duration::from_millis(200))?
+                }
             }
         }
         let detail = format!("key {key} at n{node}: {:?}", self.clients.error);

@@ -177,6 +177,7 @@ impl Node {
         if self.cx.standing.leftovers != Leftovers::Everything {
             return;
         }
+        self.peers.remember_cluster(&mut self.cx);
         self.cx.standing.leftovers = Leftovers::Unowned;
         self.cx.write_standing();
         self.restart_scan();

@@ -15,6 +15,12 @@ impl Peers {
         }
     }
 
+    /// Names this node's cluster until it has caught up, instead of the one that it met when its storage was new.
+    pub(crate) fn remember_cluster(&mut self, cx: &mut Ctx) {
+        self.marks.cluster = self.origin.stores(cx, cx.config.node, &[]);
+        self.write_marks(cx);
+    }
+
     pub(crate) fn is_forsaken(&self, peer: NodeId) -> bool {
         self.marks.forsaken.contains(&peer)
     }

@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// New storage that has waited while all stores were replaced counts as another cluster's. It needs a new start.
-    fn replace_strays(&mut self, view: &View) -> Result<(), Violation> {
+    pub(super) fn replace_strays(&mut self, view: &View) -> Result<(), Violation> {
         let is_stray = |(node, host): &(NodeId, &super::Host)| {
             let is_rejected = host.core().progress().mismatches.iter().any(|(_, field)| *field == "cluster");
             is_rejected && !view.is_member(*node) && host.core().status().filled == 0
