@@ -349,7 +349,9 @@ impl Peers {
             && conflict.is_none()
             && theirs.answers == Some(cx.boot)
             && !cx.has_cluster();
-        if may_adopt && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
+        // A list that has this store stays related to the cluster, and a stale peer's may not.
+        let is_listed = self.marks.cluster.contains(&origin::hash(cx.config.node, cx.store));
+        if may_adopt && !is_listed && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {
             self.marks.cluster.clone_from(&theirs.stores);
             self.write_marks(cx);
         }

@@ -59,7 +59,11 @@ impl Origin {
 }
 
 fn hashes(roster: &Roster) -> impl Iterator<Item = u64> {
-    roster.stores.iter().map(|(node, (_, store))| xxh3_64_with_seed(&store.get().to_le_bytes(), node.get()))
+    roster.stores.iter().map(|(node, (_, store))| hash(*node, *store))
+}
+
+pub(super) fn hash(node: NodeId, store: quorate_core::StoreId) -> u64 {
+    xxh3_64_with_seed(&store.get().to_le_bytes(), node.get())
 }
 
 /// A list of 8-byte hashes. Only restored storage has this entry.
