@@ -39,7 +39,7 @@ impl Run {
         }
         let behind = self.behind(nodes(&target.members), |report| report.is_caught_up);
         if is_met && !adds_lost {
-            // A change without a plan completes only if it is told to.
+            // A change without a plan needs its completion to be submitted.
             (self.has_begun, self.has_acted) = (cx.plan.is_some(), true);
             let _ = membership.submit(cx, target);
             return Ok(match behind.is_empty() {
