@@ -332,6 +332,21 @@ fn a_shelf_sends_one_hint_to_see_whether_its_owner_is_there() {
     assert!(now.since(start) > Duration::from_secs(2), "300 KB at 100 KB a second");
 }
 
+#[test]
+fn hints_that_fail_together_are_retried_within_a_second() {
+    let mut shelf = shelf(HintLimits::default());
+    let (owner, wall, now) = (NodeId::new(1), Time::from_millis(1_000_000), Time::from_millis(1));
+    for (key, record) in (0..20).map(hint) {
+        assert!(shelf.keep(wall, owner, &key, &record).expect("memory"));
+    }
+    let first = shelf.due(now, wall).expect("memory");
+    shelf.replayed(now, first[0].id, Delivery::Done);
+    let rest = shelf.due(now, wall).expect("memory");
+    assert_eq!(rest.len(), 19);
+    rest.iter().for_each(|due| shelf.replayed(now, due.id, Delivery::Unanswered));
+    assert_eq!(shelf.due(now + Duration::from_secs(1), wall).expect("memory").len(), 1);
+}
+
 /// Within a minute all others are there, and when the refused ones fill the shelf, they go first.
 #[test]
 fn a_hint_that_its_owner_refuses_stands_in_nobodys_way() {

@@ -288,7 +288,9 @@ impl Shelf {
         if row.is_reached {
             row.pause = Duration::ZERO;
         } else {
-            row.pause = (row.pause * 2).clamp(PAUSE_LEAST, PAUSE_MOST);
+            // Hints that fail together count as one failure.
+            let factor = if row.flying == 0 { 2 } else { 1 };
+            row.pause = (row.pause * factor).clamp(PAUSE_LEAST, PAUSE_MOST);
             row.at = row.at.max(now + row.pause);
         }
         let Some(hint) = row.hint(index).filter(|hint| hint.state == State::Flying) else { return };
