@@ -6,4 +6,3 @@ mod styles;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = false;
-const CAN_CHANGE_MEMBERS: bool = false;

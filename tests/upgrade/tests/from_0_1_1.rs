@@ -7,4 +7,3 @@ mod typed;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;
-const CAN_CHANGE_MEMBERS: bool = true;

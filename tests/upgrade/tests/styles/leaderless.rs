@@ -93,9 +93,7 @@ async fn a_store_is_upgraded_one_node_at_a_time_and_then_changes_members() {
         news.push(store);
         if node == 3 {
             assert!(matches!(news[0].remove_node(4).await, Err(current::ProcedureError::OlderRelease(_))));
-        }
-        // Submitted views still work beside 0.1.1. Members on 0.1.0 must be upgraded first.
-        if node == 3 && crate::CAN_CHANGE_MEMBERS {
+            // Submitted views still work.
             let joint = news[0].view().joint(news[0].view().members);
             news[0].change(joint.clone()).await.unwrap();
             news[0].change(joint.complete()).await.unwrap();
