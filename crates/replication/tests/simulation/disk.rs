@@ -5,7 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng, StoreId};
-use quorate_replication::{HintLog, HintsInMemory, KeptHint, Recovered, StorageError, Write, WriteId};
+use quorate_replication::{
+    HintLog, HintsInMemory, KeptHint, Recovered, StateName, StorageError, Write, WriteId,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::Disk as Contents;
 
@@ -70,7 +73,23 @@ impl Disk {
         Self { store: self.store, durable, seen, writes: VecDeque::new(), hints }
     }
 
+    /// What `restore` makes of a backup of this disk: new storage, with an entry that names the original.
+    pub(crate) fn restored(&self, rng: &mut Rng) -> Self {
+        let original = self.store.get().to_le_bytes();
+        let checksum = xxh3_64_with_seed(&original, RESTORED.0.into()).to_le_bytes();
+        let mut disk = Self { store: Self::new(rng).store, ..self.copy() };
+        disk.durable.states.insert(RESTORED, [&original[..], &[2], &checksum[..4]].concat().into());
+        disk
+    }
+
+    /// Whether it was restored and no node has run on it yet.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.durable.states.get(&RESTORED).is_some_and(|entry| !entry.is_empty())
+    }
+
     pub(crate) fn recovered(&self) -> Recovered {
         Recovered { store: self.store, states: self.durable.states.clone().into_iter().collect() }
     }
 }
+
+const RESTORED: StateName = StateName(0xff01);

@@ -35,6 +35,7 @@ pub(crate) struct Host {
     turning: bool,
     /// Whether it runs on another cluster's volume.
     is_stranger: bool,
+    is_foreign_backup: bool,
     /// Until when the link to each peer is busy.
     busy: BTreeMap<NodeId, Time>,
     procedures: BTreeMap<ProcedureId, Procedure>,
@@ -83,8 +84,12 @@ impl Host {
             notes.view.clone()
         };
         let mut config = options.config(node, view);
-        config.start =
-            if is_founder { quorate_replication::Start::Found } else { quorate_replication::Start::Join };
+        let is_foreign_backup = is_stranger && disk.is_restored();
+        config.start = if is_founder || disk.is_restored() {
+            quorate_replication::Start::Found
+        } else {
+            quorate_replication::Start::Join
+        };
         drop(notes);
         let recovered = disk.recovered();
         let broken = |error: String| Violation::new("a node starts", error);
@@ -110,6 +115,7 @@ impl Host {
             look: now,
             turning: false,
             is_stranger,
+            is_foreign_backup,
             busy,
             procedures: BTreeMap::new(),
             actions,
@@ -172,6 +178,7 @@ impl Host {
             self.board.notes().finished.push((procedure, result));
         }
         let status = self.core.status();
+        assert!(!(self.is_foreign_backup && status.is_full), "a backup of another cluster was admitted");
         self.board.notes().observe(status.node, status.is_full && !self.is_stranger);
     }
 

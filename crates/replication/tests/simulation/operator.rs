@@ -24,7 +24,7 @@ pub(crate) enum Mistake {
     OldVolume,
     /// Starts on an earlier copy of the volume.
     Restore,
-    /// Starts on the volume of the node with the same ID in another cluster.
+    /// Starts on the volume or a backup of the node with the same ID in another cluster.
     Stranger,
     /// Tries another node's volume and edited configurations.
     Misconfigure,
@@ -220,6 +220,10 @@ impl Notes {
                 let Some(host) = staging.hosts.get(&node) else { return Ok(None) };
                 let mut foreign = Disk { store: host.store, ..Disk::new(rng) };
                 foreign.durable.states = host.durable.states.clone();
+                if rng.chance(500_000) {
+                    foreign = foreign.restored(rng);
+                    foreign.seen = foreign.durable.clone();
+                }
                 self.correction = Some((node, std::mem::replace(disk, foreign)));
                 return Ok(Some(Mounted::Foreign));
             }

@@ -68,9 +68,10 @@ pub(crate) struct Options {
     pub(crate) weak_writes: bool,
     /// Whether several operators use procedures and submit views at once, instead of one who submits views.
     pub(crate) procedures: bool,
-    /// Whether they end with a change that stays open for long, and with old volumes on two nodes.
+    /// Whether they end with a change that stays open for long, with old volumes on two nodes, or with a restore.
     pub(crate) long_change: bool,
     pub(crate) old_volumes: bool,
+    pub(crate) restores: bool,
     /// Whether the operator cancels some changes.
     pub(crate) aborts: bool,
     /// The speed of each link; zero for no limit.
@@ -149,6 +150,7 @@ impl Options {
             procedures,
             long_change: procedures && swarm.chance("long_change", 200_000),
             old_volumes: procedures && swarm.chance("old_volumes", 500_000),
+            restores: procedures && swarm.chance("restores", 500_000),
             aborts: changes && swarm.chance("aborts", 300_000),
             weak_writes: (evicts || swarm.chance("weak_writes", 500_000)) && !sessions,
             bytes_per_second,

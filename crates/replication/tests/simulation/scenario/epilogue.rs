@@ -1,4 +1,4 @@
-//! Two operator tasks that promise something only in a quiet cluster with at least three replicas.
+//! Operator tasks that promise something only in a quiet cluster with at least three replicas.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_replication::{Member, View};
-use quorate_sim::Violation;
+use quorate_sim::{Violation, World};
 
 use super::super::disk::Disk;
-use super::super::host::Task;
+use super::super::host::{Host, Task};
 use super::super::options::CONSENSUS;
 use super::{Cluster, QUIET, apart};
 
@@ -24,7 +24,14 @@ impl Cluster {
         if options.long_change && options.weak_writes && !others.is_empty() {
             self.keep_a_change_open(&view, others)
         } else if options.old_volumes {
-            self.return_old_volumes(&view)
+            self.return_old_volumes(&view)?;
+            if self.rng.chance(300_000) {
+                self.await_members(&view)?;
+                self.return_old_volumes(&view)?;
+            }
+            Ok(())
+        } else if options.restores {
+            self.restore_all(&view)
         } else {
             Ok(())
         }
@@ -66,20 +73,51 @@ impl Cluster {
         }
         self.world.mend(cut);
         self.serve(Duration::from_secs(2))?;
+        // With more replicas, the two nodes do not wait for each other, so there is no loss to accept.
+        let is_loss = view.members.len().min(view.replicas.into()) == 3;
+        if is_loss && (is_ready(&self.world, older) || is_ready(&self.world, newer)) {
+            return Err(Violation::new("a forsake applies to one loss", format!("n{older} and n{newer}")));
+        }
         self.swap_disk(older, older_volume)?;
         self.swap_disk(newer, newer_volume)?;
         let (caller, lost) = if self.rng.chance(500_000) { (older, newer) } else { (newer, older) };
         let delay = Duration::from_millis(self.rng.range(0..2) * 1_000);
-        // With more replicas, the two nodes do not wait for each other, so there is no loss to accept.
-        if view.members.len().min(view.replicas.into()) == 3 {
+        if is_loss {
             self.world.task(caller, delay, Task::Forsake(lost));
         }
         let waits_for_all = self.rng.chance(500_000);
         self.world.demand("a forsake ends the wait", QUIET, |world| {
-            let is_ready = |node| world.node(node).is_some_and(|host| host.core().is_ready());
-            is_ready(older) && (!waits_for_all || is_ready(newer))
+            is_ready(world, older) && (!waits_for_all || is_ready(world, newer))
         })?;
         self.read_all()
+    }
+
+    /// Restores all members. A quorum write may be in one backup only, because another is from a node that has lost its disk.
+    fn restore_all(&mut self, view: &View) -> Result<(), Violation> {
+        let mut members: Vec<NodeId> = view.nodes();
+        let [wiped, stale] = [(); 2].map(|()| members.swap_remove(self.rng.index(members.len())));
+        self.clients.carts.converged = None;
+        let cut = self.world.cut(apart(&BTreeSet::from([stale]), self.options.nodes));
+        self.clients.hurry(self.world.now());
+        self.serve(Duration::from_secs(2))?;
+        let empty = Disk::new(&mut self.rng);
+        self.swap_disk(wiped, empty)?;
+        self.world.run_until(self.world.now() + self.rng.duration(Duration::ZERO..Duration::from_secs(1)))?;
+        for node in self.world.nodes().collect::<Vec<_>>() {
+            let disk = self.world.node(node).expect("all nodes are up").copy_disk();
+            let disk =
+                if view.is_member(node) { disk.restored(&mut self.rng) } else { Disk::new(&mut self.rng) };
+            self.swap_disk(node, disk)?;
+        }
+        self.world.mend(cut);
+        self.await_members(view)?;
+        self.read_all()
+    }
+
+    fn await_members(&mut self, view: &View) -> Result<(), Violation> {
+        self.world.demand("all members catch up", QUIET, |world| {
+            view.members.iter().all(|member| is_ready(world, member.node))
+        })
     }
 
     /// Lets the clients work for a while.
@@ -92,4 +130,8 @@ impl Cluster {
         self.clients.give_up_all();
         Ok(())
     }
+}
+
+fn is_ready(world: &World<Host>, node: NodeId) -> bool {
+    world.node(node).is_some_and(|host| host.core().is_ready())
 }

@@ -91,6 +91,12 @@ impl Cluster {
         if self.options.first.epoch == epoch || self.board.notes().views.iter().any(lists) {
             return Ok(());
         }
+        if self.world.node(node).is_some_and(|host| host.is_synced() && !host.records().is_empty()) {
+            return Err(Violation::new(
+                "a node that may be switched off holds no records",
+                format!("n{node}"),
+            ));
+        }
         self.world.trace().line(|| format!("n{node}        operator  destroys the disk"));
         let disk = Disk::new(&mut self.rng);
         self.swap_disk(node, disk)
