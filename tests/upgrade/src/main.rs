@@ -105,10 +105,11 @@ cluster!(peer, v0_1_0);
 
 /// Microseconds per operation.
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
-async fn measure(nodes: &[Operate], clients: usize, operations: usize) -> f64 {
+async fn measure(nodes: &[Operate], clients: usize, operations: usize, seed: usize) -> f64 {
     let (started, mut tasks) = (Instant::now(), tokio::task::JoinSet::new());
     for client in 0..clients {
-        let (operate, mut rng) = (nodes[client % nodes.len()].clone(), Rng::from_seed(client as u64));
+        let (operate, mut rng) =
+            (nodes[client % nodes.len()].clone(), Rng::from_seed((seed * clients + client) as u64));
         tasks.spawn(async move {
             for turn in 0..operations / clients {
                 operate(turn, format!("key-{:08}", rng.index(10_000)).into()).await;
@@ -119,12 +120,17 @@ async fn measure(nodes: &[Operate], clients: usize, operations: usize) -> f64 {
     started.elapsed().as_secs_f64() * 1e6 / (operations / clients * clients) as f64
 }
 
+fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let only = std::env::args().nth(1).unwrap_or_default();
     for mode in ["last-writer", "causal", "single-leader", "multi-leader"] {
         for (storage, clients, operations) in
-            [("memory", 1, 20_000), ("memory", 256, 30_000), ("redb", 256, 6_000)]
+            [("memory", 1, 4_000), ("memory", 256, 15_000), ("redb", 256, 4_000)]
         {
             let name = format!("replication/{mode}/{storage}/clients={clients}");
             if !name.contains(&only) {
@@ -134,16 +140,14 @@ async fn main() {
             let directory = (storage == "redb").then(|| temporary.path());
             let clusters = [ours(mode, directory).await, peer(mode, directory).await];
             let mut times = [Vec::new(), Vec::new()];
-            for _ in 0..TURNS {
+            for turn in 0..TURNS {
                 for (cluster, times) in clusters.iter().zip(&mut times) {
-                    times.push(measure(cluster, clients, operations).await);
+                    times.push(measure(cluster, clients, operations, turn).await);
                 }
             }
-            let [ours, peer] = times.map(|mut times| {
-                times.sort_by(f64::total_cmp);
-                times[TURNS / 2]
-            });
-            let ratio = peer / ours;
+            // Neighbouring turns see the same load from other programs.
+            let ratios = times[0].iter().zip(&times[1]).map(|(ours, peer)| peer / ours).collect();
+            let ([ours, peer], ratio) = (times.map(median), median(ratios));
             println!(
                 "versus {name} ours={ours:.2} peer={peer:.2} peer_name=quorate-0.1.0 unit=us/op ratio={ratio:.2}"
             );
@@ -151,6 +155,6 @@ async fn main() {
     }
 }
 
-const TURNS: usize = 9;
+const TURNS: usize = 25;
 const VALUE: &[u8] = &[7; 100];
 const UP: &str = "all nodes are up";

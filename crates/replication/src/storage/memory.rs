@@ -1,10 +1,13 @@
-use std::collections::{BTreeMap, BTreeSet};
+mod blob;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
 use bytes::Bytes;
 use quorate_core::StoreId;
 
-use crate::key::{KeyHasher, KeyMap};
+use self::blob::Blob;
+use crate::key::KeyHasher;
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageError, Write};
 
 /// Volatile storage for tests, caches, and clusters that rely on their other replicas for durability.
@@ -17,17 +20,21 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 #[derive(Clone, Debug)]
 pub struct MemoryStorage {
     store: StoreId,
-    records: KeyMap<Bytes>,
-    /// The keys in order, for scans.
-    keys: BTreeSet<Key>,
+    keyspaces: BTreeMap<KeyspaceId, Table>,
     states: BTreeMap<StateName, Bytes>,
+}
+
+#[derive(Clone, Debug)]
+struct Table {
+    records: HashMap<Blob, Blob, KeyHasher>,
+    /// The keys in order, for scans.
+    keys: BTreeSet<Blob>,
 }
 
 impl MemoryStorage {
     /// Creates empty storage. `store` must be unique among all storage ever created, so generate it randomly.
     pub fn new(store: StoreId) -> Self {
-        let records = KeyMap::with_hasher(KeyHasher::new(store));
-        Self { store, records, keys: BTreeSet::new(), states: BTreeMap::new() }
+        Self { store, keyspaces: BTreeMap::new(), states: BTreeMap::new() }
     }
 
     /// Creates empty storage with a random [`StoreId`].
@@ -50,33 +57,37 @@ impl MemoryStorage {
 
     /// The number of records.
     pub fn len(&self) -> usize {
-        self.records.len()
+        self.keyspaces.values().map(|table| table.records.len()).sum()
     }
 
     /// Whether there are no records.
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.len() == 0
     }
 
     fn apply(&mut self, write: &Write) {
-        match write {
-            Write::Record { key, record: Some(record) } => match self.records.get_mut(key) {
-                Some(known) => *known = record.clone(),
-                None => {
-                    // Copied, or it would keep a whole buffer of the network with it.
-                    let key = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
-                    self.keys.insert(key.clone());
-                    self.records.insert(key, record.clone());
-                }
-            },
-            Write::Record { key, record: None } => {
-                if self.records.remove(key).is_some() {
-                    self.keys.remove(key);
-                }
-            }
-            Write::State { name, value } => {
-                self.states.insert(*name, value.clone());
-            }
+        let (key, record) = match write {
+            Write::Record { key, record } => (key, record),
+            Write::State { name, value } => return drop(self.states.insert(*name, value.clone())),
+        };
+        let Table { records, keys } = self.keyspaces.entry(key.keyspace).or_insert_with(|| Table {
+            records: HashMap::with_hasher(KeyHasher::new(self.store)),
+            keys: BTreeSet::new(),
+        });
+        let key = &key.bytes[..];
+        let Some(record) = record else {
+            records.remove(key);
+            keys.remove(key);
+            return;
+        };
+        let record = Blob::inline(record).unwrap_or_else(|| Blob::Shared(record.clone()));
+        if let Some(known) = records.get_mut(key) {
+            *known = record;
+        } else {
+            // A shared key would keep a whole network buffer alive.
+            let key = Blob::inline(key).unwrap_or_else(|| Blob::Shared(Bytes::copy_from_slice(key)));
+            keys.insert(key.clone());
+            records.insert(key, record);
         }
     }
 }
@@ -88,21 +99,27 @@ impl Storage for MemoryStorage {
     }
 
     fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
-        Ok(self.records.get(key).cloned())
+        Ok(self
+            .keyspaces
+            .get(&key.keyspace)
+            .and_then(|table| table.records.get(&key.bytes[..]))
+            .map(Blob::to_bytes))
     }
 
     fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
-        let from = Key::new(keyspace, Bytes::copy_from_slice(from));
-        let rest = self.keys.range((Bound::Included(from), Bound::Unbounded));
-        let rest = rest.take_while(|key| key.keyspace == keyspace);
-        let mut rest = rest.filter_map(|key| self.records.get_key_value(key)).peekable();
+        let mut rest = (self.keyspaces.get(&keyspace).into_iter())
+            .flat_map(|table| {
+                let keys = table.keys.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+                keys.filter_map(|key| table.records.get_key_value(key))
+            })
+            .peekable();
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some((key, record)) = rest.peek() {
-            bytes += key.bytes.len() + record.len();
+            bytes += key.as_slice().len() + record.as_slice().len();
             if bytes > bytes_max && !records.is_empty() {
                 break;
             }
-            records.push((key.bytes.clone(), (*record).clone()));
+            records.push((key.to_bytes(), record.to_bytes()));
             rest.next();
         }
         Ok(Scanned { records, ended: rest.peek().is_none() })
