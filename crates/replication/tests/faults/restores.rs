@@ -207,3 +207,32 @@ async fn the_hints_on_disk_are_restored() {
     };
     hints_come_back(log, true).await;
 }
+
+#[cfg(feature = "wal")]
+#[tokio::test(start_paused = true)]
+async fn hints_on_disk_are_replayed_once_and_only_in_their_cluster() {
+    let (directory, production) = (tempfile::tempdir().unwrap(), network(1));
+    let start = async |network: &Network, disk: &SimulatedStorage| {
+        let hints = quorate_replication::HintsOnDisk::open(directory.path()).unwrap();
+        network.builder(disk, found(1, &view(3))).hints(hints).start().await
+    };
+    let disks = [1, 2, 3].map(disk);
+    let one = start(&production, &disks[0]).await.unwrap();
+    let _two = production.start(&disks[1], found(2, &view(3))).await;
+    let three = production.start(&disks[2], found(3, &view(3))).await;
+    settle().await;
+    three.shutdown().await;
+    write_keys(&one, Level::QUORUM).await;
+    settle().await;
+    let (backup, _) = restored(&one, 11).await;
+    one.shutdown().await;
+    assert_eq!(invalid_field(start(&network(2), &disk(21)).await), Some("hints"));
+    assert_eq!(invalid_field(start(&network(1), &backup).await), Some("hints"));
+
+    let one = start(&production, &disks[0]).await.unwrap();
+    assert_eq!(one.progress().hints_queued, KEYS);
+    let _three = production.start(&disks[2], config(3, &view(3))).await;
+    settle().await;
+    one.shutdown().await;
+    assert!(start(&network(2), &disk(22)).await.is_ok(), "no hint is left");
+}

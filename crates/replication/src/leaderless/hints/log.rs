@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 
 use crate::StorageError;
 
@@ -26,6 +26,17 @@ pub trait HintLog: Send + 'static {
     /// Whether calls may block on I/O. Default: `true`.
     fn blocks(&self) -> bool {
         true
+    }
+
+    /// The cluster that the stored hints are for, or `None` if there are none or it is unknown, which is the default.
+    /// A node does not start on another cluster's hints.
+    fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        Ok(None)
+    }
+
+    /// Durably records the value for [`cluster`](Self::cluster). Both are called before [`recover`](Self::recover).
+    fn set_cluster(&mut self, _cluster: ClusterId) -> Result<(), StorageError> {
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@ use std::fmt;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{ClusterId, NodeId, Outcome};
 use quorate_wal::{Directory, Disk, Error, Log, StreamId};
 
 use super::{HintLog, KeptHint};
@@ -11,6 +11,7 @@ use crate::StorageError;
 /// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
 ///
 /// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its storage.
+/// A node does not start on hints that were stored under another `ClusterId`.
 ///
 /// ```
 /// # let directory = tempfile::tempdir()?;
@@ -35,6 +36,12 @@ impl<D: Disk> HintsOnDisk<D> {
     /// Uses an open log, which must hold nothing but hints.
     pub const fn new(log: Log<D>) -> Self {
         Self(log)
+    }
+
+    fn stored_cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        let stored =
+            self.0.read_sealed(CLUSTER).map_err(|error| failed("reading", &error, Outcome::NotDone))?;
+        Ok(stored.and_then(|id| id[..].try_into().ok()).map(u64::from_le_bytes).map(ClusterId::new))
     }
 }
 
@@ -79,6 +86,19 @@ where
     fn sync(&mut self) -> Result<(), StorageError> {
         self.0.commit().map_err(|error| failed("syncing", &error, Outcome::Unknown))
     }
+
+    fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        let has_hints = self.0.streams().any(|stream| !self.0.range(stream).is_empty());
+        if has_hints { self.stored_cluster() } else { Ok(None) }
+    }
+
+    fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
+        if self.stored_cluster()? == Some(cluster) {
+            return Ok(());
+        }
+        let written = self.0.write_sealed(CLUSTER, &cluster.get().to_le_bytes());
+        written.map_err(|error| failed("writing", &error, Outcome::Unknown))
+    }
 }
 
 impl<D: Disk> fmt::Debug for HintsOnDisk<D> {
@@ -93,3 +113,6 @@ fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError 
         _ => StorageError::Failed { doing, reason: error.to_string(), outcome },
     }
 }
+
+/// The sealed file with the cluster ID (8 bytes).
+const CLUSTER: &str = "cluster";

@@ -16,6 +16,8 @@ pub(super) struct Disk {
     /// The node's time and the wall clock, from the last [`Job::Hints`].
     now: Time,
     wall: Time,
+    /// How many hints had been delivered or had expired at the last sync of their removal.
+    removed: u64,
     pub(super) hints: SharedHintCounts,
 }
 
@@ -49,7 +51,7 @@ impl Disk {
     pub(super) fn new(storage: Box<dyn Storage>, shelf: Shelf) -> Self {
         let hints = SharedHintCounts::default();
         hints.lock().queued = shelf.len();
-        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, hints }
+        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, removed: 0, hints }
     }
 }
 
@@ -60,7 +62,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
         jobs: impl Iterator<Item = Job>,
         mut done: impl FnMut(Input),
     ) -> Result<(), Arc<StorageError>> {
-        let Self { storage, shelf, now: shelf_now, wall: shelf_wall, hints: counts } = self;
+        let Self { storage, shelf, now: shelf_now, wall: shelf_wall, removed, hints: counts } = self;
         let (mut newest, mut hints, mut is_changed) = (None, Vec::new(), false);
         for job in jobs {
             is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
@@ -77,6 +79,9 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                         done(Input::Replay { id, owner, key, record });
                     }
                     let expired = shelf.expired();
+                    if std::mem::replace(removed, expired + shelf.delivered()) != *removed {
+                        note(shelf.sync());
+                    }
                     if expired.checked_ilog2() > before.checked_ilog2() {
                         tracing::warn!(
                             "{expired} hints have expired; any sloppy writes among them that reached no replica are lost"

@@ -17,6 +17,7 @@ use crate::leaderless::hints::{self, HintLog, Shelf};
 use crate::leaderless::io::{Event, Input};
 use crate::leaderless::node::Node;
 use crate::leaderless::peers::Addresses;
+use crate::storage::restored;
 use crate::storage::shared::SharedStorage;
 use crate::{Config, ConfigError, KeyspaceId, Start, Storage, StorageError, Tenant, View, wire};
 
@@ -200,22 +201,38 @@ impl Builder {
     /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         let Self {
-            transport, storage, mut config, protocol, wall, liveness, hints, retired, observer, ..
+            transport,
+            storage,
+            mut config,
+            protocol,
+            wall,
+            liveness,
+            mut hints,
+            retired,
+            observer,
+            ..
         } = self;
         check_node(&*transport, config.node)?;
         let shared = SharedStorage::new(storage);
-        let (hints, weak) =
-            hints::shared::open(hints, (!config.keyspaces.contains_key(&HINTS)).then(|| shared.clone()));
-        let source =
-            crate::backup::Source { local: *transport.local(), storage: shared.downgrade(), hints: weak };
-        let (blocks, limits) = (shared.blocks() || hints.blocks(), config.hints);
+        let (local, storage, limits) = (*transport.local(), shared.downgrade(), config.hints);
+        let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
+        let (founds, has_keyspace) = (config.start == Start::Found, !config.keyspaces.contains_key(&HINTS));
         let read = move || {
             let recovered = shared.recover()?;
             Tenant::Quorums.check(&recovered.states)?;
-            Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered))
+            if let Some(log) = &mut hints {
+                let is_new_cluster = founds && matches!(restored::source(&recovered.states), Ok(Some(_)));
+                if log.cluster()?.is_some_and(|cluster| cluster != local.cluster || is_new_cluster) {
+                    return Ok(Err(FOREIGN_HINTS));
+                }
+                log.set_cluster(local.cluster)?;
+            }
+            let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));
+            Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak)))
         };
-        let (disk, mut recovered) = driver::recover(blocks, read).await?;
-        crate::storage::restored::start_in(&mut recovered.states, source.local.cluster);
+        let (disk, mut recovered, hints) = driver::recover(blocks, read).await??;
+        let source = crate::backup::Source { local, storage, hints };
+        restored::start_in(&mut recovered.states, local.cluster);
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let mut addresses = Addresses::default();
         if !self.seeds.is_empty() {
@@ -276,6 +293,11 @@ impl Builder {
         })))
     }
 }
+
+const FOREIGN_HINTS: ConfigError = ConfigError {
+    field: "hints",
+    reason: "the log holds hints of another cluster, or of the one that was backed up; give this node an empty log",
+};
 
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
