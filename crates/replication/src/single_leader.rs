@@ -84,7 +84,7 @@
 //! Restart the nodes one at a time with the new [`Config::members`], and promote none meanwhile.
 //!
 //! - To add members, restart the leader last, so that any successor knows the new nodes before their acknowledgements
-//!   count.
+//!   count. Then wait for [`Status::is_full`] on the new nodes: until then, a lossless promotion may lack peers.
 //! - To remove members, restart the leader first. Then make one [`Acknowledge::Synchronous`] write, so that the
 //!   remaining nodes hold all acknowledged writes, and restart the others.
 //!

@@ -20,7 +20,7 @@ use crate::io::Urgency;
 #[derive(Clone, Debug)]
 pub(crate) struct Canvass {
     /// Nobody's, if the node offers itself.
-    request: Option<RequestId>,
+    pub(crate) request: Option<RequestId>,
     deadline: Time,
     /// The rest of the time is for the promotion itself.
     until: Time,

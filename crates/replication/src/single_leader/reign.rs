@@ -46,7 +46,11 @@ impl Node {
 
     /// Takes an epoch over, without a word in it before it is durable.
     pub(crate) fn reign(&mut self, epoch: Epoch, leader: Option<NodeId>) {
+        // A restarted leader renews its epoch, which is no rival promotion.
+        let canvass =
+            self.canvass.take_if(|canvass| canvass.request.is_some() && epoch.is_related(self.epoch));
         self.give_up_requests();
+        self.canvass = canvass;
         self.offer_after(if self.role == Role::Leader { 1 } else { self.turn_to_offer() });
         (self.epoch, self.leader, self.has_led) = (epoch, leader, false);
         self.role = Role::Replica;

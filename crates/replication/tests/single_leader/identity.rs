@@ -97,3 +97,18 @@ async fn members_are_added_and_removed_by_rolling_restarts() {
     assert_eq!(group.node(3).get("a").await, Ok(Some("1".into())));
     assert!(![1, 3].iter().any(|node| group.saw(*node, |event| matches!(event, Event::Mismatch { .. }))));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leaders_restart_is_no_rival_to_a_promotion() {
+    let mut group = Group::of(3).await;
+    group.node(1).put("a", "1").await.unwrap();
+    group.network.isolate(NodeId::new(3));
+    group.start(1, group.disk(1)).await;
+    group.node(1).put("b", "2").await.unwrap();
+    let mend = async {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        group.network.mend_all();
+    };
+    tokio::join!(group.node(3).promote(Promotion::Lossless), mend).0.unwrap();
+    group.assert_all(&[("a", "1"), ("b", "2")]).await;
+}
