@@ -95,7 +95,7 @@ pub use leaderless::operation::{
     Action, Change, Conflict, Context, Done, Failure, Operation, OperationId, Success,
 };
 pub use leaderless::procedure::types::{
-    Completed, MemberChange, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress,
+    Completed, MemberChange, NewMember, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress,
 };
 pub use leaderless::progress::Progress;
 pub use leaderless::session::{Dependencies, Token};

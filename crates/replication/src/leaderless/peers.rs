@@ -303,7 +303,7 @@ impl Peers {
                 has_plan: cx.plan.is_some(),
                 is_configured: is_new && cx.plan.is_none(),
             }),
-            addresses: self.addresses.of_view(cx),
+            addresses: self.addresses.for_peer(cx, peer),
         }
     }
 

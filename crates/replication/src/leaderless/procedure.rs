@@ -158,7 +158,7 @@ impl Run {
         let mut nodes = BTreeSet::from_iter(cx.view.nodes());
         let step = match procedure {
             Procedure::Change(change) => {
-                nodes.extend(change.added.iter().map(|member| member.node).chain(change.leaving()));
+                nodes.extend(change.joining().chain(change.leaving()));
                 self.change(cx, peers, membership, change)?
             }
             Procedure::Repair => self.repair(cx, peers)?,

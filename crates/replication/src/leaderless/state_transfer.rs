@@ -11,7 +11,7 @@ mod checkpoint;
 mod merge;
 mod source;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ use super::io::{STATE_FILLING, STATE_STANDING};
 use super::membership::message::Control;
 use super::peers::Peers;
 use super::record::Record;
-use crate::{Body, Epoch, Event, Key, Message, Urgency};
+use crate::{Body, Epoch, Event, Key, Message, Urgency, Zone};
 
 /// The receiving side of state transfer.
 #[derive(Clone, Debug)]
@@ -56,6 +56,8 @@ struct Transfer {
     sources: BTreeMap<NodeId, Cursor>,
     /// How many silent sources may be skipped.
     spare: usize,
+    /// The same for the sources in this node's zone, if the zone has quorums of its own.
+    local: Option<(Zone, usize)>,
     /// The source of the pull in flight.
     pulling: Option<NodeId>,
     /// The number of received records that are not durable yet.
@@ -131,7 +133,9 @@ impl StateTransfer {
         let is_bootstrap = cx.standing.is_founding && is_lost;
         // Without the lost store, an acknowledged write is on one node fewer than a majority.
         let spare = (replicas / 2).saturating_sub(is_lost.into());
-        self.active = Some(Transfer { is_bootstrap, spare, ..self.new_transfer(cx, mode, sources) });
+        let local =
+            local_replicas(cx).map(|(zone, count)| (zone, (count / 2).saturating_sub(is_lost.into())));
+        self.active = Some(Transfer { is_bootstrap, spare, local, ..self.new_transfer(cx, mode, sources) });
         if !is_bootstrap {
             register(cx);
         }
@@ -145,6 +149,7 @@ impl StateTransfer {
             is_bootstrap: false,
             sources,
             spare: 0,
+            local: None,
             pulling: None,
             storing: 0,
             pull_at: cx.now,
@@ -254,7 +259,9 @@ impl Transfer {
         let is_missing = |(node, cursor): &(&NodeId, &Cursor)| {
             !cursor.is_done || forsaken.contains(node) || peers.is_forsaken(**node)
         };
-        let is_accepted = self.sources.iter().filter(is_missing).count() <= self.spare
+        let missing = || self.sources.iter().filter(is_missing).filter_map(|(node, _)| cx.view.member(*node));
+        let has_local = |(zone, spare)| missing().filter(|member| member.zone == zone).count() <= spare;
+        let is_accepted = (missing().count() <= self.spare && self.local.is_none_or(has_local))
             || self.unfinished().all(|(node, _)| forsaken.contains(node));
         let are_silent = self.unfinished().all(|(_, cursor)| cursor.silences >= SILENCES_MAX);
         is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
@@ -317,6 +324,15 @@ impl Transfer {
         self.storing += records.len();
         Some(records)
     }
+}
+
+/// This node's zone and the fewest replicas of a `LOCAL_QUORUM` there, if it can have more than one.
+fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
+    let (zone, members) = (cx.view.member(cx.config.node)?.zone, &cx.view.members);
+    let zones = members.iter().map(|member| member.zone).collect::<BTreeSet<_>>().len();
+    let neighbours = members.iter().filter(|member| member.zone == zone).count();
+    let replicas = usize::from(cx.view.replicas);
+    (replicas > zones && neighbours > 1).then(|| (zone, (replicas / zones).clamp(2, neighbours)))
 }
 
 /// Tells a peer of the accepted losses, if there are any.

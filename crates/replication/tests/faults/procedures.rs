@@ -1,6 +1,6 @@
 //! Each operator task is one call.
 
-use quorate_replication::{MemberChange, Outcome, Phase, ProcedureError};
+use quorate_replication::{MemberChange, Outcome, Phase, ProcedureError, Zone};
 use quorate_transport::MemoryConfig;
 
 use super::*;
@@ -219,4 +219,58 @@ async fn a_seed_of_another_cluster_is_reported() {
     let restarted = join(&network, 2, &own, 1).await.unwrap();
     settle().await;
     assert_eq!(restarted.progress().mismatches, [(NodeId::new(1), "cluster")]);
+}
+
+fn zoned(node: u64) -> Member {
+    Member { zone: Zone::new((node % 2 + 1) as _), ..Member::new(node.into()) }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_id_alone_changes_no_zone() {
+    let (network, first) = (Network::new(), View::new(3, (1..=4).map(zoned)));
+    let stores = network.bootstrap(&[1, 2, 3, 4].map(disk), &first).await;
+    assert_eq!(stores[0].replace_node(3, 3).await.unwrap().view, first);
+    let _new = join(&network, 5, &disk(5), 1).await.unwrap();
+    assert!(matches!(stores[0].replace_node(3, 5).await, Err(ProcedureError::Invalid(_))));
+    stores[0].add_node(zoned(5)).await.unwrap();
+    assert_eq!(stores[1].add_node(5).await.unwrap().view.members, Vec::from_iter((1..=5).map(zoned)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_disk_waits_for_the_local_quorum_writes_of_its_zone() {
+    let (network, first) = (Network::new(), View::new(6, (1..=6).map(zoned)));
+    let start = async |node: u64, store, start| {
+        let config =
+            Config { start, record_bytes_max: 1 << 16, value_bytes_max: 1 << 10, ..config(node, &first) };
+        network.start(&disk(store), config).await
+    };
+    let mut stores = Vec::new();
+    for node in 1..=6 {
+        stores.push(start(node, node.into(), Start::Found).await);
+    }
+    settle().await;
+    network.links.isolate(NodeId::new(1));
+    stores[2].shutdown().await;
+    let replaced = start(3, 13, Start::Join).await;
+    settle().await;
+    assert_eq!((replaced.status().is_full, replaced.status().lacks), (false, vec![NodeId::new(1)]));
+    replaced.forsake(NodeId::new(1));
+    replaced.filled().await.unwrap();
+    // Node 1 is in the other zone of this one.
+    stores[1].shutdown().await;
+    tokio::time::timeout(GRACE, start(2, 12, Start::Join).await.filled()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_adds_another_new_node() {
+    let mut addressed = MemoryConfig::default();
+    addressed.require_addresses = true;
+    let network =
+        Network { links: MemoryNetwork::with_config(ClusterId::new(1), addressed), ..Network::new() };
+    let _first = cluster(&network, 1).await;
+    let two = join(&network, 2, &disk(2), 1).await.unwrap();
+    settle().await;
+    let _three = join(&network, 3, &disk(3), 1).await.unwrap();
+    let completed = two.change_members(MemberChange::new().add_node(2).add_node(3)).await.unwrap();
+    assert_eq!(ids(&completed.view), [1, 2, 3]);
 }

@@ -86,6 +86,10 @@ impl Node {
     fn report(&mut self, to: NodeId, token: u64, repairs: bool) {
         let (lacks, hints) = (self.lacks(true), self.handoff.queued());
         let cx = &mut self.cx;
+        // The caller may be adding a node whose address it lacks.
+        if cx.view.member(to).is_none() && self.peers.addresses.outsiders(cx, to).next().is_some() {
+            self.peers.greet(cx, to);
+        }
         let is_listed = cx.view.member(cx.config.node).is_some();
         let report = Report {
             token,

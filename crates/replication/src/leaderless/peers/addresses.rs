@@ -49,6 +49,28 @@ impl Addresses {
         )
     }
 
+    /// Those to send to a peer. One that is not in the view also gets the other such nodes, which it may want to add.
+    pub(in crate::leaderless) fn for_peer(&self, cx: &Ctx, peer: NodeId) -> Self {
+        let mut addresses = self.of_view(cx);
+        if cx.view.member(peer).is_none() {
+            addresses
+                .0
+                .extend(self.outsiders(cx, peer).take(OUTSIDERS_MAX).map(|(node, at)| (*node, at.clone())));
+        }
+        addresses
+    }
+
+    /// The nodes outside the view, except this one and `peer`. The highest IDs come first, because they tend to be new.
+    pub(in crate::leaderless) fn outsiders(
+        &self,
+        cx: &Ctx,
+        peer: NodeId,
+    ) -> impl Iterator<Item = (&NodeId, &(u32, String))> {
+        let is_outside =
+            move |node: NodeId| ![cx.config.node, peer].contains(&node) && cx.view.member(node).is_none();
+        self.0.iter().rev().filter(move |(node, _)| is_outside(**node))
+    }
+
     /// A peer's own address replaces a known one. One that it passes on does if it is newer.
     pub(in crate::leaderless) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
         let mut is_news = false;
@@ -56,7 +78,7 @@ impl Addresses {
             let version = match self.0.get(node) {
                 Some((known, old)) if *node == from && old != address => known.saturating_add(1),
                 Some((known, _)) if *node != from && known < version => *version,
-                None if *node == from || cx.view.member(*node).is_some() => *version,
+                None if *node == from || cx.view.member(*node).is_some() || !cx.is_member() => *version,
                 _ => continue,
             };
             self.0.insert(*node, (version, address.clone()));
@@ -72,3 +94,5 @@ impl Addresses {
         }
     }
 }
+
+const OUTSIDERS_MAX: usize = 256;

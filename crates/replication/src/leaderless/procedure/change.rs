@@ -20,13 +20,13 @@ impl Run {
         change: &MemberChange,
     ) -> Result<Step, ProcedureError> {
         let target = cx.completed_view();
-        let (members, replicas) = change.apply(&target.members, target.replicas);
+        let (members, replicas) = change.apply(&target)?;
         let is_met = members == target.members && replicas == target.replicas;
         if self.has_begun && !is_met {
             return Err(ProcedureError::Superseded);
         }
         // A rival view would keep its nodes out of the change.
-        let named = change.added.iter().map(|member| member.node).chain(change.leaving());
+        let named = change.joining().chain(change.leaving());
         if cx.view.nodes().into_iter().chain(named).any(|node| peers.is_rival(cx, node)) {
             return Ok(self.propose(cx, peers, membership, renumbered(cx.planned_view())));
         }
@@ -93,7 +93,7 @@ impl Run {
     /// Waits until the view is established, the added nodes serve, and the removed ones hold nothing.
     fn drain(&self, cx: &Ctx, change: &MemberChange) -> Step {
         let (unconfirmed, behind) =
-            (self.unconfirmed(cx), self.behind(nodes(&change.added), |report| report.is_caught_up));
+            (self.unconfirmed(cx), self.behind(change.joining(), |report| report.is_caught_up));
         let undrained =
             change.leaving().filter(|node| self.reports.get(node).is_none_or(|it| !it.is_drained));
         let (lost, mut undrained): (Vec<_>, Vec<_>) =

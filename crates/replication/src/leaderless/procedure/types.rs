@@ -2,7 +2,7 @@
 
 use quorate_core::{NodeId, Outcome};
 
-use crate::{Member, View};
+use crate::{Member, View, Zone};
 
 /// An operator's task, which [`Node::start_procedure`](crate::Node::start_procedure) runs to its end. `Store` has an
 /// async method for each.
@@ -27,7 +27,7 @@ pub enum Procedure {
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberChange {
-    pub(super) added: Vec<Member>,
+    pub(super) added: Vec<NewMember>,
     pub(super) removed: Vec<NodeId>,
     pub(super) lost: Vec<NodeId>,
     pub(crate) replicas: Option<u8>,
@@ -39,9 +39,9 @@ impl MemberChange {
         Self::default()
     }
 
-    /// Adds a node, or moves a member to this host and zone. It wins over a removal of the same node.
+    /// Adds a node, or moves a member to the given host and zone. It wins over a removal of the same node.
     #[must_use]
-    pub fn add_node(mut self, member: impl Into<Member>) -> Self {
+    pub fn add_node(mut self, member: impl Into<NewMember>) -> Self {
         let member = member.into();
         self.added.retain(|other| other.node != member.node);
         self.added.push(member);
@@ -75,21 +75,60 @@ impl MemberChange {
     }
 
     /// The members and the replication factor after this change.
-    pub(super) fn apply(&self, members: &[Member], replicas: u8) -> (Vec<Member>, u8) {
+    pub(super) fn apply(&self, view: &View) -> Result<(Vec<Member>, u8), ProcedureError> {
         let stays = |member: &&Member| !self.removed.contains(&member.node) && !self.adds(member.node);
-        let mut next: Vec<Member> = members.iter().filter(stays).chain(&self.added).copied().collect();
+        let mut next: Vec<Member> = view.members.iter().filter(stays).copied().collect();
+        let has_zones = view.members.iter().any(|member| member.zone != Zone::new(0));
+        for NewMember { node, location } in &self.added {
+            let known = location.or(view.member(*node).copied());
+            next.push(known.or((!has_zones).then(|| Member::new(*node))).ok_or(ProcedureError::Invalid(
+                "the cluster has zones, so a new node needs one; pass a `Member` instead of its ID",
+            ))?);
+        }
         next.sort_unstable();
-        (next, self.replicas.unwrap_or(replicas))
+        Ok((next, self.replicas.unwrap_or(view.replicas)))
+    }
+
+    pub(super) fn joining(&self) -> impl Iterator<Item = NodeId> {
+        self.added.iter().map(|member| member.node)
     }
 
     /// Whether it adds this node.
     pub fn adds(&self, node: NodeId) -> bool {
-        self.added.iter().any(|member| member.node == node)
+        self.joining().any(|other| other == node)
     }
 
     /// The nodes that it removes.
     pub fn leaving(&self) -> impl Iterator<Item = NodeId> {
         self.removed.iter().copied().filter(|node| !self.adds(*node))
+    }
+}
+
+/// A node to add: a [`Member`], or only a node ID.
+///
+/// With only its ID, a member stays where it is. Another node gets its own host in zone 0, and is refused if the cluster
+/// has other zones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NewMember {
+    node: NodeId,
+    location: Option<Member>,
+}
+
+impl From<Member> for NewMember {
+    fn from(member: Member) -> Self {
+        Self { node: member.node, location: Some(member) }
+    }
+}
+
+impl From<NodeId> for NewMember {
+    fn from(node: NodeId) -> Self {
+        Self { node, location: None }
+    }
+}
+
+impl From<u64> for NewMember {
+    fn from(node: u64) -> Self {
+        NodeId::new(node).into()
     }
 }
 

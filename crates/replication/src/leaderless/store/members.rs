@@ -7,7 +7,7 @@ use super::commands::Command;
 use super::host::Request;
 use super::{Store, StoreError};
 use crate::driver::StopReason;
-use crate::{Completed, Error, Input, Member, MemberChange, Procedure, ProcedureError, Status, View};
+use crate::{Completed, Error, Input, MemberChange, NewMember, Procedure, ProcedureError, Status, View};
 
 impl Store {
     /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call itself.
@@ -28,7 +28,7 @@ impl Store {
     /// # Ok(()) }
     /// ```
     #[doc(alias("join", "grow", "scale out"))]
-    pub async fn add_node(&self, member: impl Into<Member>) -> Result<Completed, ProcedureError> {
+    pub async fn add_node(&self, member: impl Into<NewMember>) -> Result<Completed, ProcedureError> {
         self.change_members(MemberChange::new().add_node(member)).await
     }
 
@@ -55,7 +55,7 @@ impl Store {
     pub async fn replace_node(
         &self,
         old: impl Into<NodeId>,
-        new: impl Into<Member>,
+        new: impl Into<NewMember>,
     ) -> Result<Completed, ProcedureError> {
         self.change_members(MemberChange::new().remove_node(old).add_node(new)).await
     }
