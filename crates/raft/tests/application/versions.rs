@@ -1,6 +1,7 @@
 //! Rolling upgrades of the format and of the application.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use quorate_raft::{
     AdminError, ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError,
@@ -311,4 +312,50 @@ async fn a_snapshot_right_after_a_restart_covers_the_log() {
     group.stop(2).await;
     group.start(2, Old::default()).await.unwrap();
     assert_eq!(group[2].snapshot().await, Ok(group[1].status().last));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_falls_asleep_during_the_last_replay_raises_its_version() {
+    static REPLAY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Blocked;
+
+    impl SerdeStateMachine for Blocked {
+        type Command = Command;
+        type Response = ();
+        const APPLICATION_VERSION: u32 = 1;
+        fn apply(&mut self, _: Command, _: &ApplyContext) {
+            drop(REPLAY.blocking_lock());
+        }
+    }
+
+    // A paused clock does not advance by itself while a thread is blocked.
+    async fn advance(seconds: u64) {
+        for _ in 0..seconds * 100 {
+            tokio::time::advance(Duration::from_millis(10)).await;
+        }
+    }
+
+    for leader in [1, 3] {
+        let mut group = funded(|config| {
+            config.sleep_after = Some(Duration::from_millis(200));
+            // A digest that waits behind the replay would also wake the group.
+            config.divergence_check_interval = None;
+        })
+        .await;
+        let (one, _two) = (upgrade::<1>(&mut group, 1).await, upgrade::<1>(&mut group, 2).await);
+        group.stop(3).await;
+        one.read(|_| ()).await.unwrap();
+        let replay = REPLAY.lock().await;
+        let three = group.launch(3, Blocked, |config| config.apply_on_thread = true).await.unwrap();
+        advance(2).await;
+        tokio::join!(one.transfer_leadership(leader), advance(8)).0.unwrap();
+        let sent = group.hub.sent();
+        advance(1).await;
+        assert_eq!((group.hub.sent(), one.status().application_version), (sent, 0), "the group sleeps");
+        drop(replay);
+        until(&one, |status| status.application_version == 1).await;
+        until(&three, |status| status.application_version == 1).await;
+    }
 }
