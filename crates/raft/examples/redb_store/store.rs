@@ -18,6 +18,8 @@ pub(crate) struct Store {
     /// The changes since the last commit. It comes first, so that it is dropped before the database.
     open: Option<WriteTransaction>,
     database: Database,
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix counts a file's names"))]
+    file: File,
 }
 
 impl Store {
@@ -29,12 +31,13 @@ impl Store {
         // redb syncs the file, but not its name.
         #[cfg(unix)]
         File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()?;
-        let database =
-            Database::builder().set_cache_size(cache_bytes).create_with_backend(FileBackend::new(file)?)?;
+        let database = Database::builder()
+            .set_cache_size(cache_bytes)
+            .create_with_backend(FileBackend::new(file.try_clone()?)?)?;
         let transaction = database.begin_write()?;
         drop((transaction.open_table(DATA)?, transaction.open_table(CHECKPOINT)?));
         transaction.commit()?;
-        Ok(Self { open: None, database })
+        Ok(Self { open: None, database, file })
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, redb::Error> {
@@ -73,6 +76,11 @@ impl DiskStateMachine for Store {
     }
 
     fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
+        // redb goes on writing to a deleted file, and the log would then be compacted.
+        #[cfg(unix)]
+        if std::os::unix::fs::MetadataExt::nlink(&self.file.metadata()?) == 0 {
+            return Err(io::Error::other("the database file was deleted"));
+        }
         self.change(|transaction| {
             transaction.open_table(CHECKPOINT)?.insert((), &checkpoint.to_bytes()[..])?;
             Ok(transaction.set_durability(if sync { Durability::Immediate } else { Durability::None })?)

@@ -145,3 +145,18 @@ async fn a_backup_is_restored_only_into_an_empty_database() {
     group.start(2, store(&directory, "new")).await.unwrap();
     assert!(holds(&group, 2, 30).await);
 }
+
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn the_database_is_private_and_its_deletion_stops_the_node() {
+    use std::os::unix::fs::MetadataExt;
+
+    let (group, directory) = stores(|_| {}, 1).await;
+    let [path, moved] = ["1", "moved"].map(|name| directory.path().join(name));
+    assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o077, 0);
+    std::fs::rename(path, &moved).unwrap();
+    fill(&group, 1..2).await;
+    std::fs::remove_file(moved).unwrap();
+    assert!(group[1].propose((vec![9], vec![])).await.is_err());
+    assert!(group[1].stopped().await.to_string().contains("deleted"));
+}
