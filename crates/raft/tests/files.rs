@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 mod backups;
+#[cfg(target_os = "linux")]
+mod memory;
 
 use std::fs;
 use std::sync::Arc;
