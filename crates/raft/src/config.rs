@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use quorate_core::NodeId;
 
 use crate::entry::Membership;
-use crate::error::{ConfigError, SettingError};
+use crate::error::{ConfigError, SettingError, UnusableAddress};
 use crate::membership::is_valid_address;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
@@ -32,6 +32,8 @@ pub struct Config {
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
     pub addresses: BTreeMap<NodeId, String>,
+    /// The first entry of [`Config::members`] that gave an ID a second address.
+    pub(crate) repeated: Option<UnusableAddress>,
     /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
     /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
     pub bootstrap_requires_all: bool,
@@ -186,6 +188,7 @@ impl Config {
             group: 0,
             bootstrap: None,
             addresses: BTreeMap::new(),
+            repeated: None,
             bootstrap_requires_all: false,
             bootstrap_wait: Duration::from_millis(2500),
             promote_replaced_disks: true,
@@ -237,6 +240,8 @@ impl Config {
     /// any other case the node resumes from its storage or waits to join. Editing the list never changes the
     /// membership of an existing cluster; use `Node::change_members`, and then update the list.
     ///
+    /// A list that gives one ID two addresses, or two IDs one address, fails [`check`](Config::check).
+    ///
     /// This needs format 2. In format 1, start a node with a lost disk without a list.
     ///
     /// ```
@@ -251,8 +256,13 @@ impl Config {
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
     ) -> Self {
-        let entry = |(node, address): (N, A)| (node.into(), address.to_string().trim().to_owned());
-        self.addresses = members.into_iter().map(entry).collect();
+        (self.addresses, self.repeated) = Default::default();
+        for (node, address) in members {
+            let (node, address) = (node.into(), address.to_string().trim().to_owned());
+            if let Some(earlier) = self.addresses.insert(node, address.clone()).filter(|it| *it != address) {
+                self.repeated.get_or_insert(UnusableAddress::repeated(node, &earlier, address));
+            }
+        }
         let is_listed = self.addresses.contains_key(&self.node);
         self.bootstrap = is_listed.then(|| self.addresses.keys().copied().collect());
         self.bootstrap_requires_all = true;
@@ -316,6 +326,10 @@ impl Config {
             "must include this node",
             format_args!("{listed:?} on node {}", self.node),
         )?;
+        if let Some(UnusableAddress { node, address, reason }) = &self.repeated {
+            let value = format!("{address:?} for node {node} ({reason})");
+            return Err(SettingError::new("addresses", "must give each node one address", value));
+        }
         let mut seen = BTreeMap::new();
         for (node, address) in self.addresses.iter().filter(|(_, address)| !address.is_empty()) {
             let reason = "must have at most 512 bytes each and no control characters";

@@ -142,9 +142,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 cx.handle(EngineInput::Read { id, level });
             }
             Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
-            Request::Admin(request, reply) => {
-                if let AdminRequest::Change(change) = &request {
-                    if let Err(error) = addresses::check_change(&*self.links, self.observer.node, change) {
+            Request::Admin(mut request, reply) => {
+                if let AdminRequest::Change(change) = &mut request {
+                    if let Err(error) = addresses::check_change(&*self.links, cx.core().config(), change) {
                         return drop(reply.send(Err(error.into())));
                     }
                 }

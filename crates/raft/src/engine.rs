@@ -216,6 +216,11 @@ impl Engine {
         Ok(engine)
     }
 
+    #[cfg(feature = "driver")]
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
     pub(crate) fn unmanaged(
         config: Config,
         recovered: Recovered,

@@ -211,7 +211,7 @@ pub enum StartError {
     /// [`Config::check`](crate::Config::check) returns it.
     #[error("invalid Raft config: {0}")]
     Config(#[from] ConfigError),
-    /// The storage is empty, and the transport cannot use an address in [`Config::members`](crate::Config::members).
+    /// The storage is empty, and an entry of [`Config::members`](crate::Config::members) cannot work.
     #[error("invalid Raft member list: {0}")]
     UnusableAddress(#[from] UnusableAddress),
     /// The storage cannot be read or written.

@@ -124,7 +124,7 @@ pub trait Links: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether the links have an address for this peer that did not come from [`set_address`](Links::set_address).
+    /// Whether the links have an address for this peer other than from their own [`set_address`](Links::set_address).
     /// Its entry in a member list may then be any text. The default is `false`.
     fn knows_peer(&self, _node: NodeId) -> bool {
         false

@@ -161,6 +161,8 @@ impl<S: StateMachine> Node<S> {
         links: Arc<dyn Links>,
         draws: Draws,
     ) -> Result<Self, StartError> {
+        // Only an empty node is refused for this, so that it does not keep a member from restarting.
+        let repeated = config.repeated.take();
         config.check().map_err(rejected)?;
         fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max()).map_err(rejected)?;
         if !links.supports_envelopes() {
@@ -171,7 +173,9 @@ impl<S: StateMachine> Node<S> {
         let (storage, recovered) = recover(Box::new(storage)).await?;
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         if recovered.latest_membership().is_none() {
-            crate::links::addresses::check_config(links.as_ref(), &config)?;
+            repeated.map_or_else(|| crate::links::addresses::check_config(links.as_ref(), &config), Err)?;
+        } else if let Some(error) = repeated {
+            tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
         }
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());

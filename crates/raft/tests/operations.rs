@@ -1,5 +1,6 @@
 //! What operators do, through `Node` over a transport on a paused clock.
 
+mod addresses;
 mod config;
 mod disks;
 mod fleet;

@@ -39,7 +39,7 @@ pub enum AdminError {
     /// This node's new address is longer than 512 bytes or has a control character.
     #[error("not done: the address of node {0} must have at most 512 bytes and no control characters")]
     InvalidAddress(NodeId),
-    /// The transport cannot use an address of the change.
+    /// The transport cannot use an address of the change, a new member needs one, or a node is given two.
     #[error("not done: {0}")]
     UnusableAddress(#[from] UnusableAddress),
     /// This member already has the address.
@@ -118,7 +118,7 @@ impl AdminError {
     }
 }
 
-/// An entry of a member list whose address the transport cannot use.
+/// An entry of a member list that cannot work: the transport cannot use its address, or its ID already has another.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} cannot be reached at {address:?}: {reason}")]
 #[non_exhaustive]
@@ -127,6 +127,16 @@ pub struct UnusableAddress {
     pub node: NodeId,
     /// Its address.
     pub address: String,
-    /// What the transport finds wrong with it.
+    /// What is wrong with it.
     pub reason: String,
+}
+
+impl UnusableAddress {
+    pub(crate) fn repeated(node: NodeId, earlier: &str, address: String) -> Self {
+        Self {
+            node,
+            address,
+            reason: format!("its ID is already listed with {earlier:?}; list each ID once"),
+        }
+    }
 }

@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
@@ -75,8 +75,8 @@ struct Groups {
     router: Arc<Router>,
     /// Whether the task that sends the coalesced heartbeats was started.
     coalesces: AtomicBool,
-    /// The peers whose address a group has set.
-    addressed: RwLock<BTreeSet<NodeId>>,
+    /// The peers whose address a group has set, with that group unless there were several.
+    addressed: RwLock<BTreeMap<NodeId, Option<u64>>>,
     /// The task that follows the transport's events. Dropping the set ends it.
     strangers: OnceLock<JoinSet<()>>,
     _registration: Registration,
@@ -215,7 +215,8 @@ impl Links for TransportLinks {
     fn set_address(&self, node: NodeId, address: &str) {
         match self.groups.0.transport.set_peer_address(node, address) {
             Ok(()) => {
-                self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner).insert(node);
+                let mut addressed = self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner);
+                addressed.entry(node).or_insert(Some(self.group)).take_if(|group| *group != self.group);
             }
             Err(AddressError::Unsupported) => {}
             Err(error) => tracing::warn!(
@@ -235,7 +236,7 @@ impl Links for TransportLinks {
     fn knows_peer(&self, node: NodeId) -> bool {
         let Groups { transport, addressed, .. } = &*self.groups.0;
         transport.has_peer_address(node)
-            && !addressed.read().unwrap_or_else(PoisonError::into_inner).contains(&node)
+            && addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node) != Some(&Some(self.group))
     }
 
     fn duplicate_nodes(&self) -> Vec<NodeId> {

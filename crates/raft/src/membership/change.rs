@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use quorate_core::NodeId;
 
 use super::{Configuration, Goal, MemberRecord, Report};
-use crate::error::AdminError;
+use crate::error::{AdminError, UnusableAddress};
 
 /// A membership change, for `Node::change_members`.
 ///
@@ -16,7 +16,8 @@ use crate::error::AdminError;
 /// let replace = Change::new().add_voter(4, "db4.example.com:7000").remove(2);
 /// ```
 ///
-/// An address is passed to the transport. Use `""` to keep the present one, or if the transport needs none.
+/// An address is passed to the transport. Use `""` to keep the present one, or if the transport needs none or already
+/// has it. A change that gives one node two addresses is refused.
 /// Giving a role to a node of an unfinished change cancels that change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(alias("joint consensus", "reconfiguration", "ConfChange"))]
@@ -26,6 +27,10 @@ pub struct Change {
     addresses: BTreeMap<NodeId, String>,
     expected_version: Option<u64>,
     conflict: Option<NodeId>,
+    /// The first entry that gave a node a second address.
+    repeated: Option<UnusableAddress>,
+    /// The entries without an address that can work only for a node that is already a member.
+    unaddressed: Vec<UnusableAddress>,
 }
 
 impl Change {
@@ -53,7 +58,13 @@ impl Change {
 
     /// Changes a member's address.
     pub fn set_address(mut self, node: impl Into<NodeId>, address: impl ToString) -> Self {
-        self.addresses.insert(node.into(), address.to_string().trim().to_owned());
+        let (node, address) = (node.into(), address.to_string().trim().to_owned());
+        let known = self.addresses.entry(node).or_default();
+        if known.is_empty() {
+            *known = address;
+        } else if !address.is_empty() && address != *known {
+            self.repeated.get_or_insert(UnusableAddress::repeated(node, known, address));
+        }
         self
     }
 
@@ -73,6 +84,12 @@ impl Change {
         self.addresses.iter().map(|(node, address)| (*node, address.as_str()))
     }
 
+    /// Has the change refused if it would add one of these nodes. Only the leader's member list can tell.
+    #[cfg(feature = "driver")]
+    pub(crate) fn refuse_if_new(&mut self, entries: Vec<UnusableAddress>) {
+        self.unaddressed = entries;
+    }
+
     fn goal(mut self, node: NodeId, goal: Goal) -> Self {
         if self.goals.insert(node, goal).is_some_and(|earlier| earlier != goal) {
             self.conflict = Some(node);
@@ -85,6 +102,11 @@ impl Change {
         let mut next = report.configuration.clone();
         if let Some(node) = self.conflict {
             return Err(AdminError::ConflictingRoles(node));
+        }
+        let is_added = |node| self.goals.contains_key(node) && !next.members.contains_key(node);
+        let unaddressed = self.unaddressed.iter().find(|entry| is_added(&entry.node));
+        if let Some(entry) = self.repeated.as_ref().or(unaddressed) {
+            return Err(entry.clone().into());
         }
         if let Some(expected) = self.expected_version.filter(|expected| *expected != next.version) {
             return Err(AdminError::VersionMismatch { expected, actual: next.version });

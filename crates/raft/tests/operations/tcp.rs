@@ -76,7 +76,7 @@ fn a_slow_apply_does_not_unseat_the_leader() {
 }
 
 /// Short timeouts, for tests on the real clock.
-fn quick(mut config: Config) -> Config {
+pub(super) fn quick(mut config: Config) -> Config {
     config.heartbeat_interval = Duration::from_millis(10);
     config.election_timeout_min = Duration::from_millis(100);
     config.election_timeout_max = Duration::from_millis(200);
