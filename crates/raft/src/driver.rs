@@ -129,6 +129,10 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 
     fn request(&mut self, request: Request<S>, cx: &mut Context<'_, Self>) {
+        if matches!(request, Request::Admin(..) | Request::LocalMembers(_)) {
+            // A sleeping group has not polled since its last turn.
+            self.poll_duplicates(cx);
+        }
         match request {
             Request::Propose { command, mut reply } => {
                 reply.deadline = cx.now() + self.proposal_timeout;
@@ -184,13 +188,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
-        if self.duplicates_poll.0 <= cx.now() {
-            self.duplicates_poll.0 = cx.now() + self.duplicates_poll.1;
-            self.links
-                .duplicate_nodes()
-                .into_iter()
-                .for_each(|node| cx.handle(EngineInput::DuplicateNode(node)));
-        }
+        self.poll_duplicates(cx);
         if self.next_clock <= cx.now() {
             self.next_clock = cx.now() + Duration::from_secs(1);
             let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
@@ -261,6 +259,16 @@ impl<S: StateMachine> RaftHost<S> {
                 }
             }
             Output::Event(event) => self.observer.event(event),
+        }
+    }
+
+    fn poll_duplicates(&mut self, cx: &mut Context<'_, Self>) {
+        if self.duplicates_poll.0 <= cx.now() {
+            self.duplicates_poll.0 = cx.now() + self.duplicates_poll.1;
+            self.links
+                .duplicate_nodes()
+                .into_iter()
+                .for_each(|node| cx.handle(EngineInput::DuplicateNode(node)));
         }
     }
 

@@ -3,8 +3,11 @@
 mod addresses;
 mod config;
 mod disks;
+mod duplicates;
 mod fleet;
 mod links;
+#[cfg(feature = "metrics")]
+mod logs;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;

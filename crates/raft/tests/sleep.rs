@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_raft::{
@@ -24,8 +24,8 @@ fn config(id: u64, group: u64) -> Config {
     config
 }
 
-/// Counts the messages that it sends.
-struct Counted(MemoryTransport, Arc<AtomicUsize>);
+/// Counts the messages that it sends, and can report that two processes use ID 3.
+struct Counted(MemoryTransport, Arc<AtomicUsize>, Arc<AtomicBool>);
 
 #[async_trait::async_trait]
 impl Transport for Counted {
@@ -46,10 +46,14 @@ impl Transport for Counted {
     ) -> Result<Registration, RegisterError> {
         self.0.register(protocol, handler)
     }
+    fn duplicate_nodes(&self) -> Vec<NodeId> {
+        Vec::from_iter(self.2.load(Ordering::Relaxed).then_some(3.into()))
+    }
 }
 
 struct Hosts {
     sent: Arc<AtomicUsize>,
+    has_duplicate: Arc<AtomicBool>,
     network: MemoryNetwork,
     disks: BTreeMap<(u64, u64), Memory>,
     nodes: BTreeMap<(u64, u64), Node<Journal>>,
@@ -58,8 +62,9 @@ struct Hosts {
 
 impl Hosts {
     async fn asleep() -> Self {
-        let (sent, disks, nodes) = Default::default();
-        let mut hosts = Self { sent, network: MemoryNetwork::new(1.into()), disks, nodes, boots: 0 };
+        let (sent, has_duplicate, disks, nodes) = Default::default();
+        let mut hosts =
+            Self { sent, has_duplicate, network: MemoryNetwork::new(1.into()), disks, nodes, boots: 0 };
         for id in 1..=3 {
             hosts.start(id).await;
         }
@@ -68,8 +73,8 @@ impl Hosts {
     }
 
     async fn start(&mut self, id: u64) {
-        let groups = TransportGroups::new(Arc::new(Counted(self.network.join(id.into()), self.sent.clone())))
-            .expect("the node starts");
+        let transport = Counted(self.network.join(id.into()), self.sent.clone(), self.has_duplicate.clone());
+        let groups = TransportGroups::new(Arc::new(transport)).expect("the node starts");
         for group in 0..GROUPS {
             self.boots += 1;
             let disk = self.disks.entry((id, group)).or_insert(Memory::new(u128::from(self.boots)));
@@ -186,4 +191,15 @@ async fn on_other_links_a_sleeping_group_is_silent_and_fails_over_at_the_next_ca
     assert_eq!(hub.sent(), sent);
     nodes.retain(|node| node.status().role != RoleKind::Leader);
     assert_eq!(nodes[0].read(|journal| journal.0.len()).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_member_list_of_a_sleeping_group_marks_a_duplicate() {
+    let hosts = Hosts::asleep().await;
+    hosts.has_duplicate.store(true, Ordering::Relaxed);
+    for group in 0..GROUPS {
+        let node = &hosts.nodes[&(group % 3 + 1, group)];
+        let members = if group % 2 == 0 { node.members().await } else { node.local_members().await };
+        assert!(members.unwrap().get(3).unwrap().duplicate, "group {group}");
+    }
 }

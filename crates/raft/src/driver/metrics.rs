@@ -1,6 +1,9 @@
 //! The metrics listed in `docs/operations.md`.
 
+use std::collections::BTreeMap;
+
 use metrics::{Counter, Gauge, counter, gauge};
+use quorate_core::NodeId;
 
 use crate::config::Config;
 use crate::engine::{Event, Status};
@@ -14,6 +17,8 @@ pub(super) struct Metrics {
     snapshots_installed: Counter,
     snapshots_failed: Counter,
     divergences: Counter,
+    /// The `diverged_index` of each replica that is reported.
+    diverged: BTreeMap<NodeId, Gauge>,
     misconfigurations: Counter,
     pub(super) proposals: Counter,
     pub(super) proposals_failed: Counter,
@@ -30,6 +35,7 @@ impl Metrics {
             snapshots_installed: counter!("quorate_raft_snapshots_installed_total", &labels),
             snapshots_failed: counter!("quorate_raft_snapshots_failed_total", &labels),
             divergences: counter!("quorate_raft_divergences_total", &labels),
+            diverged: BTreeMap::new(),
             misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
             proposals: counter!("quorate_raft_proposals_total", &labels),
             proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
@@ -43,21 +49,27 @@ impl Metrics {
         }
     }
 
-    pub(super) fn event(&self, event: &Event) {
+    pub(super) fn event(&mut self, event: &Event) {
         match event {
             Event::LeaderChanged { leader: Some(_), .. } => self.leader_changes.increment(1),
             Event::LeaderChanged { leader: None, .. } => self.unavailable_voters.set(0),
             Event::FaultToleranceChanged { unavailable, .. } => {
                 self.unavailable_voters.set(unavailable.len() as f64)
             }
-            Event::MembersChanged(members) => self.voters.set(members.voters().count() as f64),
+            Event::MembersChanged(members) => {
+                self.voters.set(members.voters().count() as f64);
+                // A repair replaces a disk or a member. The change is also a new entry, so the replicas are compared again.
+                std::mem::take(&mut self.diverged).values().for_each(|gauge| gauge.set(0));
+            }
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
             Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
             Event::Diverged { node, index } => {
                 self.divergences.increment(1);
                 let labels = [&self.labels[..], &[("replica", node.to_string())]].concat();
-                gauge!("quorate_raft_diverged_index", &labels).set(*index as f64);
+                let gauge = gauge!("quorate_raft_diverged_index", &labels);
+                gauge.set(*index as f64);
+                self.diverged.insert(*node, gauge);
             }
             _ => {}
         }
@@ -67,7 +79,11 @@ impl Metrics {
 /// A stopped node must not go on looking like a leader.
 impl Drop for Metrics {
     fn drop(&mut self) {
-        self.status.iter().chain([&self.unavailable_voters]).for_each(|gauge| gauge.set(0));
+        self.status
+            .iter()
+            .chain([&self.unavailable_voters])
+            .chain(self.diverged.values())
+            .for_each(|gauge| gauge.set(0));
     }
 }
 

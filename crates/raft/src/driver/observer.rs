@@ -59,7 +59,7 @@ impl Observer {
         }
     }
 
-    pub(super) fn event(&self, event: Event) {
+    pub(super) fn event(&mut self, event: Event) {
         if !matches!(event, Event::Committed { .. }) {
             self.log(&event);
             #[cfg(feature = "metrics")]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 use super::fleet::{Fleet, pass, three};
+use super::logs::Errors;
 
 #[derive(Default)]
 struct Values(Mutex<BTreeMap<Key, Arc<AtomicU64>>>);
@@ -47,9 +48,22 @@ async fn metrics_show_a_lost_voter() {
     assert_eq!((read("proposals_total", 1), read("has_leader", a)), (1, 0));
 }
 
+#[tokio::test]
+async fn metrics_and_the_log_show_a_second_process() {
+    let (values, (errors, _log)) = (Values::default(), Errors::capture());
+    let _guard = metrics::set_default_local_recorder(&values);
+    let id = super::duplicates::start_a_copy(false, false).await;
+    for node in 1..=3 {
+        let labels = [("node", node.to_string()), ("group", "0".to_owned())];
+        let key = Key::from_parts("quorate_raft_misconfigurations_total", &labels);
+        assert!(values.cell(&key).load(Ordering::Relaxed) > 0);
+        assert!(errors.has(&[&format!("node={node};"), "processes", &format!(" {id}")]));
+    }
+}
+
 #[cfg(all(feature = "wal", feature = "typed"))]
 #[tokio::test(start_paused = true)]
-async fn metrics_name_a_replica_that_differs() {
+async fn metrics_and_the_log_name_a_replica_until_it_is_repaired() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Flag(bool);
 
@@ -59,11 +73,22 @@ async fn metrics_name_a_replica_that_differs() {
         fn apply(&mut self, (): (), _: &quorate_raft::ApplyContext) {}
     }
 
-    let values = Values::default();
+    let (values, (errors, _log)) = (Values::default(), Errors::capture());
     let _guard = metrics::set_default_local_recorder(&values);
-    let group = crate::group::Group::new(|_| {}, |id| Flag(id == 3)).await;
+    let mut group = crate::group::Group::new(|_| {}, |id| Flag(id == 3)).await;
     pass(5).await;
     let labels = [("node", "2"), ("group", "0"), ("replica", "3")];
-    let index = values.cell(&Key::from_parts("quorate_raft_diverged_index", &labels)).load(Ordering::Relaxed);
-    assert_eq!(f64::from_bits(index), group[2].status().applied as f64);
+    let gauge = values.cell(&Key::from_parts("quorate_raft_diverged_index", &labels));
+    let index = || f64::from_bits(gauge.load(Ordering::Relaxed));
+    assert_eq!(index(), group[2].status().applied as f64);
+    assert!(errors.has(&["node=2;", "replica=3;", &format!("index={};", group[2].status().applied)]));
+
+    group[1].change_members(quorate_raft::Change::new().add_learner(4, "")).await.unwrap();
+    pass(35).await;
+    assert_eq!(index(), group[2].status().applied as f64, "another change repairs nothing");
+    group.stop(3).await;
+    group.disks.remove(&3);
+    group.start(3, Flag(false)).await.unwrap();
+    pass(35).await;
+    assert_eq!(index(), 0.0);
 }
