@@ -1,12 +1,13 @@
 //! The interface of a storage backend. Applications use [`Queue`](crate::Queue) and [`Topic`](crate::Topic) instead.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::error::{Error, Result, group_label};
+use crate::config::{DURATION_MAX, within};
+use crate::error::{Error, Result, ensure, group_label};
 use crate::{GroupConfig, Message, TopicConfig};
 
 /// Stores topics and tracks what each consumer group has acknowledged.
@@ -16,6 +17,9 @@ use crate::{GroupConfig, Message, TopicConfig};
 ///
 /// Calls on a missing topic or group fail with [`Error::NotFound`]. A cancelled call may still take effect. The
 /// `conformance` feature has a test suite for implementations.
+///
+/// The provided methods are optional. Unless their docs say otherwise, they fail with [`Error::Unsupported`]. A broker
+/// that wraps another should forward them too.
 #[async_trait]
 pub trait Broker: Send + Sync + 'static {
     /// Creates a topic or updates its settings.
@@ -45,6 +49,86 @@ pub trait Broker: Send + Sync + 'static {
 
     /// Reads a group's lag and counters.
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats>;
+
+    /// Reads a topic's stored settings.
+    async fn topic_config(&self, _topic: &str) -> Result<TopicConfig> {
+        Err(Error::Unsupported { operation: "topic_config" })
+    }
+
+    /// Reads a group's stored settings. `start` may have been resolved to a sequence number.
+    async fn group_config(&self, _topic: &str, _group: &str) -> Result<GroupConfig> {
+        Err(Error::Unsupported { operation: "group_config" })
+    }
+
+    /// Creates a topic if it is missing, and returns its stored settings. It never changes an existing topic.
+    ///
+    /// By default it calls [`topic_config`](Self::topic_config) and then `create_topic`, which can overwrite a
+    /// concurrent creation. Override it with an atomic step.
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
+        match self.topic_config(topic).await {
+            Err(Error::NotFound { .. }) => self.create_topic(topic, config).await.map(|()| config.clone()),
+            stored => stored,
+        }
+    }
+
+    /// Like [`ensure_topic`](Self::ensure_topic), for a group.
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
+        match self.group_config(topic, group).await {
+            Err(Error::NotFound { .. }) => {
+                self.create_group(topic, group, config).await.map(|()| config.clone())
+            }
+            stored => stored,
+        }
+    }
+
+    /// Stores a message now, and hides it from consumers until it is due. See [`Due::delay`].
+    ///
+    /// It is deduplicated now, and counts towards the topic's limits and the groups' lag. The wait uses up no attempt,
+    /// does not count towards `pending_max`, and holds no other message back.
+    async fn publish_delayed(&self, _topic: &str, _message: Message, _due: Due) -> Result<Published> {
+        Err(Error::Unsupported { operation: "publish_delayed" })
+    }
+
+    /// Lists up to `max` messages that a group has yet to acknowledge and whose sequence number is above `after`,
+    /// oldest first. It leases nothing. A page may be short, but is empty only at the end.
+    ///
+    /// `attempt` is the number of deliveries so far, or 0 if the broker cannot tell. Under
+    /// [`Retention::Limits`](crate::Retention::Limits), the list may include messages that were acknowledged before
+    /// an older one.
+    async fn list(&self, _topic: &str, _group: &str, _after: u64, _max: usize) -> Result<Vec<Message>> {
+        Err(Error::Unsupported { operation: "list" })
+    }
+
+    /// The longest time that one of a group's unacknowledged messages has been due, or `None` if none is due.
+    async fn oldest_age(&self, _topic: &str, _group: &str) -> Result<Option<Duration>> {
+        Err(Error::Unsupported { operation: "oldest_age" })
+    }
+
+    /// Discards all messages that a group has yet to acknowledge, and returns their number. Dead letters, other groups
+    /// and `Stats::dropped` are not affected.
+    async fn purge(&self, _topic: &str, _group: &str) -> Result<u64> {
+        Err(Error::Unsupported { operation: "purge" })
+    }
+
+    /// Resolves the dead letters that a group has now, oldest first, and returns their number. It stops at the first
+    /// error. By default it calls [`resolve`](Self::resolve) for each.
+    async fn resolve_all(&self, topic: &str, group: &str, resolution: Resolution) -> Result<u64> {
+        // Replayed messages can fail again meanwhile, so the count at the start bounds the loop.
+        let (mut left, mut after, mut resolved) = (self.stats(topic, group).await?.dead_letters, 0, 0);
+        while left > 0 {
+            let page = self.dead_letters(topic, group, after, left.min(64) as usize).await?;
+            left = if page.is_empty() { 0 } else { left.saturating_sub(page.len() as u64) };
+            for letter in page {
+                after = letter.id;
+                match self.resolve(topic, group, letter.id, resolution).await {
+                    // Another caller has resolved it.
+                    Err(Error::NotFound { .. }) => {}
+                    result => resolved += result.map(|()| 1)?,
+                }
+            }
+        }
+        Ok(resolved)
+    }
 }
 
 /// One consumer's connection to its group, from [`Broker::consume`].
@@ -55,6 +139,43 @@ pub trait Session: Send + Sync + 'static {
 
     /// Ends or extends a lease.
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()>;
+
+    /// Stops fetching, and gives back the messages that no fetch has returned. Leases can still be settled during and
+    /// after it. A [`Worker`](crate::Worker) calls it when it starts to shut down. By default it does nothing.
+    async fn drain(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// When a delayed message may be delivered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Due {
+    /// At this time, or at once if it has passed.
+    At(SystemTime),
+    /// This long after the publish.
+    After(Duration),
+}
+
+impl Due {
+    /// How long after `now` the message is due. Brokers call it in `publish_delayed`.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the message has a key, or the delay exceeds 10 years or reaches the topic's `age_max`.
+    pub fn delay(self, message: &Message, config: &TopicConfig, now: SystemTime) -> Result<Duration> {
+        let delay = match self {
+            Self::At(time) => time.duration_since(now).unwrap_or_default(),
+            Self::After(delay) => delay,
+        };
+        ensure(message.key.is_none(), "key", || {
+            "a delayed message cannot have one, because it would break or stall that key's order".to_owned()
+        })?;
+        within("delay", delay, Duration::ZERO..=DURATION_MAX)?;
+        ensure(config.age_max.is_none_or(|age| delay < age), "delay", || {
+            format!("the topic's `age_max` would remove the message before {delay:?} have passed")
+        })?;
+        Ok(delay)
+    }
 }
 
 /// A message that is hidden from the group's other consumers for a time.

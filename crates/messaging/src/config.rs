@@ -227,4 +227,4 @@ pub(crate) fn within<T: PartialOrd + Debug>(
     ensure(range.contains(&value), field, || format!("{value:?} is outside {range:?}"))
 }
 
-const DURATION_MAX: Duration = Duration::from_secs(3650 * 86_400);
+pub(crate) const DURATION_MAX: Duration = Duration::from_secs(3650 * 86_400);

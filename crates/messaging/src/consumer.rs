@@ -69,7 +69,7 @@ impl<T: Payload> Consumer<T> {
                     }
                 },
                 (None, Some(session)) => self.fetching = Some(Held::fetch(session, self.prefetch).boxed()),
-                (None, None) => self.joining = Some(join(self.group.clone()).boxed()),
+                (None, None) => self.joining = Some(self.group.clone().join().boxed()),
             }
         }
     }
@@ -179,10 +179,10 @@ impl Held {
 
     /// The typed message, or the settlement for one that does not decode.
     pub(crate) fn decode<T: Payload>(&self) -> Result<Message<T>, Settlement> {
-        match T::decode(&self.lease.message.body) {
-            Ok(body) => Ok(self.lease.message.clone().with_body(body)),
-            Err(error) => Err(Settlement::DeadLetter(format!("cannot decode the body: {error}"))),
-        }
+        self.lease
+            .message
+            .decode()
+            .map_err(|error| Settlement::DeadLetter(format!("cannot decode the body: {error}")))
     }
 
     pub(crate) async fn settle(&mut self, settlement: Settlement) -> Result<()> {
@@ -198,10 +198,6 @@ impl Held {
     fn is_expired(&self) -> bool {
         self.renewed.elapsed() >= self.lease.timeout
     }
-}
-
-pub(crate) async fn join<T: Payload>(group: Group<T>) -> Result<Arc<dyn Session>> {
-    group.topic.broker.consume(group.topic.name(), group.name()).await
 }
 
 /// Drives the future in a slot, if there is one, and empties the slot when it is done.

@@ -98,6 +98,13 @@ pub enum Error {
     #[error("the broker refused the request: {0}")]
     Refused(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
+    /// The broker does not implement an optional method of [`Broker`](crate::Broker).
+    #[error("this broker does not support `{operation}`; nothing was changed")]
+    Unsupported {
+        /// The method of the trait.
+        operation: &'static str,
+    },
+
     /// The broker was closed.
     #[error("the broker is closed")]
     Closed,

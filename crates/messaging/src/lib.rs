@@ -7,7 +7,9 @@
 //! | Hand each job to one worker | [`Queue`] |
 //! | Send each event to several services | [`Topic`], [`Group`] |
 //! | Process messages | [`Worker`], or the [`Consumer`] stream |
-//! | Inspect and replay failed messages | [`Group::dead_letters`], [`Group::replay`] |
+//! | Run a job later | [`Queue::publish_after`], [`Queue::publish_at`] |
+//! | Inspect or clear a backlog | [`Group::list`], [`Group::oldest_age`], [`Group::purge`] |
+//! | Inspect and replay failed messages | [`Group::dead_letters`], [`Group::replay`], [`Group::replay_all`] |
 //!
 //! ```
 //! use std::sync::Arc;
@@ -15,7 +17,7 @@
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let emails = Queue::<String>::open(Arc::new(Embedded::memory()), "emails").await?;
+//! let emails = Queue::<String>::attach(Arc::new(Embedded::memory()), "emails").await?;
 //! emails.publish(Message::new("ada@example.com".to_owned()).with_id("welcome-17")).await?;
 //!
 //! let delivery = emails.consumer().receive().await?;
@@ -37,6 +39,7 @@ pub mod conformance;
 mod consumer;
 mod embedded;
 mod error;
+mod group;
 mod handover;
 #[cfg(feature = "jetstream")]
 mod jetstream;
@@ -55,12 +58,13 @@ pub use config::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 pub use consumer::{Consumer, Delivery};
 pub use embedded::Embedded;
 pub use error::{BoxError, Error};
+pub use group::Group;
 #[cfg(feature = "jetstream")]
 pub use jetstream::{JetStream, JetStreamConfig};
 pub use message::{Message, Payload, Raw};
 pub use queue::Queue;
 pub use quorate_core::Outcome;
-pub use topic::{Group, Topic};
+pub use topic::Topic;
 pub use worker::{Failure, Worker};
 
 #[cfg(all(doctest, feature = "wal"))]

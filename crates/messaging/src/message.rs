@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -8,7 +9,9 @@ use crate::error::{BoxError, Error, Result, ensure};
 use crate::subject::check_subject;
 
 /// A body with its routing data. The ID, key and headers may hold any text, and arrive unchanged.
-#[derive(Clone, PartialEq, Eq, Debug)]
+///
+/// Comparisons ignore [`published_at`](Self::published_at) and [`due_at`](Self::due_at).
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Message<T = Bytes> {
     /// The content.
@@ -27,13 +30,40 @@ pub struct Message<T = Bytes> {
     pub sequence: u64,
     /// The number of this delivery to the group, from 1. The broker sets it on delivery.
     pub attempt: u32,
+    /// When the broker stored the message, by its clock. A replayed dead letter is stored anew. The broker sets it on
+    /// delivery, unless it keeps no time stamps.
+    #[doc(alias("timestamp", "enqueued_at"))]
+    pub published_at: Option<SystemTime>,
+    /// When the delay of a [delayed message](crate::Topic::publish_at) ends. The broker sets it on delivery, and
+    /// ignores it in a publish.
+    pub due_at: Option<SystemTime>,
 }
+
+impl<T: PartialEq> PartialEq for Message<T> {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { body, subject, id, key, headers, sequence, attempt, published_at: _, due_at: _ } = self;
+        (body, subject, id, key) == (&other.body, &other.subject, &other.id, &other.key)
+            && (headers, sequence, attempt) == (&other.headers, &other.sequence, &other.attempt)
+    }
+}
+
+impl<T: Eq> Eq for Message<T> {}
 
 impl<T> Message<T> {
     /// A message with the default subject and no ID, key or headers.
     pub fn new(body: T) -> Self {
         let subject = "message".to_owned();
-        Self { body, subject, id: None, key: None, headers: BTreeMap::new(), sequence: 0, attempt: 0 }
+        Self {
+            body,
+            subject,
+            id: None,
+            key: None,
+            headers: BTreeMap::new(),
+            sequence: 0,
+            attempt: 0,
+            published_at: None,
+            due_at: None,
+        }
     }
 
     /// Sets the [`subject`](Self::subject).
@@ -59,8 +89,8 @@ impl<T> Message<T> {
 
     /// Replaces the body and keeps the rest.
     pub fn with_body<U>(self, body: U) -> Message<U> {
-        let Self { subject, id, key, headers, sequence, attempt, .. } = self;
-        Message { body, subject, id, key, headers, sequence, attempt }
+        let Self { subject, id, key, headers, sequence, attempt, published_at, due_at, .. } = self;
+        Message { body, subject, id, key, headers, sequence, attempt, published_at, due_at }
     }
 
     fn header_bytes(&self) -> usize {
@@ -73,6 +103,14 @@ impl Message {
     pub fn size(&self) -> u64 {
         let texts: usize = self.id.iter().chain(&self.key).map(String::len).sum();
         (self.body.len() + self.subject.len() + texts + self.header_bytes()) as u64
+    }
+
+    /// Decodes the body of a listed message or a dead letter.
+    ///
+    /// # Errors
+    /// Those of [`Payload::decode`].
+    pub fn decode<T: Payload>(&self) -> Result<Message<T>, BoxError> {
+        T::decode(&self.body).map(|body| self.clone().with_body(body))
     }
 
     /// Checks the message against the rules of its fields and a topic's size limit. Brokers call it in `publish`.

@@ -15,6 +15,14 @@ pub(crate) fn record_stats(topic: &str, group: &str, stats: &Stats) {
     }
 }
 
+pub(crate) fn record_age(topic: &str, group: &str, age: std::time::Duration) {
+    #[cfg(feature = "metrics")]
+    {
+        let labels = [("topic", topic.to_owned()), ("group", group.to_owned())];
+        metrics::gauge!("quorate_messaging_oldest_age_seconds", &labels).set(age.as_secs_f64());
+    }
+}
+
 pub(crate) fn record_handled(topic: &str, group: &str, result: &'static str) {
     #[cfg(feature = "metrics")]
     {

@@ -1,13 +1,11 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
-use crate::broker::Resolution;
+use crate::broker::Due;
 use crate::error::{Error, Result};
-use crate::{
-    Broker, Consumer, DeadLetter, GroupConfig, Message, Payload, Published, Stats, TopicConfig, Worker,
-    telemetry,
-};
+use crate::{Broker, Group, GroupConfig, Message, Payload, Published, TopicConfig};
 
 /// Publish/subscribe: a log of messages that each [`Group`] reads at its own pace. Clones are cheap.
 ///
@@ -17,7 +15,7 @@ use crate::{
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), quorate_messaging::Error> {
-/// let orders = Topic::<u64>::open(Arc::new(Embedded::memory()), "orders").await?;
+/// let orders = Topic::<u64>::attach(Arc::new(Embedded::memory()), "orders").await?;
 /// orders.publish(Message::new(7).with_subject("us.created")).await?;
 /// orders.publish(Message::new(8).with_subject("eu.created")).await?;
 ///
@@ -36,7 +34,25 @@ pub struct Topic<T> {
 }
 
 impl<T: Payload> Topic<T> {
-    /// Creates or opens a topic, and gives it the default settings.
+    /// Opens a topic and keeps its settings. A missing topic is created with the default ones.
+    ///
+    /// # Errors
+    /// As [`open_with`](Self::open_with), or [`Error::Unsupported`] if the broker cannot read settings.
+    #[doc(alias("open_existing", "get_or_create"))]
+    pub async fn attach(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
+        Self::attach_or_create(broker, name, TopicConfig::default()).await
+    }
+
+    pub(crate) async fn attach_or_create(
+        broker: Arc<dyn Broker>,
+        name: &str,
+        config: TopicConfig,
+    ) -> Result<Self> {
+        config.check_update(&broker.ensure_topic(name, &config).await?, name)?;
+        Ok(Self { broker, name: name.into(), body: PhantomData })
+    }
+
+    /// Creates or opens a topic, and **resets** it to the default settings. [`attach`](Self::attach) keeps them.
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
@@ -59,11 +75,41 @@ impl<T: Payload> Topic<T> {
     /// [`Error::BadSubject`], [`Error::Invalid`], [`Error::Encode`] or [`Error::TooLarge`] for a bad message.
     /// [`Error::Full`] or [`Error::DiskFull`] if there is no room.
     pub async fn publish(&self, message: Message<T>) -> Result<Published> {
-        let body = message.body.encode().map_err(|error| Error::Encode(error.into()))?;
-        self.broker.publish(&self.name, message.with_body(body)).await
+        self.broker.publish(&self.name, encode(message)?).await
     }
 
-    /// Creates or opens a durable consumer group, and gives it the default settings.
+    /// Stores a message now, and delivers it no earlier than `time`. Until then it counts towards the topic's limits
+    /// and the groups' lag, and holds no other message back. A cancelled call may still store it.
+    ///
+    /// # Errors
+    /// As [`publish`](Self::publish). [`Error::Invalid`] if the message has a key, or if the delay exceeds 10 years
+    /// or reaches `age_max`. [`Error::Unsupported`] if the broker has no delays.
+    #[doc(alias("schedule", "delay"))]
+    pub async fn publish_at(&self, message: Message<T>, time: SystemTime) -> Result<Published> {
+        self.broker.publish_delayed(&self.name, encode(message)?, Due::At(time)).await
+    }
+
+    /// Like [`publish_at`](Self::publish_at), with a delay from now.
+    pub async fn publish_after(&self, message: Message<T>, delay: Duration) -> Result<Published> {
+        self.broker.publish_delayed(&self.name, encode(message)?, Due::After(delay)).await
+    }
+
+    /// Reads the topic's stored settings.
+    pub async fn config(&self) -> Result<TopicConfig> {
+        self.broker.topic_config(&self.name).await
+    }
+
+    /// Opens a durable consumer group and keeps its settings. A missing group is created with the default ones.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a bad name, or [`Error::Unsupported`] if the broker cannot read settings.
+    pub async fn attach_group(&self, name: &str) -> Result<Group<T>> {
+        self.broker.ensure_group(&self.name, name, &GroupConfig::default()).await?;
+        Ok(Group::new(self.clone(), name))
+    }
+
+    /// Creates or opens a durable consumer group, and **resets** it to the default settings.
+    /// [`attach_group`](Self::attach_group) keeps them.
     ///
     /// # Errors
     /// As [`group_with`](Self::group_with).
@@ -78,7 +124,7 @@ impl<T: Payload> Topic<T> {
     /// [`Error::Invalid`], [`Error::BadSubject`], or [`Error::Conflict`] if it exists with another filter or order.
     pub async fn group_with(&self, name: &str, config: GroupConfig) -> Result<Group<T>> {
         self.broker.create_group(&self.name, name, &config).await?;
-        Ok(Group { topic: self.clone(), name: name.into() })
+        Ok(Group::new(self.clone(), name))
     }
 
     /// Deletes the topic with its messages and groups.
@@ -106,72 +152,7 @@ impl<T> fmt::Debug for Topic<T> {
     }
 }
 
-/// A durable consumer group: a position in a [`Topic`], shared by any number of consumers. Clones are cheap.
-///
-/// A group lasts until it is [deleted](Self::delete). Under [`Overflow::Reject`](crate::Overflow::Reject), an
-/// abandoned group eventually fills its topic.
-#[derive(Debug)]
-#[doc(alias("subscription", "consumer group"))]
-pub struct Group<T> {
-    pub(crate) topic: Topic<T>,
-    name: Arc<str>,
-}
-
-impl<T: Payload> Group<T> {
-    /// The group's name.
-    pub fn name(&self) -> &str {
-        &self.name
-    }
-
-    /// A stream of deliveries, which the caller acknowledges.
-    pub fn consumer(&self) -> Consumer<T> {
-        Consumer::new(self.clone())
-    }
-
-    /// A loop that runs a handler for each message and acknowledges it.
-    pub fn worker(&self) -> Worker<T> {
-        Worker::new(self.clone())
-    }
-
-    /// Reads the group's lag and counters. With the `metrics` feature, it also updates their gauges.
-    pub async fn stats(&self) -> Result<Stats> {
-        let stats = self.topic.broker.stats(self.topic.name(), &self.name).await?;
-        telemetry::record_stats(self.topic.name(), &self.name, &stats);
-        Ok(stats)
-    }
-
-    /// Lists up to `max` dead letters whose ID is above `after`, oldest first. Start with 0.
-    pub async fn dead_letters(&self, after: u64, max: usize) -> Result<Vec<DeadLetter>> {
-        self.topic.broker.dead_letters(self.topic.name(), &self.name, after, max).await
-    }
-
-    /// Moves a dead letter to the end of the topic, where only this group receives it. It gets a new sequence number,
-    /// and its attempts start at 1.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`], or [`Error::Full`], which keeps the dead letter.
-    #[doc(alias = "redrive")]
-    pub async fn replay(&self, id: u64) -> Result<()> {
-        self.topic.broker.resolve(self.topic.name(), &self.name, id, Resolution::Replay).await
-    }
-
-    /// Deletes a dead letter.
-    ///
-    /// # Errors
-    /// [`Error::NotFound`].
-    pub async fn discard(&self, id: u64) -> Result<()> {
-        self.topic.broker.resolve(self.topic.name(), &self.name, id, Resolution::Discard).await
-    }
-
-    /// Deletes the group with its position and dead letters. To rewind a group, delete it and create it with another
-    /// [`start`](GroupConfig::start).
-    pub async fn delete(self) -> Result<()> {
-        self.topic.broker.delete_group(self.topic.name(), &self.name).await
-    }
-}
-
-impl<T> Clone for Group<T> {
-    fn clone(&self) -> Self {
-        Self { topic: self.topic.clone(), name: Arc::clone(&self.name) }
-    }
+fn encode<T: Payload>(message: Message<T>) -> Result<Message> {
+    let body = message.body.encode().map_err(|error| Error::Encode(error.into()))?;
+    Ok(message.with_body(body))
 }

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::broker::Settlement;
 use crate::config::within;
-use crate::consumer::{Held, join};
+use crate::consumer::Held;
 use crate::error::{BoxError, Error, Result};
 use crate::{Group, Message, Payload, telemetry};
 
@@ -27,7 +27,7 @@ use crate::{Group, Message, Payload, telemetry};
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), quorate_messaging::Error> {
-/// let ports = Queue::<String>::open(Arc::new(Embedded::memory()), "ports").await?;
+/// let ports = Queue::<String>::attach(Arc::new(Embedded::memory()), "ports").await?;
 /// ports.send("eighty".to_owned()).await?;
 ///
 /// let shutdown = tokio::time::sleep(std::time::Duration::from_secs(1));
@@ -153,7 +153,7 @@ where
     }
 
     async fn dispatch_session(self: &Arc<Self>, tasks: &mut JoinSet<()>) -> Result<std::convert::Infallible> {
-        let session = join(self.worker.group.clone()).await?;
+        let session = self.worker.group.clone().join().await?;
         loop {
             drop(self.slots.acquire().await);
             let batch = Held::fetch(Arc::clone(&session), self.slots.available_permits()).await?;

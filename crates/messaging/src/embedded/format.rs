@@ -100,5 +100,7 @@ pub(super) fn decode_message(record: &Bytes, sequence: u64, attempt: u32) -> Res
         headers: entry.headers.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
         sequence,
         attempt,
+        published_at: std::time::UNIX_EPOCH.checked_add(std::time::Duration::from_millis(entry.time)),
+        due_at: None,
     })
 }

@@ -148,6 +148,34 @@ impl Broker for Embedded {
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
         self.call_group(topic, group, State::stats).await
     }
+
+    async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+        let topic = topic.to_owned();
+        self.call(move |state| state.topic_config(&topic)).await
+    }
+
+    async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
+        self.call_group(topic, group, State::group_config).await
+    }
+
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
+        let (topic, config) = (topic.to_owned(), config.clone());
+        self.call(move |state| {
+            state
+                .topic_config(&topic)
+                .or_else(|_| state.create_topic(&topic, config.clone()).map(|()| config))
+        })
+        .await
+    }
+
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
+        let config = config.clone();
+        self.call_group(topic, group, |state, topic, group| {
+            let stored = state.group_config(topic, group);
+            stored.or_else(|_| state.create_group(topic, group, config.clone()).map(|()| config))
+        })
+        .await
+    }
 }
 
 struct EmbeddedSession {

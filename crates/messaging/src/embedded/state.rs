@@ -77,6 +77,14 @@ impl State {
         Ok(())
     }
 
+    pub(super) fn topic_config(&mut self, topic: &str) -> Result<TopicConfig> {
+        Ok(find_topic(&mut self.topics, topic)?.config.clone())
+    }
+
+    pub(super) fn group_config(&mut self, topic: &str, group: &str) -> Result<GroupConfig> {
+        Ok(find_group(&mut self.topics, topic, group)?.config.clone())
+    }
+
     pub(super) fn delete_topic(&mut self, name: &str) -> Result<()> {
         let topic = find_topic(&mut self.topics, name)?;
         let streams: Vec<u64> =
