@@ -190,12 +190,14 @@ pub struct Lease {
     pub receipt: Bytes,
     /// When the broker answered the fetch, if that can be long before the fetch is polled.
     pub(crate) sent: Option<tokio::time::Instant>,
+    /// Whether the broker itself rejects a settlement that comes after the lease.
+    pub(crate) fenced: bool,
 }
 
 impl Lease {
     /// Assembles a lease.
     pub fn new(message: Message, timeout: Duration, receipt: Bytes) -> Self {
-        Self { message, timeout, receipt, sent: None }
+        Self { message, timeout, receipt, sent: None, fenced: false }
     }
 }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::broker::{Lease, Session, Settlement};
 use crate::error::{Error, Result};
-use crate::{Group, Message, Payload};
+use crate::{Group, Message, Outcome, Payload, handover};
 
 /// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue.
 ///
@@ -85,10 +85,8 @@ impl<T: Payload> Stream for Consumer<T> {
 
 impl<T> Drop for Consumer<T> {
     fn drop(&mut self) {
-        // Without a runtime, the leases time out instead.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         for mut held in self.buffer.drain(..) {
-            runtime.spawn(async move { held.settle(Settlement::Release).await });
+            handover::detach(async move { held.settle(Settlement::Release).await });
         }
     }
 }
@@ -101,7 +99,8 @@ impl<T> fmt::Debug for Consumer<T> {
 
 /// A leased [`Message`]. If it is dropped unsettled, the message is delivered again after the visibility timeout.
 ///
-/// Its methods fail with [`Error::LeaseLost`] after that timeout. A cancelled call may still take effect.
+/// Its methods fail with [`Error::LeaseLost`] after that timeout, and with [`Error::Unavailable`] if the broker does
+/// not answer in time. A cancelled call may still take effect.
 #[must_use = "an unsettled message is delivered again"]
 pub struct Delivery<T> {
     message: Message<T>,
@@ -164,7 +163,7 @@ impl<T: fmt::Debug> fmt::Debug for Delivery<T> {
 pub(crate) struct Held {
     session: Arc<dyn Session>,
     pub(crate) lease: Lease,
-    /// Taken after the broker started its timeout, so the lease has surely ended one timeout later.
+    /// When the broker answered the fetch, or when the last confirmed extension was sent.
     renewed: Instant,
 }
 
@@ -190,9 +189,24 @@ impl Held {
         if self.is_expired() {
             return Err(Error::LeaseLost { sequence: self.lease.message.sequence });
         }
-        self.session.settle(&self.lease, settlement).await?;
-        self.renewed = Instant::now();
+        let (sent, patience) = (Instant::now(), self.patience());
+        let answer = timeout(patience, self.session.settle(&self.lease, settlement)).await;
+        answer.map_err(|elapsed| Error::Unavailable {
+            outcome: Outcome::Unknown,
+            source: Arc::new(elapsed),
+        })??;
+        self.renewed = sent;
         Ok(())
+    }
+
+    /// The time until this many tenths of the lease have passed.
+    pub(crate) fn until_tenths(&self, tenths: u32) -> Duration {
+        (self.lease.timeout / 10 * tenths).saturating_sub(self.renewed.elapsed())
+    }
+
+    /// How long a settlement may take. Unless the broker fences it, it must not be retried beyond the lease.
+    fn patience(&self) -> Duration {
+        self.until_tenths(10).saturating_add(if self.lease.fenced { FENCED_PATIENCE } else { Duration::ZERO })
     }
 
     fn is_expired(&self) -> bool {
@@ -207,3 +221,6 @@ fn poll_slot<T>(slot: &mut Option<BoxFuture<'static, T>>, context: &mut Context<
     *slot = None;
     Poll::Ready(Some(output))
 }
+
+/// A slow sync can confirm a settlement after the lease would have ended.
+const FENCED_PATIENCE: Duration = Duration::from_secs(30);

@@ -1,5 +1,6 @@
 //! Cancel-safe transfer of leases from a broker's task to a fetch.
 
+use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use crate::broker::Lease;
@@ -22,6 +23,16 @@ pub(crate) async fn receive(
 ) -> Result<Vec<Lease>> {
     let mut guard = Guard { response, give_back };
     (&mut guard.response).await.map_err(|_| Error::Closed)?
+}
+
+/// Gives messages back from a destructor. The request starts at once, so that it comes before a `close` that follows.
+/// Without a runtime, the leases time out instead.
+pub(crate) fn detach(request: impl Future<Output = Result<()>> + Send + 'static) {
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+    let mut request = Box::pin(request);
+    if tokio::task::unconstrained(&mut request).now_or_never().is_none() {
+        runtime.spawn(request);
+    }
 }
 
 struct Guard<F: Fn(Vec<Lease>)> {

@@ -10,7 +10,7 @@ use crate::{
 ///
 /// It is a [`Topic`] with [`Retention::UntilAcked`] and one [`Group`], named `workers`.
 ///
-/// ```no_run
+/// ```
 /// use std::{sync::Arc, time::Duration};
 /// use quorate_messaging::{Embedded, GroupConfig, Message, Queue, TopicConfig};
 ///

@@ -1,3 +1,4 @@
+use std::any::Any;
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -9,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::broker::Settlement;
+use crate::broker::{Session, Settlement};
 use crate::config::within;
 use crate::consumer::Held;
 use crate::error::{BoxError, Error, Result};
@@ -19,7 +20,8 @@ use crate::{Group, Message, Payload, telemetry};
 ///
 /// A message is acknowledged when its handler returns `Ok`, and retried with backoff if the handler fails, panics or
 /// times out. The worker extends the lease while the handler runs, unless that blocks its thread: use `spawn_blocking`
-/// for blocking work.
+/// for blocking work. If the broker confirms no extension for nine tenths of the visibility timeout, the handler is
+/// cancelled, because another consumer is about to get the message.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -66,7 +68,8 @@ impl<T: Payload> Worker<T> {
     }
 
     /// How long running handlers may continue after shutdown starts. They are then cancelled, and their messages
-    /// are given back. Default: 30 s.
+    /// are given back without using up an attempt. The worker waits half a second more for the broker to confirm
+    /// that, and then returns anyway. Default: 30 s.
     pub fn shutdown_timeout(self, shutdown_timeout: Duration) -> Self {
         Self { shutdown_timeout, ..self }
     }
@@ -89,17 +92,25 @@ impl<T: Payload> Worker<T> {
         let (cancel, cancelled) = watch::channel(());
         let shared =
             Arc::new(Shared { slots: Semaphore::new(self.concurrency), worker: self, handler, cancelled });
-        let mut tasks = JoinSet::new();
+        let (mut tasks, mut session) = (JoinSet::new(), None);
         let result = tokio::select! {
             biased;
             _ = shutdown => Ok(()),
-            error = shared.dispatch(&mut tasks) => Err(error),
+            error = shared.dispatch(&mut tasks, &mut session) => Err(error),
             () = shared.report_stats(), if cfg!(feature = "metrics") => Ok(()),
         };
-        let mut finished = pin!(tasks.join_all());
+        let drain = async {
+            let Some(session) = session else { return };
+            if let Err(error) = session.drain().await {
+                tracing::warn!(%error, "cannot give back the fetched messages; their leases will time out");
+            }
+        };
+        let mut finished = pin!(futures_util::future::join(drain, tasks.join_all()));
         if timeout(shared.worker.shutdown_timeout, &mut finished).await.is_err() {
             drop(cancel);
-            finished.await;
+            if timeout(RELEASE_TIMEOUT, finished).await.is_err() {
+                tracing::warn!("shut down before all messages were settled; their leases will time out");
+            }
         }
         result
     }
@@ -141,9 +152,13 @@ where
     F: Future<Output = Result<(), Failure>> + Send + 'static,
 {
     /// Starts a task for each message until an error is not transient.
-    async fn dispatch(self: &Arc<Self>, tasks: &mut JoinSet<()>) -> Error {
+    async fn dispatch(
+        self: &Arc<Self>,
+        tasks: &mut JoinSet<()>,
+        current: &mut Option<Arc<dyn Session>>,
+    ) -> Error {
         loop {
-            let Err(error) = self.dispatch_session(tasks).await;
+            let Err(error) = self.dispatch_session(tasks, current).await;
             if !error.is_transient() {
                 return error;
             }
@@ -152,11 +167,16 @@ where
         }
     }
 
-    async fn dispatch_session(self: &Arc<Self>, tasks: &mut JoinSet<()>) -> Result<std::convert::Infallible> {
-        let session = self.worker.group.clone().join().await?;
+    async fn dispatch_session(
+        self: &Arc<Self>,
+        tasks: &mut JoinSet<()>,
+        current: &mut Option<Arc<dyn Session>>,
+    ) -> Result<std::convert::Infallible> {
+        *current = None;
+        let session = current.insert(self.worker.group.clone().join().await?);
         loop {
             drop(self.slots.acquire().await);
-            let batch = Held::fetch(Arc::clone(&session), self.slots.available_permits()).await?;
+            let batch = Held::fetch(Arc::clone(session), self.slots.available_permits()).await?;
             self.slots.forget_permits(batch.len());
             for held in batch {
                 tasks.spawn(Arc::clone(self).process(held));
@@ -188,20 +208,21 @@ where
         let message = match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode())) {
             Ok(Ok(message)) => message,
             Ok(Err(rejection)) => return rejection,
-            Err(_) => return Failure::permanent("the decoder panicked").0,
+            Err(panic) => return Failure::permanent(describe_panic("decoder", &*panic)).0,
         };
         let handling = AssertUnwindSafe(async { (self.handler)(message).await }).catch_unwind();
         let mut cancelled = self.cancelled.clone();
         tokio::select! {
             biased;
+            // It comes first, so that a handler takes no further step after a stall that outlasted its lease.
+            () = keep_leased(held) => Failure::retry_after(Duration::ZERO, "the lease could not be extended").0,
             result = timeout(self.worker.handler_timeout, handling) => match result {
                 Ok(Ok(Ok(()))) => Settlement::Ack,
                 Ok(Ok(Err(failure))) => failure.0,
-                Ok(Err(_)) => Failure::from("the handler panicked").0,
+                Ok(Err(panic)) => Failure::from(describe_panic("handler", &*panic)).0,
                 Err(_) => Failure::from("the handler exceeded `handler_timeout`").0,
             },
             _ = cancelled.changed() => Settlement::Release,
-            () = keep_leased(held) => Settlement::Release,
         }
     }
 
@@ -209,20 +230,36 @@ where
         loop {
             // A failure also shows in the fetches, which report it.
             let _ = self.worker.group.stats().await;
+            let _ = self.worker.group.oldest_age().await;
             sleep(STATS_PERIOD).await;
         }
     }
 }
 
-/// Extends a lease until it is lost. The handler must then stop, because another consumer may have the message.
+/// Extends a lease until it is lost or about to end.
 async fn keep_leased(held: &mut Held) {
+    let mut pause = held.until_tenths(3);
     loop {
-        sleep(held.lease.timeout / 3).await;
-        if let Err(Error::LeaseLost { .. }) = held.settle(Settlement::Extend).await {
+        sleep(pause).await;
+        let left = held.until_tenths(9);
+        if left.is_zero() {
             return;
         }
+        pause = match timeout(left, held.settle(Settlement::Extend)).await {
+            Err(_) | Ok(Err(Error::LeaseLost { .. })) => return,
+            Ok(Err(_)) => (held.lease.timeout / 10).min(held.until_tenths(9)),
+            Ok(Ok(())) => held.until_tenths(3),
+        };
     }
 }
 
+fn describe_panic(what: &str, panic: &(dyn Any + Send)) -> String {
+    match panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str)) {
+        Some(text) => format!("the {what} panicked: {text}"),
+        None => format!("the {what} panicked"),
+    }
+}
+
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const STATS_PERIOD: Duration = Duration::from_secs(5);

@@ -7,17 +7,10 @@ use proptest::prelude::*;
 use quorate_messaging::{
     Broker, Embedded, Error, GroupConfig, Message, Order, Outcome, Raw, Topic, TopicConfig,
 };
-use quorate_wal::{Config, CrashFates, Log, SimulatedDisk};
+use quorate_wal::{Config, Log, SimulatedDisk};
 use tokio::time::sleep;
 
-use crate::{SECOND, jobs, open, ready, with};
-
-/// Cuts the power and opens the broker again.
-async fn crash(disk: &SimulatedDisk, broker: Embedded) -> Embedded {
-    disk.crash(CrashFates::LoseAll);
-    let _ = broker.close().await;
-    open(disk).await.unwrap()
-}
+use crate::{SECOND, crash, jobs, open, ready, with};
 
 fn log(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
     Log::with_disk(disk.clone(), Config::with_segment_bytes(16 << 10)).unwrap()
@@ -71,6 +64,20 @@ async fn message_that_kills_the_process_is_dead_lettered() {
     }
     let stats = broker.stats("jobs", "workers").await.unwrap();
     assert_eq!((stats.lag, stats.dead_letters), (0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn prefetched_messages_keep_their_attempt_if_the_broker_closes_at_once() {
+    let (disk, config) = (SimulatedDisk::new(1), with(|config: &mut GroupConfig| config.deliveries_max = 1));
+    let broker = open(&disk).await.unwrap();
+    let queue = jobs(&broker, config).await;
+    try_join_all((0..1500).map(|body| queue.send(body))).await.unwrap();
+    let mut consumer = queue.consumer().prefetch(1500);
+    consumer.receive().await.unwrap().ack().await.unwrap();
+    drop(consumer);
+    broker.close().await.unwrap();
+    let stats = open(&disk).await.unwrap().stats("jobs", "workers").await.unwrap();
+    assert_eq!((stats.lag, stats.dead_letters), (1499, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
 use quorate_messaging::broker::Settlement;
-use quorate_messaging::{
-    Broker, Embedded, Error, GroupConfig, Message, Order, Overflow, Queue, Raw, TopicConfig,
-};
+use quorate_messaging::{Broker, Embedded, Error, GroupConfig, Message, Order, Overflow, Queue, TopicConfig};
 use tokio::time::{Instant, sleep};
 
 use crate::{SECOND, jobs, ready, with};
@@ -86,20 +84,29 @@ async fn dropping_a_leased_message_is_counted_and_unblocks_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stuck_message_pins_at_most_twice_the_byte_limit() {
+async fn lease_keeps_its_timeout_when_the_setting_is_lowered() {
+    let broker = Embedded::memory();
+    let queue = jobs(&broker, GroupConfig::default()).await;
+    queue.send(1).await.unwrap();
+    let mut delivery = queue.consumer().receive().await.unwrap();
+    jobs::<u32>(&broker, with(|config: &mut GroupConfig| config.visibility_timeout = SECOND)).await;
+    delivery.extend().await.unwrap();
+    sleep(10 * SECOND).await;
+    delivery.ack().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeat_of_a_forgotten_id_evicts_no_other() {
     let queue =
-        limited(with(|config: &mut TopicConfig| config.bytes_max = 1000), GroupConfig::default()).await;
-    let send = || queue.publish(Message::new(Raw(vec![0; 99].into())).with_subject("s"));
-    let mut consumer = queue.consumer();
-    send().await.unwrap();
-    let stuck = ready(&mut consumer).await.unwrap();
-    for _ in 1..20 {
-        send().await.unwrap();
-        ready(&mut consumer).await.unwrap().ack().await.unwrap();
+        limited(with(|config: &mut TopicConfig| config.dedup_ids_max = 100), GroupConfig::default()).await;
+    for expected in [130, 30, 0] {
+        let mut stored = 0;
+        for id in 0..130 {
+            stored +=
+                u32::from(!queue.publish(Message::new(0).with_id(id.to_string())).await.unwrap().duplicate);
+        }
+        assert_eq!(stored, expected);
     }
-    assert!(matches!(send().await, Err(Error::Full { .. })));
-    stuck.ack().await.unwrap();
-    send().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,9 +1,12 @@
 //! Integration tests.
 #![allow(clippy::unwrap_used)]
 
+#[cfg(feature = "wal")]
+mod backlog;
 mod conformance;
 #[cfg(feature = "wal")]
 mod crashes;
+mod custom;
 #[cfg(feature = "wal")]
 mod durable;
 mod embedded;
@@ -39,4 +42,12 @@ async fn ready<T: Payload>(consumer: &mut Consumer<T>) -> Option<Delivery<T>> {
 #[cfg(feature = "wal")]
 async fn open(disk: &quorate_wal::SimulatedDisk) -> Result<Embedded, quorate_messaging::Error> {
     Embedded::with_disk(disk.clone(), quorate_wal::Config::with_segment_bytes(16 << 10)).await
+}
+
+/// Cuts the power and opens the broker again.
+#[cfg(feature = "wal")]
+async fn crash(disk: &quorate_wal::SimulatedDisk, broker: Embedded) -> Embedded {
+    disk.crash(quorate_wal::CrashFates::LoseAll);
+    let _ = broker.close().await;
+    open(disk).await.unwrap()
 }

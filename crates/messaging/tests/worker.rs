@@ -62,7 +62,7 @@ async fn each_kind_of_failure_reaches_the_dead_letter_queue_with_its_reason() {
             0 => Err(Failure::permanent("é".repeat(300))),
             1 => Err(std::io::Error::other("refused"))?,
             2 => Err(Failure::retry_after(20 * SECOND, "busy")),
-            3 => std::panic::resume_unwind(Box::new(())),
+            3 => std::panic::resume_unwind(Box::new("no such user")),
             _ => std::future::pending().await,
         }
     });
@@ -76,7 +76,7 @@ async fn each_kind_of_failure_reaches_the_dead_letter_queue_with_its_reason() {
         (1, 1, &"é".repeat(256)[..]),
         (2, 2, "refused"),
         (3, 2, "busy"),
-        (4, 2, "the handler panicked"),
+        (4, 2, "the handler panicked: no such user"),
         (5, 2, "the handler exceeded `handler_timeout`"),
     ];
     assert_eq!(found, expected);

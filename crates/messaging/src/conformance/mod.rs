@@ -7,13 +7,14 @@
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let failures = Suite::prepare(Arc::new(Embedded::memory())).await?.run().await;
+//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 2).await?.run().await;
 //! assert!(failures.is_empty(), "{failures:#?}");
 //! # Ok(())
 //! # }
 //! ```
 
 mod queues;
+mod revision2;
 mod topics;
 
 use std::sync::Arc;
@@ -22,30 +23,44 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::config::within;
 use crate::error::{Error, Result};
 use crate::{Broker, Consumer, Group, GroupConfig, Payload, Queue, Stats, Topic, TopicConfig};
 
 /// The checks, with their topics created.
 pub struct Suite {
     broker: Arc<dyn Broker>,
+    revision: u32,
 }
 
 impl Suite {
-    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after this.
+    /// Prepares [revision](Self::prepare_revision) 1, which needs only the required methods of [`Broker`].
     ///
     /// # Errors
     /// Those of [`Broker::create_topic`].
     pub async fn prepare(broker: Arc<dyn Broker>) -> Result<Self> {
-        for check in checks() {
+        Self::prepare_revision(broker, 1).await
+    }
+
+    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after this.
+    ///
+    /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of restarts, and of
+    /// messages that stay unacknowledged for long.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless `revision` is 1 or 2, or those of [`Broker::create_topic`].
+    pub async fn prepare_revision(broker: Arc<dyn Broker>, revision: u32) -> Result<Self> {
+        within("revision", revision, 1..=2)?;
+        for check in checks(revision) {
             broker.create_topic(check.name, &check.config).await?;
         }
-        Ok(Self { broker })
+        Ok(Self { broker, revision })
     }
 
     /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about 15
     /// seconds of Tokio time, which may be paused if the broker does no network I/O.
     pub async fn run(self) -> Vec<String> {
-        let results = checks().map(|Check { name, config, run }| {
+        let results = checks(self.revision).map(|Check { name, config, run }| {
             let task = tokio::spawn(timeout(
                 CHECK_TIMEOUT,
                 run(Fixture { broker: Arc::clone(&self.broker), name, config }),
@@ -81,8 +96,9 @@ macro_rules! check {
 }
 use check;
 
-fn checks() -> impl Iterator<Item = Check> {
-    queues::checks().into_iter().chain(topics::checks())
+fn checks(revision: u32) -> impl Iterator<Item = Check> {
+    let added = if revision >= 2 { revision2::checks() } else { Vec::new() };
+    queues::checks().into_iter().chain(topics::checks()).chain(added)
 }
 
 struct Fixture {

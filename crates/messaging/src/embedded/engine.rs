@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_core::Outcome;
 use tokio::sync::oneshot;
 
-use super::group::{GroupState, Receipt};
+use super::group::Receipt;
 use super::state::State;
 use super::store::Store;
 use crate::broker::{Lease, Settlement};
@@ -28,7 +28,8 @@ pub(super) struct Engine {
     replies: Vec<Reply>,
     /// Replies with the results of their commits.
     committed: Vec<(Vec<Reply>, Result<()>)>,
-    waiters: BTreeMap<Names, VecDeque<Waiter>>,
+    /// By topic and group.
+    waiters: BTreeMap<String, BTreeMap<Names, VecDeque<Waiter>>>,
     /// When to try a full disk again.
     retry_at: u64,
     /// The storage error that stopped the broker.
@@ -59,7 +60,7 @@ impl Engine {
             self.commit();
         }
         for request in requests {
-            if self.state.store.is_batch_full() {
+            if !self.state.disk_full && !self.state.store.has_room() {
                 self.commit();
             }
             request(self);
@@ -67,6 +68,10 @@ impl Engine {
         let _ = self.attempt(State::tick);
         self.serve_waiters();
         self.commit();
+        self.state.topics.set_timers(now);
+        if !self.state.disk_full {
+            self.state.topics.active.clear();
+        }
     }
 
     /// Sends the replies of the last step. It does no I/O, and waking the callers costs less on the runtime's threads.
@@ -78,8 +83,9 @@ impl Engine {
 
     /// When the next step is due if no request arrives.
     pub(super) fn next_timer(&self) -> Option<u64> {
-        let timers = self.state.topics.values().filter_map(|topic| topic.next_timer());
-        timers.chain(self.state.disk_full.then_some(self.retry_at)).min().filter(|_| self.failure.is_none())
+        let State { topics, disk_full, now, .. } = &self.state;
+        let unsaved = if *disk_full { Some(self.retry_at) } else { topics.active.first().map(|_| *now) };
+        topics.next_timer().into_iter().chain(unsaved).min().filter(|_| self.failure.is_none())
     }
 
     /// Runs an operation, and answers after the next commit.
@@ -90,6 +96,10 @@ impl Engine {
     ) {
         let result = self.attempt(operation);
         let needs_commit = std::mem::take(&mut self.state.needs_commit);
+        if needs_commit {
+            // On a full disk this is a deletion, which may free it.
+            self.retry_at = 0;
+        }
         self.replies.push(Box::new(move |_, committed| {
             let _ = responder.send(result.and_then(|value| match committed {
                 // Consumers must go on, because only they can free space. A crash then causes redeliveries.
@@ -100,7 +110,13 @@ impl Engine {
     }
 
     pub(super) fn fetch(&mut self, names: Names, max: usize, responder: Responder<Vec<Lease>>) {
-        self.waiters.entry(names).or_default().push_back((max, responder));
+        self.state.topics.activate(&names.0);
+        self.waiters
+            .entry(names.0.clone())
+            .or_default()
+            .entry(names)
+            .or_default()
+            .push_back((max, responder));
     }
 
     /// Takes back leases that no consumer has seen.
@@ -117,8 +133,18 @@ impl Engine {
     }
 
     fn serve_waiters(&mut self) {
-        let mut waiters = std::mem::take(&mut self.waiters);
-        waiters.retain(|names, queue| {
+        let waiting: Vec<_> =
+            self.state.topics.active.iter().filter_map(|topic| self.waiters.remove_entry(topic)).collect();
+        for (topic, mut groups) in waiting {
+            self.serve_groups(&mut groups);
+            if !groups.is_empty() {
+                self.waiters.insert(topic, groups);
+            }
+        }
+    }
+
+    fn serve_groups(&mut self, groups: &mut BTreeMap<Names, VecDeque<Waiter>>) {
+        groups.retain(|names, queue| {
             queue.retain(|(_, responder)| !responder.is_closed());
             while let Some((max, responder)) = queue.pop_front() {
                 let leases = self.attempt(|state| state.lease(&names.0, &names.1, max));
@@ -134,17 +160,13 @@ impl Engine {
             }
             !queue.is_empty()
         });
-        self.waiters = waiters;
     }
 
     fn commit(&mut self) {
         let retry = self.state.disk_full && self.state.now >= self.retry_at;
-        let committed = self.attempt(|state| {
-            if state.disk_full {
-                free_space(state, retry)?;
-            }
-            state.save()?;
-            state.store.commit()
+        let committed = self.attempt(|state| match state.disk_full && !retry {
+            true => Err(Error::DiskFull { outcome: Outcome::Unknown }),
+            false => state.commit(),
         });
         let disk_full = matches!(committed, Err(Error::DiskFull { .. }));
         if disk_full && !self.state.disk_full {
@@ -156,7 +178,9 @@ impl Engine {
         self.state.disk_full = disk_full;
         self.committed.push((std::mem::take(&mut self.replies), committed));
         if let Some(failure) = &self.failure {
-            for (_, responder) in std::mem::take(&mut self.waiters).into_values().flatten() {
+            for (_, responder) in
+                std::mem::take(&mut self.waiters).into_values().flat_map(BTreeMap::into_values).flatten()
+            {
                 let _ = responder.send(Err(failure.clone()));
             }
         }
@@ -174,16 +198,6 @@ impl Engine {
         }
         result
     }
-}
-
-/// On a full disk, stages only removals: the log can commit those from its reserve once they free a segment.
-fn free_space(state: &mut State, retry: bool) -> Result<()> {
-    state.topics.values_mut().flat_map(|topic| topic.groups.values_mut()).for_each(GroupState::defer_saving);
-    if !retry {
-        return Err(Error::DiskFull { outcome: Outcome::Unknown });
-    }
-    state.topics.values().try_for_each(|topic| topic.trim(&mut *state.store))?;
-    state.store.commit()
 }
 
 /// Each attempt on a full disk tries to allocate a segment file, which is slow.

@@ -1,17 +1,17 @@
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::dead_letters::DeadLetters;
-use super::format::{Dead, Entry, decode, decode_message};
-use super::journal::Journal;
+use super::dead_letters::{DeadLetters, Deferred};
+use super::format::{Entry, decode, decode_message};
+use super::journal::{Journal, Saved};
+use super::messages::Messages;
 use super::millis;
-use super::pending::{Pending, Slot};
-use super::store::{Reader, Store, read_one};
+use super::pending::{Grant, Item, Pending};
+use super::store::{Reader, Store};
 use crate::broker::{Lease, Settlement};
 use crate::error::{Error, Result};
-use crate::subject::matches;
-use crate::{DeadLetter, GroupConfig, Order, Stats};
+use crate::{DeadLetter, GroupConfig, Message, Order, Stats};
 
 /// A consumer group. It keeps only counters for the messages that it has not read yet.
 pub(super) struct GroupState {
@@ -22,18 +22,19 @@ pub(super) struct GroupState {
     pub(super) first: u64,
     /// The size of the unread and pending messages.
     pub(super) bytes: u64,
-    /// The latest time in the journal when it was loaded.
-    pub(super) saved_at: u64,
-    topic_stream: u64,
+    /// The messages that the group has stopped holding since the topic last looked.
+    pub(super) finished: Vec<u64>,
+    /// The journal's contents, until the recovery scan has found the messages.
+    pub(super) saved: Saved,
     /// The sequence number of the next message to read.
     cursor: u64,
     reader: Reader,
     pending: Pending,
-    /// Pending messages from the journal, until the recovery scan finds them.
-    saved: BTreeMap<u64, (u32, u64)>,
     journal: Journal,
     unread: u64,
     dropped: u64,
+    /// Whether a fetch stopped reading to let other calls run.
+    interrupted: bool,
 }
 
 /// One delivery of a message.
@@ -63,60 +64,77 @@ impl GroupState {
     ) -> Result<Self> {
         let (journal, mut saved) = Journal::load(store, stream)?;
         // A crash can keep a dead letter and lose the journal record that follows it.
-        let dead = DeadLetters::load(store, stream + 1, |sequence| _ = saved.pending.remove(&sequence))?;
+        let mut changed = BTreeSet::new();
+        let dead = DeadLetters::load(store, stream + 1, |sequence| {
+            changed.extend(saved.pending.remove(&sequence).map(|_| sequence));
+        })?;
+        let mut pending = Pending::default();
+        pending.changed = changed;
+        saved.cursor = saved.cursor.max(first);
         Ok(Self {
             stream,
             config,
             dead,
             first,
-            cursor: saved.cursor.max(first).max(store.range(topic_stream).start),
+            cursor: saved.cursor.max(store.range(topic_stream).start),
             bytes: 0,
-            saved_at: saved.time,
-            topic_stream,
+            finished: Vec::new(),
             reader: Reader::new(topic_stream),
-            pending: Pending::default(),
-            saved: saved.pending,
+            pending,
             journal,
             unread: 0,
             dropped: saved.dropped,
+            saved,
+            interrupted: false,
         })
     }
 
     pub(super) fn finish_loading(&mut self) {
-        self.saved.clear();
-        self.pending.changed.clear();
+        self.saved = Saved::default();
     }
 
     /// Accounts for a message that was appended or recovered.
     pub(super) fn observe(&mut self, sequence: u64, entry: &Entry) {
-        if sequence >= self.cursor && self.selects(entry) {
-            self.unread += 1;
-            self.bytes += entry.size;
-        } else if let Some((attempts, due)) = self.saved.remove(&sequence) {
-            self.bytes += entry.size;
-            if self.pending.insert(sequence, self.slot(entry)) {
-                self.pending.schedule(sequence, attempts, None, due);
-            }
+        if !self.selects(entry) {
+            return;
         }
-    }
-
-    pub(super) fn needs(&self, sequence: u64, entry: &Entry) -> bool {
         if sequence >= self.cursor {
-            self.selects(entry)
+            self.unread += 1;
+        } else if let Some((attempts, due)) = self.saved.pending.remove(&sequence) {
+            self.restore(sequence, entry, attempts, due);
+            self.pending.changed.remove(&sequence);
+        } else if sequence >= self.saved.cursor {
+            // It was relocated while the journal had no room.
+            self.restore(sequence, entry, 0, 0);
         } else {
-            self.pending.slots().contains_key(&sequence)
+            return;
         }
+        self.bytes += entry.size;
     }
 
-    /// Accounts for the removal of the topic's oldest message.
+    /// Whether the group has read a message and still needs its record.
+    pub(super) fn holds(&self, sequence: u64) -> bool {
+        self.pending.contains(sequence) || self.dead.pins(sequence)
+    }
+
+    pub(super) fn has_unread(&self, sequence: u64, entry: &Entry) -> bool {
+        sequence >= self.cursor && self.selects(entry)
+    }
+
+    /// Accounts for the removal of one of the topic's oldest messages.
     pub(super) fn evict(&mut self, sequence: u64, entry: &Entry) {
-        if self.needs(sequence, entry) {
+        let is_unread = self.has_unread(sequence, entry);
+        if is_unread || self.pending.contains(sequence) {
             self.dropped += 1;
             self.bytes -= entry.size;
-            if self.pending.remove(sequence).is_none() {
-                self.unread -= 1;
-            }
+            self.unread -= u64::from(is_unread);
+            self.pending.evict(item(sequence, entry), entry.key);
         }
+        self.skip(sequence);
+    }
+
+    /// Moves the cursor past a message that leaves the topic's range.
+    pub(super) fn skip(&mut self, sequence: u64) {
         self.cursor = self.cursor.max(sequence + 1);
     }
 
@@ -124,19 +142,22 @@ impl GroupState {
     pub(super) fn lease(
         &mut self,
         store: &dyn Store,
+        messages: &Messages,
         max: usize,
         token: u64,
         now: u64,
     ) -> Result<Vec<Lease>> {
         let (mut leases, mut bytes) = (Vec::new(), 0);
         let (timeout, mut receipt) = (self.config.visibility_timeout, None);
+        let grant = Grant { token, timeout: millis(timeout) };
         while leases.len() < max && bytes < BATCH_BYTES_MAX {
-            let Some((sequence, attempts, record)) = self.next(store)? else { break };
+            let Some((sequence, attempts, record)) = self.next(store, messages, now)? else { break };
             let attempt = attempts.saturating_add(1);
-            self.pending.schedule(sequence, attempt, Some(token), now + millis(timeout));
+            self.pending.schedule(sequence, attempt, Some(grant), now + grant.timeout);
             bytes += record.len();
             let receipt = receipt.get_or_insert_with(|| Bytes::copy_from_slice(&token.to_le_bytes()));
-            leases.push(Lease::new(decode_message(&record, sequence, attempt)?, timeout, receipt.clone()));
+            let lease = Lease::new(decode_message(&record, sequence, attempt)?, timeout, receipt.clone());
+            leases.push(Lease { fenced: true, ..lease });
         }
         Ok(leases)
     }
@@ -145,64 +166,58 @@ impl GroupState {
     pub(super) fn settle(
         &mut self,
         store: &mut dyn Store,
-        receipt: Receipt,
+        messages: &Messages,
+        Receipt { sequence, token }: Receipt,
         settlement: &Settlement,
         now: u64,
     ) -> Result<bool> {
-        let Receipt { sequence, token } = receipt;
-        let slot = self.pending.slots().get(&sequence).filter(|slot| token.is_some() && slot.token == token);
-        let attempts = slot.ok_or(Error::LeaseLost { sequence })?.attempts;
+        let leased = self.pending.slots().get(&sequence).and_then(|slot| Some((slot.attempts, slot.lease?)));
+        let (attempts, grant) =
+            leased.filter(|(_, grant)| token == Some(grant.token)).ok_or(Error::LeaseLost { sequence })?;
         match settlement {
-            Settlement::Ack => self.finish(sequence),
+            Settlement::Ack => {
+                self.bytes -= self.pending.remove(sequence).map_or(0, |item| item.size);
+                self.finished.push(sequence);
+            }
             Settlement::Nack { reason, .. } if attempts >= self.config.deliveries_max => {
-                self.give_up(store, sequence, attempts, reason, now)?;
+                self.give_up(store, sequence, attempts, reason, now);
             }
             Settlement::Nack { delay, .. } => {
                 let delay = self.config.retry_delay(*delay, sequence, attempts);
                 self.pending.schedule(sequence, attempts, None, now + millis(delay));
             }
             Settlement::Release => self.pending.schedule(sequence, attempts - 1, None, now),
-            Settlement::Extend => {
-                self.pending.schedule(
-                    sequence,
-                    attempts,
-                    token,
-                    now + millis(self.config.visibility_timeout),
-                );
-            }
-            Settlement::DeadLetter(reason) => return self.dead_letter(store, sequence, attempts, reason),
+            Settlement::Extend => self.pending.schedule(sequence, attempts, Some(grant), now + grant.timeout),
+            Settlement::DeadLetter(reason) if self.dead_letter(store, sequence, attempts, reason) => {}
+            Settlement::DeadLetter(_) => return Ok(false),
         }
-        Ok(true)
+        self.dead.flush(store, messages, &mut self.finished).map(|()| true)
     }
 
-    /// Ends the leases and delays that are due. It stops early if it has filled the store's batch.
-    pub(super) fn tick(&mut self, store: &mut dyn Store, now: u64) -> Result<()> {
-        let was_full = store.is_batch_full();
+    /// Ends the leases and retry delays that are due.
+    pub(super) fn tick(&mut self, store: &mut dyn Store, messages: &Messages, now: u64) -> Result<()> {
+        self.interrupted = false;
         while let Some((sequence, attempts)) = self.pending.wake(now) {
             if attempts >= self.config.deliveries_max {
-                self.give_up(store, sequence, attempts, DeadLetter::EXHAUSTED, now)?;
-                if store.is_batch_full() && !was_full {
-                    break;
-                }
+                self.give_up(store, sequence, attempts, DeadLetter::EXHAUSTED, now);
             }
         }
-        Ok(())
+        self.dead.flush(store, messages, &mut self.finished)
     }
 
-    pub(super) fn next_timer(&self) -> Option<u64> {
-        self.pending.next_timer()
+    pub(super) fn next_timer(&self, now: u64) -> Option<u64> {
+        if self.interrupted { Some(now) } else { self.pending.next_timer(now) }
     }
 
-    pub(super) fn save(&mut self, store: &mut dyn Store, now: u64) -> Result<()> {
-        self.journal.write(store, &mut self.pending, self.cursor, self.dropped, now)
-    }
-
-    pub(super) fn defer_saving(&mut self) {
-        self.journal.defer(&mut self.pending);
+    /// Stages the changes while there is room. A dead letter comes before the record that calls its message done.
+    pub(super) fn save(&mut self, store: &mut dyn Store, messages: &Messages, now: u64) -> Result<()> {
+        self.dead.flush(store, messages, &mut self.finished)?;
+        self.journal.write(store, &mut self.pending, self.cursor, self.dropped, now)?;
+        self.dead.save(store)
     }
 
     pub(super) fn lag(&self) -> u64 {
-        self.unread + self.pending.slots().len() as u64
+        self.unread + self.pending.len() as u64
     }
 
     pub(super) fn stats(&self, rejected: u64) -> Stats {
@@ -210,78 +225,170 @@ impl GroupState {
         Stats { lag: self.lag(), in_flight, dead_letters: self.dead.len(), dropped: self.dropped, rejected }
     }
 
-    /// The next message to deliver, with its past attempts. Retries come before unread messages.
-    fn next(&mut self, store: &dyn Store) -> Result<Option<(u64, u32, Bytes)>> {
-        if let Some((sequence, attempts)) = self.pending.next_ready() {
-            return Ok(Some((sequence, attempts, read_one(store, self.topic_stream, sequence)?)));
-        }
-        while self.unread > 0 && self.pending.slots().len() < self.config.pending_max as usize {
-            let (sequence, record) = (self.cursor, self.reader.get(store, self.cursor)?);
-            let (entry, _) = decode::<Entry>(&record)?;
-            self.cursor += 1;
-            if self.selects(&entry) {
-                self.unread -= 1;
-                if self.pending.insert(sequence, self.slot(&entry)) {
-                    return Ok(Some((sequence, 0, record)));
-                }
+    pub(super) fn list(
+        &self,
+        store: &dyn Store,
+        messages: &Messages,
+        after: u64,
+        max: usize,
+    ) -> Result<Vec<Message>> {
+        let (max, mut page, mut bytes) = (max.min(READS_MAX), Vec::new(), 0);
+        let mut reader = Reader::new(messages.stream);
+        let unread = self.cursor.max(after.saturating_add(1))..messages.end(store);
+        for sequence in
+            self.pending.sequences(after, max).into_iter().chain(unread.filter(|_| self.unread > 0))
+        {
+            if page.len() == max || bytes >= BATCH_BYTES_MAX {
+                break;
+            }
+            let attempts = self.pending.progress(sequence).map(|(attempts, _)| attempts);
+            let record = if attempts.is_some() {
+                messages.read(store, sequence)?
+            } else {
+                reader.get(store, sequence)?
+            };
+            if self.selects(&decode(&record)?.0) {
+                bytes += record.len();
+                page.push(decode_message(&record, sequence, attempts.unwrap_or(0))?);
             }
         }
-        if self.unread == 0 {
-            self.cursor = store.range(self.topic_stream).end;
-        }
-        Ok(None)
+        Ok(page)
     }
 
-    /// Dead-letters a message that is out of attempts, or parks it until there is room.
-    fn give_up(
+    /// The earliest time at which an unacknowledged message was or will be due.
+    pub(super) fn earliest(&mut self, store: &dyn Store) -> Result<Option<u64>> {
+        // No message is due before an older one without a delay was published.
+        while self.unread > 0 {
+            let record = self.reader.get(store, self.cursor)?;
+            let (entry, _) = decode::<Entry>(&record)?;
+            if self.selects(&entry) && entry.due().is_none() {
+                return Ok(Some(self.pending.earliest().map_or(entry.time, |time| time.min(entry.time))));
+            }
+            self.advance(&entry);
+        }
+        Ok(self.pending.earliest())
+    }
+
+    pub(super) fn purge(&mut self, end: u64) -> u64 {
+        let purged = self.lag();
+        self.finished.extend(self.pending.clear());
+        (self.cursor, self.unread, self.bytes) = (end, 0, 0);
+        self.journal.is_stale = true;
+        purged
+    }
+
+    /// Returns whether the dead letter existed.
+    pub(super) fn discard(&mut self, id: u64) -> bool {
+        self.dead.take_deferred(id).map(|letter| self.finished.push(letter.sequence)).is_some()
+            || self.dead.discard(id)
+    }
+
+    /// Replays a dead letter without a write, if its message is still in the topic. Returns whether it was.
+    pub(super) fn revive(&mut self, store: &dyn Store, messages: &Messages, id: u64) -> Result<bool> {
+        let Some(letter) = self.dead.take_deferred(id) else { return Ok(false) };
+        self.restore(letter.sequence, &decode(&messages.read(store, letter.sequence)?)?.0, 0, 0);
+        self.bytes += letter.size;
+        Ok(true)
+    }
+
+    /// Makes it a new group that has only the unfinished messages of this one.
+    pub(super) fn restart(
         &mut self,
-        store: &mut dyn Store,
-        sequence: u64,
-        attempts: u32,
-        reason: &str,
-        now: u64,
+        store: &dyn Store,
+        messages: &Messages,
+        config: GroupConfig,
     ) -> Result<()> {
-        if !self.dead_letter(store, sequence, attempts, reason)? {
-            self.pending.schedule(sequence, attempts, None, now + PARKED_MILLIS);
+        for id in Vec::from_iter(self.dead.ids_after(0)) {
+            self.discard(id);
+        }
+        (self.config, self.dropped) = (config, 0);
+        for sequence in self.pending.clear() {
+            self.restore(sequence, &decode(&messages.read(store, sequence)?)?.0, 0, 0);
         }
         Ok(())
     }
 
-    fn dead_letter(
+    /// The next message to deliver, with its past attempts: a retry, a delayed message, or else an unread one.
+    fn next(
         &mut self,
-        store: &mut dyn Store,
-        sequence: u64,
-        attempts: u32,
-        reason: &str,
-    ) -> Result<bool> {
-        if self.dead.len() >= self.config.dead_letters_max.into() || store.is_batch_full() {
-            return Ok(false);
+        store: &dyn Store,
+        messages: &Messages,
+        now: u64,
+    ) -> Result<Option<(u64, u32, Bytes)>> {
+        for _ in 0..READS_MAX {
+            if let Some((sequence, attempts)) = self.pending.next_ready() {
+                return Ok(Some((sequence, attempts, messages.read(store, sequence)?)));
+            }
+            if self.pending.slots().len() >= self.config.pending_max as usize {
+                return Ok(None);
+            }
+            if self.pending.wake_delayed(now) {
+                continue;
+            }
+            if self.unread == 0 {
+                self.cursor = messages.end(store);
+                return Ok(None);
+            }
+            let (sequence, record) = (self.cursor, self.reader.get(store, self.cursor)?);
+            if self.advance(&decode(&record)?.0) {
+                return Ok(Some((sequence, 0, record)));
+            }
         }
-        let record = read_one(store, self.topic_stream, sequence)?;
-        self.dead.push(
-            store,
-            &Dead::Letter { sequence, attempts, reason: DeadLetter::shorten(reason) },
-            &record,
-        )?;
-        self.finish(sequence);
-        Ok(true)
+        self.interrupted = true;
+        Ok(None)
     }
 
-    fn finish(&mut self, sequence: u64) {
-        self.bytes -= self.pending.remove(sequence).map_or(0, |slot| slot.size);
+    /// Reads the message at the cursor. Returns whether it got a slot.
+    fn advance(&mut self, entry: &Entry) -> bool {
+        self.cursor += 1;
+        self.selects(entry) && {
+            self.unread -= 1;
+            self.admit(self.cursor - 1, entry, entry.due().is_some())
+        }
+    }
+
+    fn restore(&mut self, sequence: u64, entry: &Entry, attempts: u32, due: u64) {
+        if self.admit(sequence, entry, entry.due().is_some() && attempts == 0) {
+            self.pending.schedule(sequence, attempts, None, due);
+        }
+    }
+
+    fn admit(&mut self, sequence: u64, entry: &Entry, is_delayed: bool) -> bool {
+        self.pending.changed.insert(sequence);
+        let key = entry.key.filter(|_| self.config.order == Order::PerKey);
+        self.pending.insert(item(sequence, entry), key, is_delayed)
+    }
+
+    /// Dead-letters a message that is out of attempts, or parks it until there is room.
+    fn give_up(&mut self, store: &dyn Store, sequence: u64, attempts: u32, reason: &str, now: u64) {
+        if !self.dead_letter(store, sequence, attempts, reason) {
+            self.pending.schedule(sequence, attempts, None, now + PARKED_MILLIS);
+        }
+    }
+
+    fn dead_letter(&mut self, store: &dyn Store, sequence: u64, attempts: u32, reason: &str) -> bool {
+        if self.dead.len() >= self.config.dead_letters_max.into() {
+            return false;
+        }
+        let size = self.pending.remove(sequence).map_or(0, |item| item.size);
+        self.bytes -= size;
+        self.dead.push(
+            store,
+            Deferred { sequence, size, attempts, reason: DeadLetter::shorten(reason).to_owned() },
+        );
+        true
     }
 
     fn selects(&self, entry: &Entry) -> bool {
-        entry
-            .replay
-            .map_or_else(|| matches(&self.config.filter, entry.subject), |replay| replay.group == self.stream)
-    }
-
-    fn slot(&self, entry: &Entry) -> Slot {
-        let key = entry.key.filter(|_| self.config.order == Order::PerKey).map(Into::into);
-        Slot { size: entry.size, key, ..Slot::default() }
+        entry.is_for(self.stream, &self.config.filter)
     }
 }
 
+fn item(sequence: u64, entry: &Entry) -> Item {
+    Item { since: entry.due().unwrap_or(entry.time), sequence, size: entry.size }
+}
+
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// The most messages that one call lists or passes over.
+const READS_MAX: usize = 4096;
 const PARKED_MILLIS: u64 = 1000;

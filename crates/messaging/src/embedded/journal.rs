@@ -12,7 +12,10 @@ pub(super) struct Journal {
     weight: usize,
     /// The stored count of dropped messages.
     dropped: u64,
-    snapshot_due: bool,
+    /// The first record of a snapshot that is not complete yet.
+    snapshot: Option<u64>,
+    /// Whether the cursor has passed messages that were never pending.
+    pub(super) is_stale: bool,
 }
 
 /// A group's progress as it was stored.
@@ -40,14 +43,10 @@ impl Journal {
                 };
             }
         }
-        Ok((Self { stream, weight, dropped: saved.dropped, snapshot_due: false }, saved))
+        Ok((Self { stream, weight, dropped: saved.dropped, snapshot: None, is_stale: false }, saved))
     }
 
-    /// Skips the changes, so that they take no room on a full disk. The next write is a snapshot.
-    pub(super) fn defer(&mut self, pending: &mut Pending) {
-        self.snapshot_due |= !std::mem::take(&mut pending.changed).is_empty();
-    }
-
+    /// Stages the changes while there is room. The rest stays in `pending.changed`.
     pub(super) fn write(
         &mut self,
         store: &mut dyn Store,
@@ -56,36 +55,30 @@ impl Journal {
         dropped: u64,
         time: u64,
     ) -> Result<()> {
-        if pending.changed.is_empty() && dropped == self.dropped && !self.snapshot_due {
+        if pending.changed.is_empty() && dropped == self.dropped && !self.is_stale || !store.has_room() {
             return Ok(());
         }
-        let mut changed = std::mem::take(&mut pending.changed);
-        let mut keep_from = 0;
-        if self.snapshot_due || self.weight > 256 + 4 * pending.slots().len() {
-            changed.extend(pending.slots().keys());
-            (keep_from, self.weight) = (store.range(self.stream).end, 0);
+        if self.snapshot.is_none() && self.weight > 256 + 4 * pending.len() {
+            pending.changed.extend(pending.sequences(0, usize::MAX));
+            (self.snapshot, self.weight) = (Some(store.range(self.stream).end), 0);
         }
-        let mut rest = changed.into_iter().peekable();
-        loop {
-            let entries = rest.by_ref().take(ENTRIES_MAX).map(|sequence| {
-                let slot = pending.slots().get(&sequence);
-                (sequence, slot.map(|slot| (slot.attempts, if slot.token.is_some() { 0 } else { slot.due })))
-            });
-            let pending: Vec<_> = entries.collect();
-            self.weight += RECORD_WEIGHT + pending.len();
+        while store.has_room() {
+            let next = || pending.changed.pop_first().map(|sequence| (sequence, pending.progress(sequence)));
+            let entries: Vec<_> = std::iter::from_fn(next).take(ENTRIES_MAX).collect();
+            self.weight += RECORD_WEIGHT + entries.len();
             // A crash can lose the later records, so this cursor must not pass their messages.
-            let cursor = rest.peek().map_or(cursor, |next| cursor.min(*next));
-            store.append(self.stream, &[&encode(&Progress { time, cursor, dropped, pending })?])?;
-            if rest.peek().is_none() {
-                break;
+            let cursor = pending.changed.first().map_or(cursor, |next| cursor.min(*next));
+            store.append(self.stream, &[&encode(&Progress { time, cursor, dropped, pending: entries })?])?;
+            if pending.changed.is_empty() {
+                (self.dropped, self.is_stale) = (dropped, false);
+                return store.remove_prefix(self.stream, self.snapshot.take().unwrap_or(0));
             }
         }
-        (self.dropped, self.snapshot_due) = (dropped, false);
-        store.remove_prefix(self.stream, keep_from)
+        Ok(())
     }
 }
 
 /// A record's fixed cost, in entries.
 const RECORD_WEIGHT: usize = 8;
 /// Keeps a record under 4 KiB.
-const ENTRIES_MAX: usize = 128;
+pub(super) const ENTRIES_MAX: usize = 128;

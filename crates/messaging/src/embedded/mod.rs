@@ -6,15 +6,18 @@ mod engine;
 mod format;
 mod group;
 mod journal;
+mod messages;
 mod pending;
+mod sparse;
 mod state;
 mod store;
 mod topic;
+mod topics;
 #[cfg(feature = "wal")]
 mod wal;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -24,7 +27,7 @@ use self::engine::{Engine, Names, Request};
 use self::group::Receipt;
 use self::state::State;
 use self::store::MemoryStore;
-use crate::broker::{Lease, Resolution, Session, Settlement};
+use crate::broker::{Due, Lease, Resolution, Session, Settlement};
 use crate::error::{Error, Result};
 use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig, handover};
 
@@ -47,8 +50,8 @@ impl Embedded {
     /// # Panics
     /// Outside a Tokio runtime.
     pub fn memory() -> Self {
-        let engine =
-            Engine::recover(Box::<MemoryStore>::default(), 0).expect("an empty store has nothing to read");
+        let engine = Engine::recover(Box::<MemoryStore>::default(), unix_millis())
+            .expect("an empty store has nothing to read");
         Self::start(engine, Steps::Inline)
     }
 
@@ -118,7 +121,12 @@ impl Broker for Embedded {
 
     async fn publish(&self, topic: &str, message: Message) -> Result<Published> {
         let topic = topic.to_owned();
-        self.call(move |state| state.publish(&topic, &message)).await
+        self.call(move |state| state.publish(&topic, &message, None)).await
+    }
+
+    async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
+        let (topic, due) = (topic.to_owned(), Some((due, wall_clock())));
+        self.call(move |state| state.publish(&topic, &message, due)).await
     }
 
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
@@ -147,6 +155,31 @@ impl Broker for Embedded {
 
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
         self.call_group(topic, group, State::stats).await
+    }
+
+    async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>> {
+        self.call_group(topic, group, move |state, topic, group| state.list(topic, group, after, max)).await
+    }
+
+    async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>> {
+        self.call_group(topic, group, State::oldest_age).await
+    }
+
+    async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
+        self.call_group(topic, group, State::purge).await
+    }
+
+    async fn resolve_all(&self, topic: &str, group: &str, resolution: Resolution) -> Result<u64> {
+        let (mut resolved, mut end) = (0, None);
+        loop {
+            let batch = move |state: &mut State, topic: &str, group: &str| {
+                state.resolve_batch(topic, group, end, resolution)
+            };
+            match self.call_group(topic, group, batch).await? {
+                (0, _) => return Ok(resolved),
+                (count, next) => (resolved, end) = (resolved + count, Some(next)),
+            }
+        }
     }
 
     async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
@@ -189,10 +222,10 @@ impl Session for EmbeddedSession {
         let (names, (responder, response)) = (Arc::clone(&self.names), oneshot::channel());
         self.broker.submit(Box::new(move |engine| engine.fetch(names, max.max(1), responder))).await?;
         let give_back = |leases: Vec<Lease>| {
-            let names = Arc::clone(&self.names);
-            // If the inbox is full, the leases time out instead.
-            let _ =
-                self.broker.requests.try_send(Some(Box::new(move |engine| engine.release(&names, &leases))));
+            let (broker, names) = (self.broker.clone(), Arc::clone(&self.names));
+            handover::detach(async move {
+                broker.submit(Box::new(move |engine| engine.release(&names, &leases))).await
+            });
         };
         handover::receive(response, give_back).await
     }
@@ -255,6 +288,15 @@ async fn run(
 
 fn interrupted() -> Error {
     Error::storage("the broker's task ended during the call")
+}
+
+#[expect(clippy::disallowed_methods, reason = "time stamps and delays outlast the process")]
+fn wall_clock() -> SystemTime {
+    SystemTime::now()
+}
+
+fn unix_millis() -> u64 {
+    millis(wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 fn millis(duration: Duration) -> u64 {

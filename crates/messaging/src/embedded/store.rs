@@ -27,6 +27,10 @@ pub(super) trait Store: Send {
         BTreeMap::new()
     }
 
+    fn state(&self, _stream: u64) -> Option<Bytes> {
+        None
+    }
+
     fn set_state(&mut self, _stream: u64, _state: &[u8]) -> Result<()> {
         Ok(())
     }
@@ -41,9 +45,20 @@ pub(super) trait Store: Send {
         Ok(())
     }
 
-    /// Whether so much is staged that a commit is due.
-    fn is_batch_full(&self) -> bool {
-        false
+    /// Whether more may be staged before the next commit. On a full disk, what is staged has to stay small enough for
+    /// the log's reserve, so only removals are staged without asking.
+    fn has_room(&self) -> bool {
+        true
+    }
+
+    /// Like `has_room`, for copies that let older records go. They have an allowance on a full disk too.
+    fn may_compact(&self) -> bool {
+        true
+    }
+
+    /// The weight of dead records in one stream that is not worth a compaction.
+    fn garbage_allowed(&self) -> u64 {
+        256 << 10
     }
 
     fn record_bytes_max(&self) -> usize {

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use quorate_core::Outcome;
 use quorate_wal::{Config, Disk, Log};
 
-use super::Embedded;
 use super::engine::Engine;
+use super::format::RELOCATED;
 use super::store::Store;
+use super::{Embedded, unix_millis};
 use crate::config::within;
 use crate::error::{Error, Result, ensure};
 
@@ -54,22 +55,33 @@ impl Embedded {
         config: Config,
         open: impl FnOnce(Config) -> Result<Log<D>, quorate_wal::Error> + Send + 'static,
     ) -> Result<Self> {
-        let config = Config { stage_bytes_max: usize::MAX / 4, ..config };
-        let recover = move || {
-            let log = open(config.clone()).map_err(|error| match error {
-                quorate_wal::Error::Full { .. } => Error::DiskFull { outcome: Outcome::NotDone },
-                error => Error::storage(error),
-            })?;
-            Engine::recover(Box::new(WalStore { log, config }), wall_clock())
-        };
+        let recover = move || Engine::recover(Box::new(WalStore::open(config, open)?), unix_millis());
         let engine = tokio::task::spawn_blocking(recover).await.map_err(Error::storage)??;
         Ok(Self::start(engine, super::Steps::Blocking))
     }
 }
 
-struct WalStore<D: Disk> {
+pub(super) struct WalStore<D: Disk> {
     log: Log<D>,
     config: Config,
+    /// Whether the last commit found the disk full.
+    is_full: bool,
+}
+
+impl<D: Disk> WalStore<D> {
+    pub(super) fn open(
+        config: Config,
+        open: impl FnOnce(Config) -> Result<Log<D>, quorate_wal::Error>,
+    ) -> Result<Self> {
+        // The streams of relocated messages come on top of `streams_max`.
+        let streams_max = config.streams_max.saturating_mul(2);
+        let log = open(Config { stage_bytes_max: usize::MAX / 4, streams_max, ..config.clone() });
+        let log = log.map_err(|error| match error {
+            quorate_wal::Error::Full { .. } => Error::DiskFull { outcome: Outcome::NotDone },
+            error => Error::storage(error),
+        })?;
+        Ok(Self { log, config, is_full: false })
+    }
 }
 
 impl<D: Disk> Store for WalStore<D> {
@@ -103,11 +115,16 @@ impl<D: Disk> Store for WalStore<D> {
         self.log.streams().map(|stream| (stream.get(), self.log.state(stream))).collect()
     }
 
+    fn state(&self, stream: u64) -> Option<Bytes> {
+        self.log.state(stream.into())
+    }
+
     fn set_state(&mut self, stream: u64, state: &[u8]) -> Result<()> {
         // Each topic and group has two streams. Reaching the log's limit later would stop the broker.
         let max = self.config.streams_max;
         let is_new = stream > 0 && self.log.state(stream.into()).is_none();
-        let defined = || self.log.streams().filter(|stream| stream.get() % 2 == 0).count();
+        let defined =
+            || self.log.streams().filter(|stream| stream.get() % 2 == 0 && stream.get() < RELOCATED).count();
         ensure(!is_new || 2 * defined() < max, "streams_max", || {
             format!("{max} leaves no room for another topic or group")
         })?;
@@ -115,16 +132,27 @@ impl<D: Disk> Store for WalStore<D> {
     }
 
     fn commit(&mut self) -> Result<()> {
-        self.log.commit().map_err(convert)
+        let committed = self.log.commit().map_err(convert);
+        self.is_full = committed.is_err();
+        committed
     }
 
     fn close(&mut self) -> Result<()> {
         self.log.commit().and_then(|()| self.log.mark()).map_err(convert)
     }
 
-    fn is_batch_full(&self) -> bool {
-        // On a full disk, what is staged has to fit in the log's reserve segment.
-        self.log.staged_bytes() >= self.config.segment_bytes as usize / 8
+    fn has_room(&self) -> bool {
+        !self.is_full && self.log.staged_bytes() < self.config.segment_bytes as usize / 8
+    }
+
+    fn may_compact(&self) -> bool {
+        // The reserve is as long as the current segment, which is shorter in a young log.
+        let reserve = || (self.log.disk_bytes() / 2).min(self.config.segment_bytes.into());
+        self.has_room() || self.is_full && (self.log.staged_bytes() as u64) < reserve() / 8 * 3
+    }
+
+    fn garbage_allowed(&self) -> u64 {
+        u64::from(self.config.segment_bytes) / 16
     }
 
     fn record_bytes_max(&self) -> usize {
@@ -137,12 +165,6 @@ fn convert(error: quorate_wal::Error) -> Error {
         quorate_wal::Error::Full { outcome, .. } => Error::DiskFull { outcome },
         error => Error::storage(error),
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "delays and ages continue while the process is down")]
-fn wall_clock() -> u64 {
-    let now = std::time::SystemTime::now();
-    super::millis(now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default())
 }
 
 const READ_BYTES: usize = 64 << 10;
