@@ -46,6 +46,7 @@ mod newest;
 mod prepare;
 mod recover;
 mod rewrite;
+mod salvage;
 mod scan;
 mod sealed;
 mod simulated;
@@ -66,6 +67,7 @@ pub use error::Error;
 #[doc(alias("write-ahead", "write-ahead log"))]
 pub use log::Log;
 pub use quorate_core::{Outcome, StoreId};
+pub use salvage::{Damage, Salvage};
 #[doc(alias("atomic file", "snapshot", "checkpoint"))]
 pub use sealed::Sealed;
 pub use simulated::{Chances, CrashFates, SimulatedDisk, SimulatedFile, Tear};
