@@ -36,8 +36,9 @@ pub struct TopicConfig {
     /// How long a message's ID suppresses later messages with that ID: 100 ms to 10 years. `age_max` caps it.
     /// Default: 2 minutes.
     pub dedup_window: Duration,
-    /// The most IDs that the embedded broker remembers: at least 1. Beyond it, the oldest ID is forgotten early. Each
-    /// takes about 100 bytes of memory plus its length. Default: 250,000.
+    /// The most IDs that the embedded broker remembers: at least 1. Beyond it, the oldest ID is forgotten early.
+    /// Forgotten IDs that return displace no others, and have an allowance of the same size. Each ID takes about 100
+    /// bytes of memory plus its length. Default: 250,000.
     pub dedup_ids_max: u64,
 }
 
@@ -85,8 +86,8 @@ pub struct GroupConfig {
     pub backoff_min: Duration,
     /// The longest delay after a failure: up to 10 years. Default: 1 minute.
     pub backoff_max: Duration,
-    /// The most messages that are leased, delayed or waiting for their key: 1 to 1 million. At the limit, the group
-    /// reads no further. Each takes about 100 bytes of memory plus its key. Default: 10,000.
+    /// The most messages that are leased or waiting for a retry: 1 to 1 million. At the limit, the group reads no
+    /// further. Each takes about 150 bytes of memory plus its key. Default: 10,000.
     pub pending_max: u32,
     /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the group.
     /// Default: 100,000.

@@ -85,8 +85,10 @@ impl<T: Payload> Stream for Consumer<T> {
 
 impl<T> Drop for Consumer<T> {
     fn drop(&mut self) {
-        for mut held in self.buffer.drain(..) {
-            handover::detach(async move { held.settle(Settlement::Release).await });
+        for held in self.buffer.drain(..).filter(|held| !held.is_expired()) {
+            handover::detach(held.patience(), async move {
+                held.session.settle(&held.lease, Settlement::Release).await
+            });
         }
     }
 }
@@ -189,12 +191,15 @@ impl Held {
         if self.is_expired() {
             return Err(Error::LeaseLost { sequence: self.lease.message.sequence });
         }
-        let (sent, patience) = (Instant::now(), self.patience());
-        let answer = timeout(patience, self.session.settle(&self.lease, settlement)).await;
-        answer.map_err(|elapsed| Error::Unavailable {
-            outcome: Outcome::Unknown,
-            source: Arc::new(elapsed),
-        })??;
+        let (sent, answer) = (Instant::now(), self.session.settle(&self.lease, settlement));
+        if tokio::runtime::Handle::try_current().is_ok() {
+            let unanswered =
+                |elapsed| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(elapsed) };
+            timeout(self.patience(), answer).await.map_err(unanswered)??;
+        } else {
+            // Another executor has no Tokio timer.
+            answer.await?;
+        }
         self.renewed = sent;
         Ok(())
     }

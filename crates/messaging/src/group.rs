@@ -103,7 +103,7 @@ impl<T: Payload> Group<T> {
     }
 
     /// Moves a dead letter to the end of the topic, where only this group receives it. It gets a new sequence number,
-    /// and its attempts start at 1.
+    /// and its attempts start at 1. On a full disk, the embedded broker may reuse the old number.
     ///
     /// # Errors
     /// [`Error::NotFound`](crate::Error::NotFound), or [`Error::Full`](crate::Error::Full), which keeps the dead letter.
@@ -133,8 +133,8 @@ impl<T: Payload> Group<T> {
         self.broker().await?.resolve_all(self.topic.name(), &self.name, Resolution::Discard).await
     }
 
-    /// Deletes the group with its position and dead letters. To rewind a group, delete it and create it with another
-    /// [`start`](GroupConfig::start).
+    /// Deletes the group with its position and dead letters. To rewind a topic's group, delete it and create it with
+    /// another [`start`](GroupConfig::start). A queue keeps its unfinished jobs for its next group.
     pub async fn delete(self) -> Result<()> {
         self.broker().await?.delete_group(self.topic.name(), &self.name).await
     }

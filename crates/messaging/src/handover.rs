@@ -1,5 +1,7 @@
 //! Cancel-safe transfer of leases from a broker's task to a fetch.
 
+use std::time::Duration;
+
 use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
@@ -27,11 +29,11 @@ pub(crate) async fn receive(
 
 /// Gives messages back from a destructor. The request starts at once, so that it comes before a `close` that follows.
 /// Without a runtime, the leases time out instead.
-pub(crate) fn detach(request: impl Future<Output = Result<()>> + Send + 'static) {
+pub(crate) fn detach(limit: Duration, request: impl Future<Output = Result<()>> + Send + 'static) {
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     let mut request = Box::pin(request);
     if tokio::task::unconstrained(&mut request).now_or_never().is_none() {
-        runtime.spawn(request);
+        runtime.spawn(async move { tokio::time::timeout(limit, request).await });
     }
 }
 

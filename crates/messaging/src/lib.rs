@@ -57,6 +57,8 @@ pub use bytes::Bytes;
 pub use config::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 pub use consumer::{Consumer, Delivery};
 pub use embedded::Embedded;
+#[cfg(feature = "wal")]
+pub use embedded::{Loss, SalvageReport};
 pub use error::{BoxError, Error};
 pub use group::Group;
 #[cfg(feature = "jetstream")]
@@ -70,3 +72,7 @@ pub use worker::{Failure, Worker};
 #[cfg(all(doctest, feature = "wal"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+#[cfg(all(doctest, feature = "wal"))]
+#[doc = include_str!("../docs/operations.md")]
+struct Operations;

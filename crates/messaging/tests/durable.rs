@@ -236,6 +236,41 @@ async fn stored_format_is_stable() {
     assert_eq!(record(5, 5), b"\0\x02\x01\x01r\x08\0\x07message\0\0\x002");
 }
 
+#[tokio::test(start_paused = true)]
+async fn format_2_is_stable() {
+    let disk = sample().await;
+    let broker = open(&disk).await.unwrap();
+    let queue = jobs::<u32>(&broker, GroupConfig::default()).await;
+    let mut consumer = queue.consumer();
+    ready(&mut consumer).await.unwrap().ack().await.unwrap();
+    queue.publish_after(Message::new(3), 3600 * SECOND).await.unwrap();
+    for _ in 0..30 {
+        queue.send(4).await.unwrap();
+        ready(&mut consumer).await.unwrap().dead_letter("").await.unwrap();
+        queue.group().discard(queue.group().dead_letters(1, 1).await.unwrap()[0].id).await.unwrap();
+    }
+    broker.close().await.unwrap();
+    let log = log(&disk);
+    let first = |stream: u64| log.read(stream.into(), 0, u64::MAX, 0).unwrap().remove(0).1;
+    assert_eq!(log.state(0.into()).unwrap(), &b"quorate-messaging 2\n\x06"[..]);
+    // The times are left out.
+    let (relocated, letter) = (first((1 << 63) + 2), first(5));
+    assert_eq!(
+        [&relocated[..1], &relocated[7..9], &relocated[15..]].concat(),
+        b"\x03\x08\x02\x07message\0\0\x003"
+    );
+    assert_eq!([&letter[..6], &letter[12..]].concat(), b"\x02\x01\x02\x01\x01r\x08\0\x07message\0\0\x002");
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn nothing_is_confirmed_into_a_deleted_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let queue = jobs(&Embedded::open(&directory).await.unwrap(), GroupConfig::default()).await;
+    directory.close().unwrap();
+    assert!(matches!(queue.send(1).await, Err(Error::Storage(_))));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 

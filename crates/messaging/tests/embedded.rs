@@ -133,3 +133,24 @@ async fn queue_refuses_settings_that_would_lose_messages() {
     let queue = jobs::<u32>(&broker, GroupConfig::default()).await;
     assert!(matches!(queue.topic().group("second").await, Err(Error::Invalid { field: "group", .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn delivery_can_be_settled_outside_the_runtime() {
+    let queue = jobs(&Embedded::memory(), GroupConfig::default()).await;
+    queue.send(1).await.unwrap();
+    let ack = queue.consumer().receive().await.unwrap().ack();
+    std::thread::spawn(|| futures_util::FutureExt::now_or_never(ack)).join().unwrap();
+    assert_eq!(queue.group().stats().await.unwrap().lag, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn producer_can_start_before_the_workers_and_bulk_replays_can_overlap() {
+    let broker = Embedded::memory();
+    let producer =
+        tokio::spawn(Queue::<u32>::attach(Arc::new(broker.clone()), "jobs")).await.unwrap().unwrap();
+    producer.send(1).await.unwrap();
+    let queue = jobs::<u32>(&broker, with(|config: &mut GroupConfig| config.order = Order::PerKey)).await;
+    queue.consumer().receive().await.unwrap().dead_letter("bad").await.unwrap();
+    let (one, other) = tokio::try_join!(queue.group().replay_all(), producer.group().replay_all()).unwrap();
+    assert_eq!((one + other, queue.group().stats().await.unwrap().lag), (1, 1));
+}

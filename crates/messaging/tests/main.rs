@@ -12,6 +12,10 @@ mod durable;
 mod embedded;
 #[cfg(feature = "metrics")]
 mod metrics;
+#[cfg(feature = "wal")]
+mod model;
+#[cfg(feature = "wal")]
+mod salvage;
 #[cfg(feature = "jetstream")]
 mod servers;
 mod worker;

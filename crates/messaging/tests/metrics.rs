@@ -56,5 +56,6 @@ fn worker_reports_lag_and_results() {
     metrics::with_local_recorder(&values, || runtime.block_on(work));
     let value = |name: &str| values.0.lock().unwrap()[name].load(Ordering::Relaxed);
     assert_eq!(f64::from_bits(value("quorate_messaging_lag jobs workers")), 8.0);
+    assert_eq!(f64::from_bits(value("quorate_messaging_oldest_age_seconds jobs workers")), 5.0);
     assert_eq!(value("quorate_messaging_handled_total jobs workers ok"), 4);
 }

@@ -146,3 +146,23 @@ async fn a_released_compacted_queue_delivers_only_what_was_not_acknowledged() ->
     })
     .await
 }
+
+#[tokio::test]
+async fn a_released_queue_moves_to_format_2_when_it_needs_to() -> Result {
+    crate::since("82db914", async |data| {
+        let broker = Embedded::open_existing(data.join("broker")).await?;
+        let due = quorate_messaging::broker::Due::After(TEN_YEARS);
+        broker.publish_delayed("jobs", Message::new("later".into()), due).await?;
+        broker.delete_group("jobs", "workers").await?;
+        broker.close().await?;
+        let marker = quorate_wal::Log::open(data.join("broker"))?.state(0.into());
+        assert!(marker.is_some_and(|marker| marker.starts_with(b"quorate-messaging 2\n")));
+        let broker = Embedded::open_existing(data.join("broker")).await?;
+        create_groups(&broker).await?;
+        let jobs = broker.list("jobs", "workers", 0, 9).await?;
+        let jobs = jobs.iter().map(|job| (job.sequence, job.published_at.is_some(), job.due_at.is_some()));
+        assert_eq!(Vec::from_iter(jobs), [(JOBS, true, false), (JOBS + 1, true, true)]);
+        Ok(broker.close().await?)
+    })
+    .await
+}

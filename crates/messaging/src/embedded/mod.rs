@@ -8,6 +8,8 @@ mod group;
 mod journal;
 mod messages;
 mod pending;
+#[cfg(feature = "wal")]
+mod salvage;
 mod sparse;
 mod state;
 mod store;
@@ -25,6 +27,8 @@ use tokio::time::{Instant, sleep_until};
 
 use self::engine::{Engine, Names, Request};
 use self::group::Receipt;
+#[cfg(feature = "wal")]
+pub use self::salvage::{Loss, SalvageReport};
 use self::state::State;
 use self::store::MemoryStore;
 use crate::broker::{Due, Lease, Resolution, Session, Settlement};
@@ -223,7 +227,7 @@ impl Session for EmbeddedSession {
         self.broker.submit(Box::new(move |engine| engine.fetch(names, max.max(1), responder))).await?;
         let give_back = |leases: Vec<Lease>| {
             let (broker, names) = (self.broker.clone(), Arc::clone(&self.names));
-            handover::detach(async move {
+            handover::detach(leases.first().map_or(Duration::ZERO, |lease| lease.timeout), async move {
                 broker.submit(Box::new(move |engine| engine.release(&names, &leases))).await
             });
         };

@@ -22,6 +22,7 @@ impl Embedded {
     /// # Errors
     /// [`Error::Storage`] if the directory is in use, damaged, or holds another application's log. Its source is the
     /// [`quorate_wal::Error`], if there is one. [`Error::DiskFull`] if there is no room for a new log.
+    /// [`salvage`](Self::salvage) recovers a damaged directory.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref().to_owned();
         Self::start_durable(Config::default(), move |config| Log::open_with(path, config)).await
@@ -81,6 +82,11 @@ impl<D: Disk> WalStore<D> {
             error => Error::storage(error),
         })?;
         Ok(Self { log, config, is_full: false })
+    }
+
+    /// Sets the index of a new stream's first record.
+    pub(super) fn start_at(&mut self, stream: u64, index: u64) -> Result<()> {
+        self.log.reset(stream.into(), index).map_err(convert)
     }
 }
 
