@@ -71,7 +71,8 @@ async fn flip_each(length: usize, stride: usize) {
             for &missing in expected.difference(&found) {
                 let explains = |loss: &Loss| match loss {
                     Loss::Message { sequence, .. } => *sequence == u64::from(missing),
-                    Loss::DeadLetter { .. } | Loss::Group { .. } => missing == 10,
+                    // Nothing refers to the newest dead letter if the header of its record is damaged.
+                    Loss::DeadLetter { .. } | Loss::Group { .. } | Loss::Unidentified { .. } => missing == 10,
                     _ => false,
                 };
                 assert!(reported(&explains), "{missing} is lost after {context}");

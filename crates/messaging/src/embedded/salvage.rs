@@ -13,12 +13,12 @@ use super::format::{
     decode_message, encode, split_marker,
 };
 use super::journal::{ENTRIES_MAX, Journal};
-use super::state::FOREIGN;
+use super::state::{FOREIGN, define_group};
 use super::store::Store;
 use super::wal::WalStore;
 use crate::error::{Error, Result, ensure};
 use crate::stored::StoredTopic;
-use crate::{Message, Retention, TopicConfig};
+use crate::{GroupConfig, Message, Retention, TopicConfig};
 
 /// What [`Embedded::salvage`] found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -54,7 +54,7 @@ pub enum Loss {
     /// A group whose name is unknown, with its position and at most this many dead letters.
     #[non_exhaustive]
     Group { dead_letters: u64 },
-    /// Bytes that may have held any change, such as the newest message of a topic, new settings or a deletion.
+    /// Bytes that may have held any change, such as the newest message or dead letter, new settings or a deletion.
     #[non_exhaustive]
     Unidentified { file: String, offset: u64 },
 }
@@ -108,18 +108,16 @@ fn run<D: Disk>(
     let unidentified = source.damage().iter().filter(|damage| !damage.identified);
     let losses =
         unidentified.map(|damage| Loss::Unidentified { file: damage.file.clone(), offset: damage.offset });
-    let mut copier = Copier { losses: losses.collect(), source, target };
-
     let owners: BTreeSet<u64> = streams.iter().map(|stream| stream % RELOCATED / 2 * 2).collect();
+    let stored_next = marker.map_or(Ok(2), |(_, next)| decode::<u64>(next).map(|(next, _)| next))?;
+    let next_stream = owners.last().map_or(2, |last| last + 2).max(stored_next);
+    let mut copier = Copier { losses: losses.collect(), source, target, next_stream };
     for topic in copier.topics(&owners)? {
         copier.copy_topic(topic)?;
     }
     // The marker comes last, so that an interrupted copy does not open.
-    let stored_next = marker.map_or(Ok(2), |(_, next)| decode::<u64>(next).map(|(next, _)| next))?;
-    let next = owners.last().map_or(2, |last| last + 2).max(stored_next);
-    let is_certain = copier.source.damage().iter().all(|damage| damage.identified);
-    let marker = marker.filter(|_| is_certain).map_or(MARKERS[1], |(marker, _)| marker);
-    copier.target.set_state(0, &[marker, &encode(&next)?].concat())?;
+    let marker = marker.filter(|_| copier.is_identified()).map_or(MARKERS[1], |(marker, _)| marker);
+    copier.target.set_state(0, &[marker, &encode(&copier.next_stream)?].concat())?;
     copier.target.close()?;
     Ok(SalvageReport { damaged: copier.source.damage().len(), losses: copier.losses })
 }
@@ -128,6 +126,7 @@ struct Copier<S: Disk, D: Disk> {
     source: Salvage<S>,
     target: WalStore<D>,
     losses: Vec<Loss>,
+    next_stream: u64,
 }
 
 struct Topic {
@@ -199,20 +198,13 @@ impl<S: Disk, D: Disk> Copier<S, D> {
     }
 
     fn copy_topic(&mut self, Topic { stream, name, config, groups }: Topic) -> Result<()> {
+        let lacks_group = config.retention == Retention::UntilAcked && groups.is_empty();
         let keeps_all = config.retention == Retention::Limits || groups.is_empty();
         self.target.set_state(
             stream,
             &encode(&Definition::Topic { name: name.clone(), config: StoredTopic(config) })?,
         )?;
-        let (mut relocated, mut lost_relocated) = (BTreeMap::new(), false);
-        for index in self.range(stream + RELOCATED) {
-            let Some(record) = self.read(stream + RELOCATED, index)? else {
-                lost_relocated = true;
-                continue;
-            };
-            relocated.insert(decode::<u64>(&record)?.0, index);
-            self.append(stream + RELOCATED, &record)?;
-        }
+        let (relocated, lost_relocated) = self.copy_relocated(stream + RELOCATED, lacks_group)?;
         let (range, mut pending, mut cursors) = (self.range(stream), BTreeSet::new(), Vec::new());
         for (group, (stream, first, definition)) in groups {
             self.target.set_state(stream, &definition)?;
@@ -233,8 +225,9 @@ impl<S: Disk, D: Disk> Copier<S, D> {
             last_id.map(|record| decode::<Id>(&record?).map(|(id, _)| id.sequence + 1)).transpose()?;
         let end = cursors.iter().copied().chain(after_id).fold(range.end.max(1), u64::max);
         let start = if range.end == 0 { end } else { range.start };
-        let is_missing =
-            |sequence: &u64| (lost_relocated || range.end == 0) && !relocated.contains_key(sequence);
+        // A crash can also leave a finished message pending without a record, so only damage makes that a loss.
+        let is_damaged = lost_relocated || !self.is_identified();
+        let is_missing = |sequence: &u64| is_damaged && !relocated.contains_key(sequence);
         let mut lost: BTreeSet<u64> = pending.range(..start).copied().filter(is_missing).collect();
         // No group has stream 0, so none receives this.
         let origin = Origin::Replayed(Replay { group: 0, letter: 0 });
@@ -252,11 +245,48 @@ impl<S: Disk, D: Disk> Copier<S, D> {
                 keeps_all || pending.contains(&sequence) || cursors.iter().any(|cursor| *cursor <= sequence)
             };
             lost.extend((record.is_none() && is_needed()).then_some(sequence));
-            self.append(stream, record.as_ref().unwrap_or(&placeholder))?;
+            self.append(
+                stream,
+                &record.map_or(Ok(placeholder.clone()), |record| readdress(record, lacks_group))?,
+            )?;
+        }
+        if lacks_group && !relocated.is_empty() {
+            self.hold(&name, Vec::from_iter(relocated.range(..start).map(|(sequence, _)| *sequence)), start)?;
         }
         self.copy_ids(stream + 1, &name, &lost)?;
         self.losses.extend(lost.into_iter().map(|sequence| Loss::Message { topic: name.clone(), sequence }));
         Ok(())
+    }
+
+    /// Returns the index of each relocated message in the source, and whether a record is lost.
+    fn copy_relocated(&mut self, stream: u64, lacks_group: bool) -> Result<(BTreeMap<u64, u64>, bool)> {
+        let (mut relocated, mut lost_relocated) = (BTreeMap::new(), false);
+        for index in self.range(stream) {
+            let Some(record) = self.read(stream, index)? else {
+                lost_relocated = true;
+                continue;
+            };
+            let (sequence, message) = decode::<u64>(&record)?;
+            relocated.insert(sequence, index);
+            let message = readdress(record.slice_ref(message), lacks_group)?;
+            self.append(stream, &[&encode(&sequence)?, &message[..]].concat())?;
+        }
+        Ok((relocated, lost_relocated))
+    }
+
+    /// Keeps the relocated jobs of a queue that has lost its group, for the next one.
+    fn hold(&mut self, topic: &str, sequences: Vec<u64>, first: u64) -> Result<()> {
+        let (stream, config) = (self.next_stream, GroupConfig::default());
+        self.next_stream += 2;
+        self.target.set_state(stream, &encode(&define_group(topic, VACANT, &config, first))?)?;
+        self.make_pending(stream, &sequences)
+    }
+
+    fn make_pending(&mut self, stream: u64, sequences: &[u64]) -> Result<()> {
+        sequences.chunks(ENTRIES_MAX).try_for_each(|sequences| {
+            let pending = sequences.iter().map(|sequence| (*sequence, Some((0, 0)))).collect();
+            self.append(stream, &encode(&Progress { time: 0, cursor: 0, dropped: 0, pending })?)
+        })
     }
 
     fn copy_ids(&mut self, stream: u64, topic: &str, lost: &BTreeSet<u64>) -> Result<()> {
@@ -287,10 +317,7 @@ impl<S: Disk, D: Disk> Copier<S, D> {
             };
             let (progress, _) = decode::<Progress>(&record)?;
             if in_doubt {
-                for sequences in retained(cursor..progress.cursor.max(cursor)).chunks(ENTRIES_MAX) {
-                    let pending = sequences.iter().map(|sequence| (*sequence, Some((0, 0)))).collect();
-                    self.append(stream, &encode(&Progress { cursor: 0, pending, ..progress })?)?;
-                }
+                self.make_pending(stream, &retained(cursor..progress.cursor.max(cursor)))?;
                 // Only the last record of a write has the group's real cursor.
                 in_doubt = progress.pending.len() == ENTRIES_MAX;
             }
@@ -319,6 +346,11 @@ impl<S: Disk, D: Disk> Copier<S, D> {
         Ok(())
     }
 
+    /// Whether every lost record shows as a gap in its stream.
+    fn is_identified(&self) -> bool {
+        self.source.damage().iter().all(|damage| damage.identified)
+    }
+
     fn report_once(&mut self, loss: Loss) {
         if self.losses.last() != Some(&loss) {
             self.losses.push(loss);
@@ -336,5 +368,15 @@ impl<S: Disk, D: Disk> Copier<S, D> {
     fn append(&mut self, stream: u64, record: &[u8]) -> Result<()> {
         self.target.append(stream, &[record])?;
         if self.target.has_room() { Ok(()) } else { self.target.commit() }
+    }
+}
+
+/// If a queue has lost its group, makes a job that was replayed for that group one for any group.
+fn readdress(record: Bytes, lacks_group: bool) -> Result<Bytes> {
+    match decode::<Entry>(&record)? {
+        (entry @ Entry { origin: Origin::Replayed(Replay { group: 1.., .. }), .. }, body) if lacks_group => {
+            Ok([&encode(&Entry { origin: Origin::Published, ..entry })?, body].concat().into())
+        }
+        _ => Ok(record),
     }
 }

@@ -335,7 +335,7 @@ impl State {
     }
 }
 
-fn define_group(topic: &str, name: &str, config: &GroupConfig, first: u64) -> Definition {
+pub(super) fn define_group(topic: &str, name: &str, config: &GroupConfig, first: u64) -> Definition {
     Definition::Group {
         topic: topic.to_owned(),
         name: name.to_owned(),
