@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_core::Outcome;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,8 @@ pub struct Commit {
     body: Arc<Body>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// Release 0.1.1 ignores unknown fields, so an optional one needs no new format version.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Body {
     format: u32,
     id: u64,
@@ -66,6 +68,9 @@ struct Body {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     metadata: BTreeMap<String, String>,
     events: Vec<Box<RawValue>>,
+    /// Microseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    time_us: Option<u64>,
 }
 
 /// The stored layout of a [`StreamId`]. It is frozen, so a new field there fails to compile here.
@@ -101,6 +106,7 @@ impl Commit {
             command_id,
             metadata,
             events: events.iter().map(encode).collect::<Result<_, _>>().map_err(Error::encode)?,
+            time_us: None,
         };
         Ok(Self { position: 0, body: Arc::new(body) })
     }
@@ -133,6 +139,27 @@ impl Commit {
     /// The command's [metadata](crate::CommandOptions::with_metadata).
     pub fn metadata(&self) -> &BTreeMap<String, String> {
         &self.body.metadata
+    }
+
+    /// When the commit was appended, by the writer's wall clock, to the microsecond.
+    ///
+    /// Clocks differ and can step back, so order commits by [`position`](Self::position). A commit that release 0.1.1
+    /// wrote has no time, unless its backend [supplies one](Self::or_time).
+    #[doc(alias("timestamp", "created_at"))]
+    pub fn time(&self) -> Option<SystemTime> {
+        UNIX_EPOCH.checked_add(Duration::from_micros(self.body.time_us?))
+    }
+
+    /// Sets the [time](Self::time) if the commit has none, for a [`Backend`](crate::store::Backend) that knows when it
+    /// stored each record. A time before 1970 is ignored.
+    #[must_use]
+    pub fn or_time(mut self, time: SystemTime) -> Self {
+        if self.body.time_us.is_none() {
+            let since_epoch = time.duration_since(UNIX_EPOCH).ok();
+            Arc::make_mut(&mut self.body).time_us =
+                since_epoch.and_then(|since| since.as_micros().try_into().ok());
+        }
+        self
     }
 
     /// The checkpoint of a projection that has applied this commit last.

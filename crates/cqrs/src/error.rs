@@ -98,8 +98,11 @@ pub enum Error {
         source: Option<Source>,
     },
 
-    /// The projector's task has ended, because its projection panicked or the runtime is shutting down.
-    #[error("the projector has stopped: its projection panicked or the runtime is shutting down")]
+    /// The projector's task has ended, because its store was closed, its projection panicked or the runtime is shutting
+    /// down.
+    #[error(
+        "the projector has stopped: its store was closed, its projection panicked or the runtime is shutting down"
+    )]
     Stopped,
 
     /// A handler of the application failed. Its transaction was rolled back.
@@ -127,6 +130,10 @@ pub enum Error {
         /// The backend's error.
         source: Source,
     },
+
+    /// The store was [closed](crate::EventStore::close). Nothing was changed.
+    #[error("the event store is closed; nothing was changed; open it again")]
+    Closed,
 }
 
 impl Error {

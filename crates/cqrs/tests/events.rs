@@ -1,5 +1,7 @@
 //! Event versions and the stored format.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use proptest::prelude::*;
 use quorate_cqrs::store::{Backend, Memory};
 use quorate_cqrs::{BoxError, CommandOptions, Commit, Error, Event, EventStore, Repository};
@@ -78,6 +80,16 @@ fn the_commit_format_is_stable() {
     assert!(newer.unwrap_err().to_string().contains("format version 2"));
 }
 
+#[test]
+fn the_time_is_an_optional_field_of_format_1() {
+    let (old, time) =
+        (Commit::from_bytes(9, STORED.as_bytes()).unwrap(), UNIX_EPOCH + Duration::from_secs(5));
+    assert_eq!(old.time(), None);
+    let bytes = old.or_time(time).to_bytes();
+    assert_eq!(bytes, STORED.replace("]}", r#"],"time_us":5000000}"#).as_bytes());
+    assert_eq!(Commit::from_bytes(9, &bytes).unwrap().or_time(UNIX_EPOCH).time(), Some(time));
+}
+
 #[tokio::test]
 async fn a_snapshot_is_used_only_if_it_is_readable_and_of_this_history() {
     let commit = STORED.replace(r#"4,"event_version":2"#, r#"0,"event_version":1"#);
@@ -116,7 +128,7 @@ proptest! {
         let mut bytes = STORED.as_bytes().to_vec();
         bytes.splice(at..STORED.len().min(at + cut), insert.bytes());
         if let Ok(commit) = Commit::from_bytes(1, &bytes) {
-            let _ = commit.events::<Changed>();
+            let _ = (commit.events::<Changed>(), commit.time());
             let again = Commit::from_bytes(1, &commit.to_bytes()).unwrap();
             prop_assert_eq!((again.version(), again.stream()), (commit.version(), commit.stream()));
         }

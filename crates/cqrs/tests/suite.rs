@@ -1,5 +1,7 @@
 //! What each event store must do. Each case gets an empty store.
 
+use std::time::{Duration, SystemTime};
+
 use futures_util::future::join_all;
 use quorate_cqrs::{
     CommandError, CommandOptions, Commit, Error, EventStore, Outcome, Projector, Repository, StreamId,
@@ -45,6 +47,8 @@ suite![
     a_view_shows_a_write_and_equals_its_rebuild,
     a_cancelled_append_is_atomic,
     a_relay_resumes_from_its_checkpoint,
+    a_commit_keeps_its_time,
+    closing_stops_all_clones_and_projectors,
 ];
 
 fn positions(commits: Result<Vec<Commit>, Error>) -> Vec<u64> {
@@ -245,4 +249,25 @@ async fn a_relay_resumes_from_its_checkpoint(store: EventStore) {
         projector.shutdown().await;
         assert_eq!(Vec::from_iter(drain(&queue).await.iter().map(|message| message.body)), [amount]);
     }
+}
+
+#[expect(clippy::disallowed_methods, reason = "commits carry the wall clock's time")]
+async fn a_commit_keeps_its_time(store: EventStore) {
+    let (start, slack) = (SystemTime::now(), Duration::from_secs(60));
+    let time = store.append(&stream("alice"), 0, &[Changed(1)]).await.unwrap().time().unwrap();
+    assert!((start - slack..SystemTime::now() + slack).contains(&time));
+    assert_eq!(store.read_all(1, 1).await.unwrap()[0].time(), Some(time));
+    assert_eq!(store.read_stream(&stream("alice"), 1, 1).await.unwrap()[0].time(), Some(time));
+}
+
+async fn closing_stops_all_clones_and_projectors(store: EventStore) {
+    let (repository, projector) = (Repository::<Account>::new(&store), Projector::start(&store, balances()));
+    projector.wait_for(deposit(&store, "alice", 1).await, PATIENCE).await.unwrap();
+    for _ in 0..2 {
+        store.close().await.unwrap();
+    }
+    assert!(matches!(repository.execute("alice", vec![1]).await, Err(CommandError::Store(Error::Closed))));
+    assert!(matches!(store.append(&stream("bob"), 0, &[Changed(1)]).await, Err(Error::Closed)));
+    assert!(matches!(store.read_all(1, 1).await, Err(Error::Closed)));
+    assert!(matches!(projector.wait_for(2, PATIENCE).await, Err(Error::Stopped)));
 }

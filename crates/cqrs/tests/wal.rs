@@ -30,6 +30,22 @@ async fn the_directory_is_locked_until_the_last_handle_is_gone() {
     assert_eq!((account.state.balance, account.state.replayed, account.version), (9, 0, 2));
 }
 
+#[tokio::test]
+async fn closing_frees_the_directory_and_keeps_exactly_the_acknowledged_commits() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = EventStore::open(&directory).await.unwrap();
+    let _projector = Projector::start(&store, balances());
+    let streams = Vec::from_iter((0..200).map(|id| stream(&id.to_string())));
+    let appends = join_all(streams.iter().map(|stream| store.append(stream, 0, &[Changed(1)])));
+    let reopen = async {
+        tokio::try_join!(store.close(), store.close()).unwrap();
+        EventStore::open(&directory).await.unwrap()
+    };
+    let (results, reopened) = tokio::join!(appends, reopen);
+    assert!(results.iter().all(|result| matches!(result, Ok(_) | Err(Error::Closed))), "{results:?}");
+    assert_eq!(reopened.head().await.unwrap(), results.iter().flatten().count() as u64);
+}
+
 #[test]
 fn a_log_with_other_data_is_refused_and_unchanged() {
     for stream in [0, 1].map(StreamId::new) {

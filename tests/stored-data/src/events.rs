@@ -87,6 +87,7 @@ async fn a_released_event_store_keeps_its_commits_snapshot_and_command_ids() -> 
             assert_eq!(commit.events_of::<Flight>()?, [Booked(seats)]);
             assert_eq!((commit.stream().id(), commit.version()), ("LH400", seats.into()));
             assert_eq!(commit.metadata()["user"], "ada");
+            assert_eq!(commit.time().is_some(), seats == 7);
         }
         Ok(())
     })

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::Projection;
 use crate::{Error, EventStore};
 
-/// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it stops the task.
+/// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops the task.
 ///
 /// It never skips a commit. After an error it logs a warning and tries again, with pauses of up to 5 s.
 #[derive(Debug)]
@@ -125,6 +125,8 @@ impl<P: Projection> Task<P> {
                     backoff.reset();
                     (*applied == 0).then_some(POLL_INTERVAL)
                 }
+                // An orderly shutdown needs no warning.
+                Err(Error::Closed) => Some(PAUSE_MAX),
                 Err(error) => {
                     tracing::warn!(projection = std::any::type_name::<P>(), %error, "a projection failed; retrying");
                     Some(backoff.next_pause())
@@ -138,6 +140,7 @@ impl<P: Projection> Task<P> {
             };
             tokio::select! {
                 biased;
+                () = self.store.closed() => return,
                 request = rebuilds.recv() => {
                     let Some(reply) = request else { return };
                     self.status.send_replace(Status::default());

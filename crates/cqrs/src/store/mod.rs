@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use async_trait::async_trait;
 use serde::Serialize;
@@ -50,12 +51,13 @@ pub use wal::Wal;
 #[derive(Clone)]
 pub struct EventStore {
     backend: Arc<dyn Backend>,
+    closed: watch::Sender<bool>,
 }
 
 impl EventStore {
     /// A store on any backend.
     pub fn new(backend: impl Backend) -> Self {
-        Self { backend: Arc::new(backend) }
+        Self { backend: Arc::new(backend), closed: watch::Sender::new(false) }
     }
 
     /// An empty store in memory.
@@ -94,22 +96,48 @@ impl EventStore {
         from: u64,
         limit: usize,
     ) -> Result<Vec<Commit>, Error> {
-        self.backend.read_stream(stream, from.max(1), limit).await
+        self.backend()?.read_stream(stream, from.max(1), limit).await
     }
 
     /// Returns the first `limit` commits of the store whose position is `from` or later.
     pub async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
-        self.backend.read_all(from.max(1), limit).await
+        self.backend()?.read_all(from.max(1), limit).await
     }
 
     /// The position of the last commit, or 0. A projection's lag is this minus its position.
     pub async fn head(&self) -> Result<u64, Error> {
-        self.backend.head().await
+        self.backend()?.head().await
+    }
+
+    /// Closes the store for all of its clones, and stops its projectors. Later calls fail with [`Error::Closed`].
+    ///
+    /// A call in flight finishes or fails with its [outcome](Error::outcome). When `close` returns, the directory of
+    /// an embedded store can be copied or opened again. It is safe to repeat, also after a cancellation.
+    ///
+    /// # Errors
+    /// [`Error::Full`] or [`Error::Storage`] if the backend's last write fails. The store is closed all the same, and
+    /// acknowledged commits are kept.
+    #[doc(alias("shutdown"))]
+    pub async fn close(&self) -> Result<(), Error> {
+        self.closed.send_replace(true);
+        self.backend.close().await
+    }
+
+    /// Waits until [`close`](Self::close) is called.
+    pub(crate) async fn closed(&self) {
+        let _ = self.closed.subscribe().wait_for(|closed| *closed).await;
+    }
+
+    fn backend(&self) -> Result<&dyn Backend, Error> {
+        if *self.closed.borrow() { Err(Error::Closed) } else { Ok(&*self.backend) }
     }
 
     pub(crate) async fn append_commit(&self, commit: Commit) -> Result<Commit, Error> {
+        // The time does not count towards the limit, so that what release 0.1.1 accepted still fits.
         check_size(&commit.to_bytes())?;
-        let position = self.backend.append(&commit).await?;
+        #[expect(clippy::disallowed_methods, reason = "the time is only recorded; nothing is decided by it")]
+        let commit = commit.or_time(SystemTime::now());
+        let position = self.backend()?.append(&commit).await?;
         Ok(commit.at(position))
     }
 
@@ -137,11 +165,11 @@ impl EventStore {
     pub(crate) async fn put(&self, key: &str, value: &impl Serialize) -> Result<(), Error> {
         let bytes = serde_json::to_vec(value).map_err(Error::encode)?;
         check_size(&bytes)?;
-        self.backend.put(key, bytes).await
+        self.backend()?.put(key, bytes).await
     }
 
     pub(crate) async fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, Error> {
-        let Some(bytes) = self.backend.get(key).await? else { return Ok(None) };
+        let Some(bytes) = self.backend()?.get(key).await? else { return Ok(None) };
         serde_json::from_slice(&bytes).map_err(|error| Error::Corrupt {
             reason: format!("cannot decode the value of {key:?}: {error}"),
         })
@@ -181,6 +209,14 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the value of a key.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
+
+    /// Releases files, locks and tasks. By default, it does nothing.
+    ///
+    /// [`EventStore::close`] calls it, possibly more than once, and starts no other call afterwards. Earlier calls may
+    /// still be in flight.
+    async fn close(&self) -> Result<(), Error> {
+        Ok(())
+    }
 }
 
 fn check_size(bytes: &[u8]) -> Result<(), Error> {

@@ -17,7 +17,8 @@ use state::{State, Write};
 
 /// The embedded, durable backend. An append returns after its sync, and concurrent appends share one.
 ///
-/// The directory stays locked until the last handle, including those in repositories and projectors, is dropped.
+/// The directory stays locked until the store is [closed](crate::EventStore::close), or until the last handle,
+/// including those in repositories and projectors, is dropped.
 /// After a failed write or sync, further writes fail until the store is reopened.
 pub struct Wal<D: Disk> {
     shared: Arc<Shared<D>>,
@@ -25,7 +26,8 @@ pub struct Wal<D: Disk> {
 }
 
 struct Shared<D: Disk> {
-    state: Mutex<State<D>>,
+    /// `None` once the store is closed.
+    state: Mutex<Option<State<D>>>,
     /// The writes for the next sync. Each holds a permit of `calls`.
     queue: Mutex<Vec<(Write, Reply)>>,
     changes: watch::Sender<()>,
@@ -63,7 +65,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// [`Error::Corrupt`] if the log holds other data, or [`Error::Storage`].
     pub fn with_log(log: Log<D>) -> Result<Self, Error> {
-        let state = Mutex::new(State::recover(log)?);
+        let state = Mutex::new(Some(State::recover(log)?));
         let shared = Shared { state, queue: Mutex::default(), changes: watch::Sender::default() };
         Ok(Self { shared: Arc::new(shared), calls: Arc::new(Semaphore::new(CALLS_MAX)) })
     }
@@ -76,7 +78,7 @@ impl<D: Disk> Wal<D> {
         let shared = self.shared.clone();
         let task = spawn_blocking(move || {
             let _permit = permit;
-            read(&shared.state.lock().unwrap_or_else(PoisonError::into_inner))
+            read(shared.state.lock().unwrap_or_else(PoisonError::into_inner).as_ref().ok_or(Error::Closed)?)
         });
         task.await.map_err(|error| Error::storage(Outcome::NotDone, error))?
     }
@@ -103,6 +105,9 @@ impl<D: Disk> Shared<D> {
         if writes.is_empty() {
             return;
         }
+        let Some(state) = state.as_mut() else {
+            return replies.into_iter().for_each(|reply| drop(reply.send(Err(Error::Closed))));
+        };
         let head = state.head();
         for (result, reply) in state.write(&writes).into_iter().zip(replies) {
             let _ = reply.send(result);
@@ -143,6 +148,16 @@ impl<D: Disk> Backend for Wal<D> {
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         let key = key.to_owned();
         self.read(move |state| state.get(&key)).await
+    }
+
+    async fn close(&self) -> Result<(), Error> {
+        let shared = self.shared.clone();
+        let task = spawn_blocking(move || {
+            // The guard outlives the log, so that a concurrent `close` also returns only once the directory is free.
+            let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+            state.take().map_or(Ok(()), State::close)
+        });
+        task.await.map_err(|error| Error::storage(Outcome::Unknown, error))?
     }
 }
 

@@ -103,6 +103,10 @@ impl<D: Disk> State<D> {
         Ok(record.map(|(_, value)| value.to_vec()))
     }
 
+    pub(super) fn close(mut self) -> Result<(), Error> {
+        self.log.mark().map_err(|error| convert(Outcome::Unknown, error))
+    }
+
     fn stage_commit(&mut self, commit: &Commit) -> Result<u64, Error> {
         commit.check_version(self.index.version(commit.stream()))?;
         self.log.append(COMMITS, self.index.head() + 1, &commit.to_bytes()).map_err(not_done)?;
