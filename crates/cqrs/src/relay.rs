@@ -1,14 +1,14 @@
 //! The outbox relay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use quorate_messaging::{Message, Payload, Topic};
 
 use crate::commit::StoredCheckpoint;
-use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection, StreamId};
+use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection};
 
 /// A transactional outbox relay: a [`Projection`] that publishes messages for stored events.
 ///
@@ -17,8 +17,8 @@ use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection, Stream
 /// [ID](Message::id). The broker drops a repeat within its deduplication window, and the consumer's inbox drops the
 /// rest: see `sqlite::Inbox` and [`CommandOptions::with_id`](crate::CommandOptions::with_id).
 ///
-/// The messages of one aggregate instance are published in order. A [rebuild](crate::Projector::rebuild) publishes
-/// all messages again.
+/// Messages that share an aggregate instance or a [key](Message::key) are published in the order of their events. A
+/// [rebuild](crate::Projector::rebuild) publishes all messages again.
 ///
 /// ```
 /// use quorate_cqrs::{EventStore, Projector, Relay, Repository};
@@ -58,7 +58,16 @@ pub struct Relay<T> {
     handlers: Vec<(&'static str, Handler<T>)>,
     /// The stored checkpoint, once it has been read.
     checkpoint: Option<Checkpoint>,
+    /// The messages after the checkpoint that the broker has confirmed. A retry skips them, or else they could fill
+    /// the topic again each time.
+    confirmed: BTreeSet<Place>,
 }
+
+/// The position and ID of a message's commit, and the message's number in it.
+type Place = (u64, u64, usize);
+
+/// Messages that may be published in any order.
+type Round<T> = Vec<(Place, Message<T>)>;
 
 /// Returns one entry for each event.
 type Handler<T> = Box<dyn Fn(&Commit) -> Result<Vec<Option<Message<T>>>, Error> + Send + Sync>;
@@ -74,14 +83,14 @@ impl<T: Payload> Relay<T> {
         // The limit keeps message IDs short enough to be command IDs.
         Error::check_length("name", name, 64)?;
         let (store, name, topic) = (store.clone(), name.to_owned(), topic.clone());
-        Ok(Self { store, name, topic, handlers: Vec::new(), checkpoint: None })
+        Ok(Self { store, name, topic, handlers: Vec::new(), checkpoint: None, confirmed: BTreeSet::new() })
     }
 
     /// Adds a handler that returns the message for an event, if it has one. It must be deterministic.
     ///
-    /// A message without an ID gets one that is unique to its event and handler. A message without a key gets the
-    /// aggregate's ID. If the broker refuses a message, the relay waits at it and [reports](crate::Projector::error)
-    /// the error.
+    /// A message without an ID gets one that is unique to its event and handler. An aggregate's handlers are numbered
+    /// in order, so add a new one after the others. A message without a key gets the aggregate's ID. If the broker
+    /// refuses a message, the relay waits at it and [reports](crate::Projector::error) the error.
     #[must_use]
     pub fn on<A: Aggregate>(
         mut self,
@@ -112,6 +121,26 @@ impl<T: Payload> Relay<T> {
         Ok(messages.into_iter().map(|(_, message)| message))
     }
 
+    /// Puts each unconfirmed message in the first round after the earlier messages of its stream and of its key.
+    fn rounds(&self, commits: &[Commit]) -> Result<Vec<Round<T>>, Error> {
+        let (mut rounds, mut streams, mut keys) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        for commit in commits {
+            for (number, message) in self.messages(commit)?.enumerate() {
+                let place = (commit.position(), commit.checkpoint().commit_id(), number);
+                if self.confirmed.contains(&place) {
+                    continue;
+                }
+                let stream_round = streams.entry(commit.stream()).or_insert(0);
+                let key_round = keys.entry(message.key.clone()).or_insert(0);
+                let round = usize::max(*stream_round, *key_round);
+                (*stream_round, *key_round) = (round + 1, round + 1);
+                rounds.resize_with(rounds.len().max(round + 1), Vec::new);
+                rounds[round].push((place, message));
+            }
+        }
+        Ok(rounds)
+    }
+
     /// Topic names contain no `/`. The `1` is the format version.
     fn key(&self) -> String {
         format!("relay1/{}/{}", self.topic.name(), self.name)
@@ -122,6 +151,7 @@ impl<T: Payload> Relay<T> {
         self.checkpoint = None;
         self.store.put(&self.key(), &StoredCheckpoint(checkpoint)).await?;
         self.checkpoint = Some(checkpoint);
+        self.confirmed.retain(|&(position, ..)| position > checkpoint.position());
         Ok(())
     }
 }
@@ -137,22 +167,21 @@ impl<T: Payload> Projection for Relay<T> {
     }
 
     async fn apply(&mut self, after: Checkpoint, commits: &[Commit]) -> Result<(), Error> {
-        let mut streams = BTreeMap::<&StreamId, Vec<_>>::new();
-        for commit in commits {
-            streams.entry(commit.stream()).or_default().extend(self.messages(commit)?);
-        }
-        // Different streams are published concurrently, so that they share the broker's syncs.
-        let publish = |messages: Vec<Message<T>>| async {
-            for message in messages {
-                self.topic.publish(message).await.map_err(|error| Error::storage(error.outcome(), error))?;
+        for round in self.rounds(commits)? {
+            // Concurrent messages share the broker's syncs. None is cancelled, so none can overtake its own retry.
+            let topic = &self.topic;
+            let publish = |(place, message)| async move { topic.publish(message).await.map(|_| place) };
+            let results = join_all(round.into_iter().map(publish)).await;
+            self.confirmed.extend(results.iter().flatten());
+            if let Some(error) = results.into_iter().find_map(Result::err) {
+                return Err(Error::storage(error.outcome(), error));
             }
-            Ok::<_, Error>(())
-        };
-        try_join_all(streams.into_values().map(publish)).await?;
+        }
         self.save(commits.last().map_or(after, Commit::checkpoint)).await
     }
 
     async fn reset(&mut self) -> Result<(), Error> {
+        self.confirmed.clear();
         self.save(Checkpoint::default()).await
     }
 }

@@ -58,6 +58,42 @@ async fn messages_are_in_order_and_have_stable_distinct_ids() {
     assert_eq!(ids(&drain(&queue).await).difference(&ids(&first)).count(), 1);
 }
 
+/// Relays deposits, each with an account and a key, that were all stored before the relay started.
+async fn relay_late(deposits: &[(&str, &str)]) -> Vec<i64> {
+    let (store, queue) = (EventStore::memory(), forgetful_queue(99).await);
+    for ((id, _), amount) in deposits.iter().zip(1..) {
+        deposit(&store, id, amount).await;
+    }
+    let keys = Vec::from_iter(deposits.iter().map(|(_, key)| key.to_string()));
+    let relay =
+        Relay::new(&store, "late", queue.topic()).unwrap().on::<Account>(move |_, Changed(amount)| {
+            Some(Message::new(amount).with_key(&keys[amount as usize - 1]))
+        });
+    Projector::start(&store, relay).catch_up(PATIENCE).await.unwrap();
+    drain(&queue).await.iter().map(|message| message.body).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_relay_keeps_the_order_of_each_key_and_of_each_aggregate() {
+    assert_eq!(relay_late(&[("b", "k"), ("b", "k"), ("a", "k"), ("a", "k")]).await, [1, 2, 3, 4]);
+    assert_eq!(
+        relay_late(&[("c", "x"), ("c", "y"), ("b", "y"), ("b", "z"), ("a", "z")]).await,
+        [1, 2, 3, 4, 5]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_with_more_messages_than_the_queue_holds_gets_through() {
+    let (store, queue) = (EventStore::memory(), forgetful_queue(4).await);
+    store.append(&stream("alice"), 0, &Vec::from_iter((1..=10).map(Changed))).await.unwrap();
+    let (projector, mut received) = (Projector::start(&store, relay(&store, &queue)), Vec::new());
+    for _ in 0..4 {
+        let _ = projector.catch_up(PATIENCE).await;
+        received.extend(drain(&queue).await.iter().map(|message| message.body));
+    }
+    assert_eq!((received, projector.position()), (Vec::from_iter(1..=10), 1));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_holds_the_relay_back_and_loses_nothing() {
     let (store, queue) = (EventStore::memory(), forgetful_queue(4).await);
