@@ -52,6 +52,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod aggregate;
+mod command_index;
 mod commit;
 mod error;
 mod projection;

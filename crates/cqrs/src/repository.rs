@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::command_index::{CommandIndex, RECENT_IDS};
 use crate::commit::StoredCheckpoint;
 use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
 
@@ -52,8 +53,12 @@ impl CommandOptions {
 
     /// Makes the command idempotent. An ID has 1 to 256 bytes.
     ///
-    /// The ID is stored in the same commit as the events. If it is among the aggregate's last 1,000 IDs, the command is
-    /// skipped and the current state is returned. A command that was rejected or caused no events stores no ID.
+    /// The ID is stored in the same commit as the events. If any commit of the aggregate has it, however old, the
+    /// command is skipped and the current state is returned. A command that was rejected or caused no events stores no
+    /// ID.
+    ///
+    /// A snapshot holds the last 1,000 IDs. Older ones are found through an index, which has one stored value for each
+    /// ID and costs a command three more reads.
     #[must_use]
     #[doc(alias("idempotency key", "inbox"))]
     pub fn with_id(self, id: impl Into<String>) -> Self {
@@ -105,9 +110,10 @@ impl<A: Aggregate> Repository<A> {
     /// Returns an aggregate's current state. An unknown ID gives the default state and version 0.
     ///
     /// # Errors
-    /// [`Error::Invalid`] unless `id` has 1 to 256 bytes, [`Error::Decode`], or an error of the store.
+    /// [`Error::Invalid`] unless `id` has 1 to 256 bytes, [`Error::Decode`], [`Error::Corrupt`] if events are missing,
+    /// or an error of the store.
     pub async fn load(&self, id: &str) -> Result<Versioned<A>, Error> {
-        Ok(self.replay(&StreamId::new(A::NAME, id)?).await?.into_versioned())
+        Ok(self.replay(&StreamId::new(A::NAME, id)?, None).await?.0.into_versioned())
     }
 
     /// Runs a command, and returns the new state once its events are stored.
@@ -137,8 +143,8 @@ impl<A: Aggregate> Repository<A> {
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::Full, Rng::from_seed(0));
         let mut attempts = 0;
         loop {
-            let mut replay = self.replay(&stream).await?;
-            if options.id.as_ref().is_some_and(|id| replay.command_ids.contains(id)) {
+            let (mut replay, is_repeat) = self.replay(&stream, options.id.as_deref()).await?;
+            if is_repeat {
                 return Ok(replay.into_versioned());
             }
             if let Some(expected) = options.expected_version.filter(|&expected| expected != replay.version) {
@@ -167,43 +173,43 @@ impl<A: Aggregate> Repository<A> {
         }
     }
 
-    async fn replay(&self, stream: &StreamId) -> Result<Replay<A>, Error> {
-        let snapshot = self.load_snapshot(stream).await.unwrap_or_else(|error| {
-            tracing::warn!(%stream, %error, "ignoring a snapshot");
-            None
-        });
-        let mut replay = snapshot.unwrap_or_default();
+    /// Loads an aggregate, and finds out whether it has run the command with this ID.
+    async fn replay(&self, stream: &StreamId, command_id: Option<&str>) -> Result<(Replay<A>, bool), Error> {
+        let mut replay = self.load_snapshot(stream).await?.unwrap_or_default();
+        let has_older_ids = replay.command_ids.len() >= RECENT_IDS;
+        let mut is_repeat = replay.command_ids.iter().any(|id| Some(id.as_str()) == command_id);
         loop {
             let commits = self.store.read_stream(stream, replay.last.position() + 1, PAGE).await?;
             for commit in &commits {
                 commit.check_follows(replay.version)?;
                 replay.advance(commit, &commit.events()?);
+                is_repeat |= command_id.is_some() && commit.command_id() == command_id;
             }
             if commits.len() < PAGE {
-                return Ok(replay);
+                break;
             }
         }
+        if let Some(id) = command_id.filter(|_| has_older_ids && !is_repeat) {
+            is_repeat = CommandIndex { store: &self.store, stream }.contains(id, replay.version).await?;
+        }
+        Ok((replay, is_repeat))
     }
 
     async fn load_snapshot(&self, stream: &StreamId) -> Result<Option<Replay<A>>, Error> {
         let Some(snapshots) = &self.snapshots else { return Ok(None) };
-        let Some(snapshot) = self.store.get::<Snapshot>(&snapshot_key(stream)).await? else {
+        let ignore = |error: &Error| tracing::warn!(%stream, %error, "ignoring a snapshot");
+        let Ok(Some(snapshot)) = self.store.get(&snapshot_key(stream)).await.inspect_err(ignore) else {
             return Ok(None);
         };
-        if snapshot.schema_version != snapshots.schema_version {
+        let Snapshot { schema_version, last: StoredCheckpoint(last), command_ids, state } = snapshot;
+        // Even a snapshot of another schema version shows that its commit existed.
+        let commit = self.store.find(stream, last).await?;
+        let Some(commit) = commit.filter(|_| schema_version == snapshots.schema_version) else {
             return Ok(None);
-        }
-        let Snapshot { last: StoredCheckpoint(last), command_ids, state, .. } = snapshot;
-        let commit = self.store.read_stream(stream, last.position(), 1).await?.pop();
-        let Some(commit) = commit.filter(|commit| commit.checkpoint() == last) else { return Ok(None) };
-        let state = (snapshots.decode)(state.get()).map_err(Error::encode)?;
-        Ok(Some(Replay {
-            state,
-            version: commit.version(),
-            snapshot_version: commit.version(),
-            last,
-            command_ids,
-        }))
+        };
+        let state = (snapshots.decode)(state.get()).map_err(Error::encode).inspect_err(ignore).ok();
+        let version = commit.version();
+        Ok(state.map(|state| Replay { state, version, snapshot_version: version, last, command_ids }))
     }
 
     // The reference is unique so that the future is `Send` for a state that is not `Sync`.
@@ -266,7 +272,7 @@ impl<A: Aggregate> Replay<A> {
         events.iter().for_each(|event| self.state.apply(event));
         (self.version, self.last) = (commit.version(), commit.checkpoint());
         self.command_ids.extend(commit.command_id().map(str::to_owned));
-        if self.command_ids.len() > COMMAND_IDS_MAX {
+        if self.command_ids.len() > RECENT_IDS {
             self.command_ids.pop_front();
         }
     }
@@ -282,6 +288,5 @@ fn snapshot_key(stream: &StreamId) -> String {
 }
 
 const PAGE: usize = 128;
-const COMMAND_IDS_MAX: usize = 1000;
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use proptest::prelude::*;
 use quorate_cqrs::store::{Backend, Memory};
-use quorate_cqrs::{BoxError, CommandOptions, Commit, Error, Event, EventStore, Repository};
+use quorate_cqrs::{BoxError, Commit, Error, Event, EventStore, Repository};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -105,21 +105,6 @@ async fn a_snapshot_is_used_only_if_it_is_readable_and_of_this_history() {
         let repository = Repository::<Account>::new(&EventStore::new(backend)).with_snapshots(1, 1);
         assert_eq!(repository.load("alice").await.unwrap().state.balance, balance, "{snapshot}");
     }
-}
-
-#[tokio::test]
-async fn the_last_thousand_command_ids_are_remembered() {
-    let store = EventStore::memory();
-    let repository = Repository::<Account>::new(&store).with_snapshots(40, 1);
-    let send =
-        |id: u32| repository.execute_with("alice", vec![1], CommandOptions::new().with_id(id.to_string()));
-    for id in 0..=1000 {
-        send(id).await.unwrap();
-    }
-    assert_eq!(send(1).await.unwrap().version, 1001);
-    assert_eq!(send(0).await.unwrap().version, 1002);
-    // Without the snapshot, the load takes several pages.
-    assert_eq!(Repository::<Account>::new(&store).load("alice").await.unwrap().state.replayed, 1002);
 }
 
 proptest! {

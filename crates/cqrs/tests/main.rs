@@ -2,9 +2,12 @@
 #![allow(clippy::unwrap_used)]
 
 mod account;
+mod command_ids;
 #[cfg(feature = "wal")]
 mod crash;
 mod events;
+mod faulty;
+mod gaps;
 mod projector;
 mod relay;
 #[cfg(feature = "jetstream")]

@@ -6,6 +6,7 @@ use crate::{Checkpoint, Commit, Error};
 
 mod memory;
 mod projector;
+mod versions;
 
 pub use memory::MemoryView;
 pub use projector::Projector;

@@ -8,11 +8,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::Projection;
+use super::versions::Versions;
 use crate::{Error, EventStore};
 
 /// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops the task.
 ///
-/// It never skips a commit. After an error it logs a warning and tries again, with pauses of up to 5 s.
+/// It never skips a commit: a missing one is [`Error::Corrupt`]. After an error it logs a warning and tries again, with
+/// pauses of up to 5 s.
 #[derive(Debug)]
 #[must_use = "the projection stops when this is dropped"]
 #[doc(alias("subscription", "catch-up subscription"))]
@@ -38,7 +40,8 @@ impl Projector {
     /// Outside a Tokio runtime.
     pub fn start(store: &EventStore, projection: impl Projection) -> Self {
         let ((sender, status), (rebuilds, requests)) = (watch::channel(Status::default()), mpsc::channel(1));
-        let task = tokio::spawn(Task { store: store.clone(), projection, status: sender }.run(requests));
+        let task = Task { store: store.clone(), projection, status: sender, versions: Versions::default() };
+        let task = tokio::spawn(task.run(requests));
         Self { store: store.clone(), status, rebuilds, task }
     }
 
@@ -107,6 +110,7 @@ struct Task<P> {
     store: EventStore,
     projection: P,
     status: watch::Sender<Status>,
+    versions: Versions,
 }
 
 impl<P: Projection> Task<P> {
@@ -144,6 +148,7 @@ impl<P: Projection> Task<P> {
                 request = rebuilds.recv() => {
                     let Some(reply) = request else { return };
                     self.status.send_replace(Status::default());
+                    self.versions = Versions::default();
                     let _ = reply.send(self.projection.reset().await);
                 }
                 Ok(()) = changes.changed(), if matches!(step, Ok(0)) => {}
@@ -163,6 +168,7 @@ impl<P: Projection> Task<P> {
         let commits = commits?;
         self.report(checkpoint.position());
         if !commits.is_empty() {
+            self.versions.check(&self.store, &commits).await?;
             self.projection.apply(checkpoint, &commits).await?;
             let applied = self.projection.checkpoint().await?;
             self.report(applied.position());

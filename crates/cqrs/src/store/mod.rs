@@ -90,18 +90,40 @@ impl EventStore {
     }
 
     /// Returns the first `limit` commits of a stream whose position is `from` or later.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if their versions show that a commit is missing, or an error of the backend.
     pub async fn read_stream(
         &self,
         stream: &StreamId,
         from: u64,
         limit: usize,
     ) -> Result<Vec<Commit>, Error> {
-        self.backend()?.read_stream(stream, from.max(1), limit).await
+        let commits = self.backend()?.read_stream(stream, from.max(1), limit).await?;
+        let mut version = commits.first().filter(|_| from > 1).map_or(0, Commit::expected_version);
+        for commit in &commits {
+            commit.check_follows(version)?;
+            version = commit.version();
+        }
+        Ok(commits)
     }
 
     /// Returns the first `limit` commits of the store whose position is `from` or later.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if one of those positions is missing, or an error of the backend.
     pub async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
-        self.backend()?.read_all(from.max(1), limit).await
+        let from = from.max(1);
+        let mut commits = self.backend()?.read_all(from, limit).await?;
+        if commits.is_empty() && limit > 0 && self.head().await? >= from {
+            // The commit was appended since the first read, or it is lost.
+            commits = self.backend()?.read_all(from, limit).await?;
+            commits.first().ok_or_else(|| missing(from))?;
+        }
+        match commits.iter().zip(from..=u64::MAX).find(|(commit, position)| commit.position() != *position) {
+            Some((_, position)) => Err(missing(position)),
+            None => Ok(commits),
+        }
     }
 
     /// The position of the last commit, or 0. A projection's lag is this minus its position.
@@ -151,11 +173,33 @@ impl EventStore {
         if position == 0 {
             return self.read_all(1, limit).await;
         }
-        let mut commits = self.read_all(position, limit + 1).await?.into_iter();
-        match commits.next() {
-            Some(first) if first.checkpoint() == checkpoint => Ok(commits.collect()),
-            _ => Err(Error::Diverged { position }),
+        let mut commits = self.read_all(position, limit + 1).await?;
+        if commits.first().map(Commit::checkpoint) != Some(checkpoint) {
+            return Err(Error::Diverged { position });
         }
+        if commits.len() == 1 && self.head().await? > position {
+            // The next commit is new, or it is lost.
+            return self.read_all(position + 1, limit).await;
+        }
+        Ok(commits.split_off(1))
+    }
+
+    /// Returns the commit that a checkpoint names, or `None` if it is from another history. A lost commit is an error.
+    pub(crate) async fn find(
+        &self,
+        stream: &StreamId,
+        checkpoint: Checkpoint,
+    ) -> Result<Option<Commit>, Error> {
+        let (position, is_named) =
+            (checkpoint.position(), |commit: &Commit| commit.checkpoint() == checkpoint);
+        if let Some(commit) = self.read_stream(stream, position, 1).await?.pop().filter(is_named) {
+            return Ok(Some(commit));
+        }
+        Ok(self
+            .read_all(position, 1)
+            .await?
+            .pop()
+            .filter(|commit| is_named(commit) && commit.stream() == stream))
     }
 
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
@@ -186,6 +230,9 @@ impl fmt::Debug for EventStore {
 ///
 /// Positions count from 1. A commit becomes readable only when it and all earlier ones are stored, so that a reader
 /// never passes a gap. In reads, `from` is at least 1, and fewer than `limit` commits mean that there are no more.
+///
+/// [`EventStore`] reports a gap in positions or versions as [`Error::Corrupt`]. It cannot see that the last commits of
+/// one stream are lost, so a backend that can lose commits must check for that in `read_stream` and `append`.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
     /// Stores a commit and returns its position, or fails with [`Error::Conflict`] if its stream does not have the
@@ -217,6 +264,10 @@ pub trait Backend: Send + Sync + 'static {
     async fn close(&self) -> Result<(), Error> {
         Ok(())
     }
+}
+
+fn missing(position: u64) -> Error {
+    Error::Corrupt { reason: format!("the commit at position {position} is missing") }
 }
 
 fn check_size(bytes: &[u8]) -> Result<(), Error> {

@@ -1,0 +1,86 @@
+//! Finds the command IDs that are too old to be in an aggregate's snapshot.
+//!
+//! The commits hold every ID, and the index only spares reading them. It has one value for each ID, with the position
+//! of its commit, and a marker: the commit up to which all of those values are stored. Both are checked against the
+//! commits. A marker is written after its values, so writers may race, crash or fail.
+
+use futures_util::future::try_join_all;
+
+use crate::commit::StoredCheckpoint;
+use crate::{Commit, Error, EventStore, StreamId};
+
+/// The number of IDs in a snapshot. It is part of the format: a shorter list holds all IDs of its aggregate.
+pub(crate) const RECENT_IDS: usize = 1000;
+
+pub(crate) struct CommandIndex<'a> {
+    pub(crate) store: &'a EventStore,
+    pub(crate) stream: &'a StreamId,
+}
+
+impl CommandIndex<'_> {
+    /// Whether a commit up to the stream's `version` has this ID. The caller has searched the last [`RECENT_IDS`].
+    pub(crate) async fn contains(&self, id: &str, version: u64) -> Result<bool, Error> {
+        let is_match = |commit: &Commit| commit.command_id() == Some(id) && commit.version() <= version;
+        let (mut position, mut indexed) =
+            self.marker().await?.map_or((0, 0), |last| (last.position(), last.version()));
+        if let Some(at) = self.store.get(&self.id_key(id)).await? {
+            if self.store.read_stream(self.stream, at, 1).await?.iter().any(is_match) {
+                return Ok(true);
+            }
+        }
+        // A commit has at least one event and at most one ID, so the caller has searched all commits after the marker.
+        if version.saturating_sub(indexed) <= LAG_MAX as u64 {
+            return Ok(false);
+        }
+        let (mut found, mut saving) = (false, true);
+        while indexed < version {
+            let commits = self.store.read_stream(self.stream, position + 1, LAG_MAX).await?;
+            let (Some(first), Some(last)) = (commits.first(), commits.last()) else {
+                return Err(Error::Corrupt {
+                    reason: format!("event {} of {} is missing", indexed + 1, self.stream),
+                });
+            };
+            first.check_follows(indexed)?;
+            (position, indexed) = (last.position(), last.version());
+            found |= commits.iter().any(is_match);
+            if saving {
+                if let Err(error) = self.save(&commits, last).await {
+                    tracing::warn!(stream = %self.stream, %error, "cannot save the index of command IDs");
+                    saving = false;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// The last indexed commit. A marker that is unreadable or from another history counts as none.
+    async fn marker(&self) -> Result<Option<Commit>, Error> {
+        match self.store.get(&self.marker_key()).await {
+            Ok(Some(StoredCheckpoint(marker))) => self.store.find(self.stream, marker).await,
+            Ok(None) | Err(Error::Corrupt { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn save(&self, commits: &[Commit], last: &Commit) -> Result<(), Error> {
+        let entries =
+            commits.iter().filter_map(|commit| Some((self.id_key(commit.command_id()?), commit.position())));
+        let entries = Vec::from_iter(entries);
+        try_join_all(entries.iter().map(|(key, position)| self.store.put(key, position))).await?;
+        self.store.put(&self.marker_key(), &StoredCheckpoint(last.checkpoint())).await
+    }
+
+    /// The lengths make the key unambiguous. The `1` is the format version.
+    fn marker_key(&self) -> String {
+        let (aggregate, id) = (self.stream.aggregate(), self.stream.id());
+        format!("commands1/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
+    }
+
+    fn id_key(&self, id: &str) -> String {
+        format!("{}/{id}", self.marker_key())
+    }
+}
+
+/// The events that may follow the marker before the index is extended, and the commits that one step adds.
+const LAG_MAX: usize = 128;
+const _: () = assert!(LAG_MAX <= RECENT_IDS);
