@@ -82,21 +82,23 @@ struct StreamIdV1 {
 }
 
 impl Commit {
+    /// Also returns the events as a later load will decode them.
     pub(crate) fn new<E: Event>(
         stream: &StreamId,
         expected_version: u64,
         events: &[E],
         command_id: Option<String>,
         metadata: BTreeMap<String, String>,
-    ) -> Result<Self, Error> {
+    ) -> Result<(Self, Vec<E>), Error> {
         if events.is_empty() {
             return Err(Error::Invalid { field: "events", reason: "the list is empty".to_owned() });
         }
         // An event that cannot be read back would block its aggregate and every projection permanently.
         let encode = |event| {
             let json = serde_json::value::to_raw_value(event)?;
-            serde_json::from_str::<E>(json.get()).map(|_| json)
+            serde_json::from_str::<E>(json.get()).map(|decoded| (json, decoded))
         };
+        let (events, decoded) = events.iter().map(encode).collect::<Result<_, _>>().map_err(Error::encode)?;
         let body = Body {
             format: FORMAT,
             id: getrandom::u64().map_err(|error| Error::storage(Outcome::NotDone, error))?,
@@ -105,10 +107,10 @@ impl Commit {
             event_version: E::VERSION,
             command_id,
             metadata,
-            events: events.iter().map(encode).collect::<Result<_, _>>().map_err(Error::encode)?,
+            events,
             time_us: None,
         };
-        Ok(Self { position: 0, body: Arc::new(body) })
+        Ok((Self { position: 0, body: Arc::new(body) }, decoded))
     }
 
     /// The commit's place among all commits of the store. Positions count from 1, without gaps.

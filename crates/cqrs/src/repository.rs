@@ -154,7 +154,7 @@ impl<A: Aggregate> Repository<A> {
             if events.is_empty() {
                 return Ok(replay.into_versioned());
             }
-            let commit =
+            let (commit, events) =
                 Commit::new(&stream, replay.version, &events, options.id.clone(), options.metadata.clone())?;
             let random = commit.checkpoint().commit_id();
             attempts += 1;

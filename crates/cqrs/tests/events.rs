@@ -71,6 +71,39 @@ async fn floats_come_back_exactly_or_are_refused() {
     assert_eq!(commit.events::<Measured>().unwrap()[0].0.to_bits(), f64::to_bits(awkward));
 }
 
+#[tokio::test]
+async fn a_command_and_its_snapshot_see_events_as_they_were_stored() {
+    #[derive(Serialize, Deserialize)]
+    struct Read(Option<f64>);
+
+    impl Event for Read {}
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Readings(usize);
+
+    impl quorate_cqrs::Aggregate for Readings {
+        const NAME: &str = "readings";
+        type Command = f64;
+        type Event = Read;
+        type Error = ();
+
+        fn decide(&self, &value: &f64) -> Result<Vec<Read>, ()> {
+            Ok(vec![Read(Some(value))])
+        }
+
+        fn apply(&mut self, Read(value): &Read) {
+            self.0 += usize::from(value.is_some());
+        }
+    }
+
+    // JSON stores `Some(NaN)` as `None`.
+    let plain = Repository::<Readings>::new(&EventStore::memory());
+    let cached = plain.clone().with_snapshots(1, 1);
+    let returned = cached.execute("a", f64::NAN).await.unwrap();
+    let states = [returned, cached.load("a").await.unwrap(), plain.load("a").await.unwrap()];
+    assert_eq!(states.map(|readings| readings.state.0), [0; 3]);
+}
+
 #[test]
 fn the_commit_format_is_stable() {
     let commit = Commit::from_bytes(9, STORED.as_bytes()).unwrap();

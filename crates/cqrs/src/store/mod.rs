@@ -86,7 +86,7 @@ impl EventStore {
         expected_version: u64,
         events: &[E],
     ) -> Result<Commit, Error> {
-        self.append_commit(Commit::new(stream, expected_version, events, None, BTreeMap::new())?).await
+        self.append_commit(Commit::new(stream, expected_version, events, None, BTreeMap::new())?.0).await
     }
 
     /// Returns the first `limit` commits of a stream whose position is `from` or later.
