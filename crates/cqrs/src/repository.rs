@@ -17,6 +17,9 @@ use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, Stre
 /// loaded version as the expected one. After a conflict it starts again.
 ///
 /// It caches nothing, so any number of repositories and processes can share a store. Clones are cheap.
+///
+/// Commands for one aggregate that use clones of one [`EventStore`] run in turn, so they do not conflict. A command
+/// stops waiting once its queue has not moved for a second.
 #[doc(alias("command handler", "command bus"))]
 pub struct Repository<A> {
     store: EventStore,
@@ -142,13 +145,16 @@ impl<A: Aggregate> Repository<A> {
         options.id.as_ref().map_or(Ok(()), |id| Error::check_name("command ID", id))?;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::Full, Rng::from_seed(0));
         let mut attempts = 0;
+        let _turn = self.store.turns.wait(&stream).await;
         loop {
             let (mut replay, is_repeat) = self.replay(&stream, options.id.as_deref()).await?;
             if is_repeat {
                 return Ok(replay.into_versioned());
             }
             if let Some(expected) = options.expected_version.filter(|&expected| expected != replay.version) {
-                return Err(Error::Conflict { stream, expected, actual: replay.version }.into());
+                return Err(
+                    Error::Conflict { stream: stream.clone(), expected, actual: replay.version }.into()
+                );
             }
             let events = replay.state.decide(&command).map_err(CommandError::Rejected)?;
             if events.is_empty() {

@@ -1,5 +1,6 @@
 //! The durable store's directory, and disks that fail or fill up.
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_cqrs::store::Wal;
 use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
@@ -122,4 +123,28 @@ async fn more_writers_than_the_limit_are_all_served() {
     assert_eq!(positions, Vec::from_iter(1..=200));
     disk.crash(CrashFates::LoseAll);
     assert_eq!(open(&disk).unwrap().head().await.unwrap(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_commands_on_one_aggregate_than_attempts_all_succeed() {
+    let store = open(&SimulatedDisk::new(1)).unwrap();
+    let repository = Repository::<Account>::new(&store).with_snapshots(20, 1).with_attempts_max(2);
+    let send = |repository: Repository<Account>| async move { repository.execute("alice", vec![1]).await };
+    for result in join_all((0..200).map(|_| tokio::spawn(send(repository.clone())))).await {
+        result.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_is_not_polled_does_not_block_its_aggregate() {
+    let store = open(&SimulatedDisk::new(1)).unwrap();
+    let repository = Repository::<Account>::new(&store);
+    let mut parked = Box::pin(repository.execute("alice", vec![1]));
+    let early = (&mut parked).now_or_never();
+    tokio::time::timeout(PATIENCE, deposit(&store, "alice", 2)).await.unwrap();
+    if early.is_none() {
+        // It has loaded an old version, so it conflicts and tries again.
+        parked.await.unwrap();
+    }
+    assert_eq!(repository.load("alice").await.unwrap().state.balance, 3);
 }

@@ -22,6 +22,7 @@ mod index;
 #[cfg(feature = "jetstream")]
 mod jetstream;
 mod memory;
+mod turns;
 #[cfg(feature = "wal")]
 mod wal;
 
@@ -52,12 +53,13 @@ pub use wal::Wal;
 pub struct EventStore {
     backend: Arc<dyn Backend>,
     closed: watch::Sender<bool>,
+    pub(crate) turns: Arc<turns::Turns>,
 }
 
 impl EventStore {
     /// A store on any backend.
     pub fn new(backend: impl Backend) -> Self {
-        Self { backend: Arc::new(backend), closed: watch::Sender::new(false) }
+        Self { backend: Arc::new(backend), closed: watch::Sender::new(false), turns: Arc::default() }
     }
 
     /// An empty store in memory.
