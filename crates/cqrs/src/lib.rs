@@ -48,7 +48,8 @@
 //! # }
 //! ```
 //!
-//! The features are `wal` (default), `jetstream` and `sqlite`. The crate's `README.md` lists guarantees and limits.
+//! The features are `wal` (default), `jetstream`, `sqlite` and `sqlite-any`. The crate's `README.md` lists guarantees
+//! and limits.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod aggregate;
@@ -58,7 +59,7 @@ mod error;
 mod projection;
 mod relay;
 mod repository;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlite-any")]
 pub mod sqlite;
 pub mod store;
 

@@ -12,7 +12,7 @@ mod projector;
 mod relay;
 #[cfg(feature = "jetstream")]
 mod servers;
-#[cfg(feature = "sqlite")]
+#[cfg(feature = "sqlite-any")]
 mod sqlite;
 mod suite;
 #[cfg(feature = "wal")]

@@ -112,7 +112,7 @@ async fn a_full_queue_holds_the_relay_back_and_loses_nothing() {
 }
 
 /// The store and the broker lose power together, after each write of either one.
-#[cfg(all(feature = "sqlite", feature = "wal"))]
+#[cfg(all(feature = "sqlite-any", feature = "wal"))]
 mod crashes {
     use quorate_cqrs::sqlite::{Database, Inbox, rusqlite::Connection};
     use quorate_cqrs::{BoxError, Projection};
