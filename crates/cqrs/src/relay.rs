@@ -41,7 +41,7 @@ use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection};
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///
 /// let store = EventStore::memory();
-/// let meals = Queue::<u32>::open(Arc::new(Embedded::memory()), "meals").await?;
+/// let meals = Queue::<u32>::attach(Arc::new(Embedded::memory()), "meals").await?;
 /// let relay = Relay::new(&store, "catering", meals.topic())?;
 /// let _projector = Projector::start(&store, relay.on::<Flight>(|_, Booked(seats)| Some(Message::new(seats))));
 ///

@@ -44,6 +44,8 @@ mod handover;
 #[cfg(feature = "jetstream")]
 mod jetstream;
 mod message;
+#[cfg(feature = "jetstream")]
+pub mod nats;
 mod queue;
 mod stored;
 mod subject;

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use futures_util::TryStreamExt;
+use quorate_messaging::nats::async_nats;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 

@@ -29,6 +29,9 @@ mod wal;
 #[cfg(feature = "jetstream")]
 pub use jetstream::{JetStream, JetStreamConfig};
 pub use memory::Memory;
+#[cfg(feature = "jetstream")]
+#[doc(no_inline)]
+pub use quorate_messaging::nats;
 #[cfg(feature = "wal")]
 pub use wal::Wal;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use async_nats::{Client, ConnectOptions, jetstream};
+use quorate_messaging::nats::async_nats::{Client, ConnectOptions, jetstream};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
@@ -23,6 +23,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Returns once the servers accept a stream with a replica on each.
     pub(crate) async fn start(size: usize) -> Self {
+        Self::start_with(size, "").await
+    }
+
+    /// `config` is the text of their configuration file.
+    pub(crate) async fn start_with(size: usize, config: &str) -> Self {
         // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
@@ -31,8 +36,11 @@ impl Cluster {
             Vec::from_iter(ports.iter().map(|port| format!("nats://127.0.0.1:{port}"))).join(",")
         };
         let (clients, routes) = ports.split_at(size);
+        let file = directory.path().join("server.conf");
+        std::fs::write(&file, format!("debug: false\n{config}")).unwrap();
         let start = |index: usize| {
             let mut command = Command::new(program());
+            command.arg("-c").arg(&file);
             command.args([
                 "-js",
                 "-a",
@@ -57,8 +65,12 @@ impl Cluster {
         };
 
         let context = jetstream::new(cluster.connect().await);
-        let probe =
-            jetstream::stream::Config { name: "probe".into(), num_replicas: size, ..Default::default() };
+        let probe = jetstream::stream::Config {
+            name: "probe".into(),
+            num_replicas: size,
+            max_bytes: if config.is_empty() { -1 } else { 1024 },
+            ..Default::default()
+        };
         let ready = async {
             while !matches!(tokio::time::timeout(SECOND, context.create_stream(&probe)).await, Ok(Ok(_))) {
                 tokio::time::sleep(SECOND / 20).await;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::Config;
-use async_nats::{Client, jetstream};
 use futures_util::future::join_all;
+use quorate_cqrs::store::nats::async_nats::jetstream::stream::Config;
+use quorate_cqrs::store::nats::async_nats::{self, Client, jetstream};
 use quorate_cqrs::store::{JetStream, JetStreamConfig};
 use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,6 +15,8 @@ use crate::account::{Account, Changed, PATIENCE, balances, deposit, stream};
 use crate::suite::CASES;
 
 mod cluster;
+mod limits;
+mod reads;
 use cluster::Cluster;
 
 async fn connect(client: &Client, config: JetStreamConfig) -> Result<EventStore, Error> {

@@ -1,31 +1,36 @@
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, Weak};
 
 use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
 use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::message::StreamMessage;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use super::api::{ConsumerInfo, StreamInfo, refusal, refused};
-use super::format::{self, ATTEMPT, REASON, SEQUENCE, SUBJECT, escape};
+use super::dead_letters::DeadLetters;
+use super::format::{self, Receipt};
 use super::topic::{KEY_LANES, RemoteTopic};
-use crate::broker::{Lease, Resolution, Settlement};
+use super::{Existing, SETTINGS_LIFE, lock, refused};
 use crate::error::{Error, Result, group_label};
+use crate::nats::api::{ConsumerInfo, Failure, Retry, Select, StreamInfo, found};
 use crate::stored::StoredGroup;
 use crate::subject::check_name;
-use crate::{DeadLetter, GroupConfig, Order, Overflow, Retention, Start, Stats, TopicConfig};
+use crate::{GroupConfig, Order, Outcome, Overflow, Retention, Start, Stats, TopicConfig};
 
 /// A consumer group: one pull consumer, or one for each lane if it is ordered.
 pub(super) struct RemoteGroup {
     pub(super) topic: Arc<RemoteTopic>,
     pub(super) name: String,
-    pub(super) config: GroupConfig,
+    pub(super) lanes: usize,
     /// Tells this group from an earlier one with its name.
-    created: String,
+    pub(super) created: String,
+    settings: Arc<Settings>,
 }
+
+/// A group's settings, and when they were read.
+pub(super) type Settings = Mutex<(Arc<GroupConfig>, Instant)>;
 
 /// The count of messages that a group has lost to retention.
 #[derive(Default, Serialize, Deserialize)]
@@ -36,124 +41,145 @@ struct Dropped {
 }
 
 impl RemoteGroup {
-    pub(super) async fn create(topic: Arc<RemoteTopic>, name: &str, mut config: GroupConfig) -> Result<()> {
+    /// Creates the group if it is missing, and returns the settings that it then has.
+    pub(super) async fn open(
+        topic: Arc<RemoteTopic>,
+        name: &str,
+        mut config: GroupConfig,
+        existing: Existing,
+    ) -> Result<GroupConfig> {
         check_name("group", name)?;
         config.validate()?;
-        let (topic_config, state) = topic.load().await?;
+        let (topic_config, StreamInfo { state, .. }) = topic.load().await?;
         if topic_config.retention == Retention::UntilAcked {
             let (names, own) = (topic.api.consumer_names(&topic.stream).await?, format!("{name}~"));
             topic_config
                 .check_group(&config, names.iter().filter(|other| !other.starts_with(&own)).count())?;
         }
         // The start is stored as a number, so that all lanes agree on it.
-        config.start = match (Self::load(Arc::clone(&topic), name).await, config.start) {
-            (Ok(old), _) => config.check_update(&old.config, &topic.name, name).map(|()| old.config.start)?,
-            (Err(Error::NotFound { .. }), Start::Earliest) => Start::Earliest,
-            (Err(Error::NotFound { .. }), Start::Next) => Start::Sequence(state.last_seq + 1),
-            (Err(Error::NotFound { .. }), Start::Sequence(at)) => {
-                Start::Sequence(at.clamp(1, state.last_seq + 1))
-            }
-            (Err(error), _) => return Err(error),
+        config.start = match config.start {
+            Start::Earliest => Start::Earliest,
+            Start::Next => Start::Sequence(state.last_seq + 1),
+            Start::Sequence(at) => Start::Sequence(at.clamp(1, state.last_seq + 1)),
         };
-        let group = Self { topic, name: name.to_owned(), config, created: String::new() };
-        group.create_lane(0).await?;
-        try_join_all((1..group.lanes()).map(|lane| group.create_lane(lane))).await.map(drop)
+        let first = Lane { topic: &topic, group: name, index: 0 };
+        let stored = settings(&first.ensure(&config).await?, name)?;
+        if existing == Existing::Keep {
+            config = stored;
+        } else {
+            config.check_update(&stored, &topic.name, name)?;
+            config.start = stored.start;
+        }
+        let (description, wanted) = (&format::describe(&StoredGroup(config.clone()))?, &config);
+        try_join_all((0..lanes(&config)).map(|index| async move {
+            let lane = Lane { index, ..first };
+            let info = lane.ensure(wanted).await?;
+            if existing == Existing::Update && info.config.description != *description {
+                lane.store(wanted, delayed_places(&info, name)?.min(info.num_ack_pending), "").await?;
+            }
+            Ok::<_, Error>(())
+        }))
+        .await?;
+        remember(&topic, name, config.clone());
+        Ok(config)
     }
 
     pub(super) async fn load(topic: Arc<RemoteTopic>, name: &str) -> Result<Self> {
-        let info = match check_name("group", name) {
-            Ok(()) => topic.api.consumer(&topic.stream, &consumer_name(name, 0)).await?,
-            Err(_) => None,
-        };
-        let info = info.ok_or_else(|| missing(&topic, name))?;
-        let StoredGroup(config) = format::settings(&info.config.description, name)?;
-        config.validate()?;
-        Ok(Self { topic, name: name.to_owned(), config, created: info.created })
+        check_name("group", name).map_err(|_| missing(&topic, name))?;
+        let info = Lane { topic: &topic, group: name, index: 0 }.info().await?;
+        let config = settings(&info, name)?;
+        let (lanes, settings) = (lanes(&config), remember(&topic, name, config));
+        Ok(Self { topic, name: name.to_owned(), lanes, created: info.created, settings })
     }
 
     pub(super) async fn delete(&self) -> Result<()> {
-        let RemoteTopic { api, side_stream, .. } = &*self.topic;
+        self.clear_refunds().await?;
         for kind in ["dead", "dropped"] {
-            api.command("STREAM.PURGE", side_stream, json!({ "filter": self.side_subject(kind) })).await?;
+            self.clear(&self.side_subject(kind)).await?;
         }
         // Lane 0 goes last, so that an interrupted deletion can be repeated.
-        for lane in (0..self.lanes()).rev() {
-            api.command("CONSUMER.DELETE", &self.consumer_path(lane), Value::Null).await?;
+        for lane in (0..self.lanes).rev() {
+            self.topic.api.command("CONSUMER.DELETE", &self.lane(lane).path(), Value::Null).await?;
         }
         Ok(())
     }
 
-    pub(super) fn lanes(&self) -> usize {
-        if self.config.order == Order::PerKey { KEY_LANES + 1 } else { 1 }
+    /// The settings as they were last read.
+    pub(super) fn config(&self) -> Arc<GroupConfig> {
+        Arc::clone(&lock(&self.settings).0)
     }
 
-    /// A lane's stream and consumer, as they appear in API subjects.
-    pub(super) fn consumer_path(&self, lane: usize) -> String {
-        format!("{}.{}", self.topic.stream, consumer_name(&self.name, lane))
+    pub(super) fn is_config_recent(&self) -> bool {
+        lock(&self.settings).1.elapsed() < SETTINGS_LIFE
+    }
+
+    pub(super) async fn recent_config(&self) -> Result<Arc<GroupConfig>> {
+        if self.is_config_recent() { Ok(self.config()) } else { self.read_config().await }
+    }
+
+    pub(super) async fn read_config(&self) -> Result<Arc<GroupConfig>> {
+        remember(&self.topic, &self.name, settings(&self.lane(0).info().await?, &self.name)?);
+        Ok(self.config())
+    }
+
+    pub(super) fn lane(&self, index: usize) -> Lane<'_> {
+        Lane { topic: &self.topic, group: &self.name, index }
     }
 
     pub(super) async fn consumers(&self) -> Result<Vec<ConsumerInfo>> {
-        try_join_all((0..self.lanes()).map(|lane| async move {
-            self.consumer(lane).await?.ok_or_else(|| missing(&self.topic, &self.name))
-        }))
-        .await
+        try_join_all((0..self.lanes).map(|lane| self.lane(lane).info())).await
     }
 
-    pub(super) async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()> {
-        let (api, message) = (&self.topic.api, &lease.message);
-        let nack = |delay: std::time::Duration| match delay.as_nanos() {
-            0 => "-NAK".to_owned(),
-            nanos => format!("-NAK {{\"delay\":{nanos}}}"),
-        };
-        match settlement {
-            Settlement::Ack => api.acknowledge(&lease.receipt, "+ACK").await,
-            Settlement::Extend => api.acknowledge(&lease.receipt, "+WPI").await,
-            Settlement::Release => api.acknowledge(&lease.receipt, "-NAK").await,
-            Settlement::DeadLetter(reason) => Box::pin(self.dead_letter(lease, &reason)).await,
-            Settlement::Nack { reason, .. } if message.attempt >= self.config.deliveries_max => {
-                match Box::pin(self.dead_letter(lease, &reason)).await {
-                    Err(Error::Full { .. }) => api.acknowledge(&lease.receipt, nack(PARKED)).await,
-                    result => result,
-                }
-            }
-            Settlement::Nack { delay, .. } => {
-                let delay = self.config.retry_delay(delay, message.sequence, message.attempt);
-                api.acknowledge(&lease.receipt, nack(delay)).await
-            }
+    /// Keeps delayed messages from using up the places of `pending_max`, since the server counts them as in flight.
+    pub(super) async fn make_room_for_delayed(&self) -> Result<()> {
+        let lane = self.lane(self.lanes - 1);
+        let info = lane.info().await?;
+        let config = settings(&info, &self.name)?;
+        if info.num_ack_pending > delayed_places(&info, &self.name)? + u64::from(config.pending_max) / 2 {
+            lane.store(&config, 2 * info.num_ack_pending, "update").await?;
         }
+        Ok(())
     }
 
-    pub(super) async fn dead_letters(&self, mut after: u64, max: usize) -> Result<Vec<DeadLetter>> {
-        let mut letters = Vec::new();
-        while letters.len() < max && after < u64::MAX {
-            let query = json!({ "seq": after + 1, "next_by_subj": self.side_subject("dead") });
-            let Some(found) = self.topic.api.message(&self.topic.side_stream, query).await? else { break };
-            after = found.sequence;
-            letters.push(decode_letter(found));
-        }
-        Ok(letters)
+    /// The deliveries of a message that were given back unprocessed. The server counts them, but they are no attempts.
+    pub(super) async fn refunds(&self, sequence: u64) -> Result<u32> {
+        let RemoteTopic { api, side_stream, .. } = &*self.topic;
+        let stored = api.get(side_stream, Select::Last(&self.refund_subject(sequence))).await?;
+        stored.map_or(Ok(0), |stored| serde_json::from_slice(&stored.payload).map_err(refused))
     }
 
-    pub(super) async fn resolve(&self, id: u64, resolution: Resolution) -> Result<()> {
-        let letter = self.dead_letters(id.wrapping_sub(1), 1).await?.pop().filter(|letter| letter.id == id);
-        let letter = letter.ok_or_else(|| DeadLetter::missing(&self.topic.name, &self.name, id))?;
-        if resolution == Resolution::Replay {
-            let headers = format::copy_headers(&letter.message, &self.name, &format!("replay {id}"));
-            self.topic.publish(&letter.message, &headers).await?;
+    /// Records that the delivery with this receipt, which has the number `attempt`, is none.
+    pub(super) async fn refund(&self, receipt: &Receipt, attempt: u32) -> Result<()> {
+        let mut headers = HeaderMap::new();
+        headers.insert(ROLLUP, "sub");
+        let count = receipt.deliveries.saturating_sub(attempt).saturating_add(1).to_string();
+        let subject = self.refund_subject(receipt.sequence);
+        Ok(self.topic.api.publish(&subject, &headers, count.into(), Retry::Always).await.map(drop)?)
+    }
+
+    pub(super) async fn clear_refund(&self, sequence: u64) -> Result<()> {
+        self.clear(&self.refund_subject(sequence)).await
+    }
+
+    pub(super) async fn clear_refunds(&self) -> Result<()> {
+        let own = self.side_subject("dropped") + "~";
+        let subjects = self.side_info(&format!("{}.dropped.*", self.topic.root)).await?.state.subjects;
+        let subjects: Vec<_> = subjects.keys().filter(|subject| subject.starts_with(&own)).collect();
+        for chunk in subjects.chunks(64) {
+            try_join_all(chunk.iter().map(|subject| self.clear(subject))).await?;
         }
-        let request = json!({ "seq": id, "no_erase": true });
-        self.topic.api.command("STREAM.MSG.DELETE", &self.topic.side_stream, request).await.map(drop)
+        Ok(())
     }
 
     pub(super) async fn stats(&self) -> Result<Stats> {
-        let (config, state) = self.topic.load().await?;
-        let first = if can_drop(&config) { state.first_seq } else { 0 };
+        let (config, info) = self.topic.load().await?;
+        let first = if can_drop(&config) { info.state.first_seq } else { 0 };
         let consumers = self.consumers().await?;
         let in_flight = consumers.iter().map(|info| info.num_ack_pending).sum();
         Ok(Stats {
             lag: consumers.iter().map(|info| info.num_pending).sum::<u64>() + in_flight,
             in_flight,
-            dead_letters: self.count_dead_letters().await?,
+            dead_letters: DeadLetters(self).count().await?,
             dropped: self.count_dropped(first, &consumers).await?,
             rejected: self.topic.rejected.load(Ordering::Relaxed),
         })
@@ -164,8 +190,7 @@ impl RemoteGroup {
     pub(super) async fn count_dropped(&self, first: u64, consumers: &[ConsumerInfo]) -> Result<u64> {
         let (api, subject) = (&self.topic.api, self.side_subject("dropped"));
         let next = consumers.iter().map(|info| info.delivered.stream_seq + 1).max().unwrap_or(first);
-        let stored = api.message(&self.topic.side_stream, json!({ "last_by_subj": subject })).await?;
-        let (version, old) = match stored {
+        let (version, old) = match api.get(&self.topic.side_stream, Select::Last(&subject)).await? {
             Some(stored) => (stored.sequence, serde_json::from_slice(&stored.payload).map_err(refused)?),
             None => (0, Dropped::default()),
         };
@@ -173,85 +198,106 @@ impl RemoteGroup {
         if total > old.total {
             let mut headers = HeaderMap::new();
             headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, version.to_string());
-            headers.insert("Nats-Rollup", "sub");
+            headers.insert(ROLLUP, "sub");
+            // On a conflict, another process has counted the gap.
             let body = json!(Dropped { total, before: first }).to_string();
-            match api.publish(&subject, &headers, body.into()).await? {
-                // On a conflict, another process has counted the gap.
-                Err(error) if error.error_code() != ErrorCode::STREAM_WRONG_LAST_SEQUENCE => {
-                    return Err(refusal(error));
-                }
-                _ => {}
-            }
+            api.publish(&subject, &headers, body.into(), Retry::Always).await?;
         }
         Ok(total)
     }
 
-    async fn consumer(&self, lane: usize) -> Result<Option<ConsumerInfo>> {
-        self.topic.api.consumer(&self.topic.stream, &consumer_name(&self.name, lane)).await
+    pub(super) fn side_subject(&self, kind: &str) -> String {
+        format!("{}.{kind}.{}", self.topic.root, self.name)
     }
 
-    async fn create_lane(&self, lane: usize) -> Result<()> {
-        let (config, root, description) =
-            (&self.config, &self.topic.root, format::describe(&StoredGroup(self.config.clone()))?);
-        if self.consumer(lane).await?.is_some_and(|info| info.config.description == description) {
-            return Ok(());
+    /// The side stream, with the counts of the subjects that match a filter.
+    pub(super) async fn side_info(&self, filter: &str) -> Result<StreamInfo> {
+        let info =
+            self.topic.api.call("STREAM.INFO", &self.topic.side_stream, json!({ "subjects_filter": filter }));
+        found(info.await)?.ok_or_else(|| missing(&self.topic, &self.name))
+    }
+
+    /// Release 0.1.1 resets the side stream's subjects, so this uses one of those. No group name has a `~`.
+    fn refund_subject(&self, sequence: u64) -> String {
+        format!("{}~{sequence}", self.side_subject("dropped"))
+    }
+
+    async fn clear(&self, subject: &str) -> Result<()> {
+        let RemoteTopic { api, side_stream, .. } = &*self.topic;
+        Ok(api.command("STREAM.PURGE", side_stream, json!({ "filter": subject })).await.map(drop)?)
+    }
+}
+
+/// One of a group's consumers.
+#[derive(Clone, Copy)]
+pub(super) struct Lane<'a> {
+    topic: &'a RemoteTopic,
+    group: &'a str,
+    index: usize,
+}
+
+impl Lane<'_> {
+    /// The stream and consumer, as they appear in subjects.
+    pub(super) fn path(self) -> String {
+        format!("{}.{}", self.topic.stream, self.name())
+    }
+
+    pub(super) async fn info(self) -> Result<ConsumerInfo> {
+        self.find().await?.ok_or_else(|| missing(self.topic, self.group))
+    }
+
+    fn name(self) -> String {
+        format!("{}~{}", self.group, self.index)
+    }
+
+    async fn find(self) -> Result<Option<ConsumerInfo>, Failure> {
+        self.topic.api.consumer(&self.topic.stream, &self.name()).await
+    }
+
+    /// Creates the consumer unless it exists, and waits until it has a leader.
+    async fn ensure(self, config: &GroupConfig) -> Result<ConsumerInfo> {
+        if let Some(info) = self.find().await? {
+            return Ok(info);
         }
-        let (filter, pending_max) = match (config.order, config.filter.as_str()) {
-            (Order::Unordered, ">") => (String::new(), config.pending_max),
-            (Order::Unordered, filter) => (format!("{root}.log.*.{filter}"), config.pending_max),
-            (Order::PerKey, filter) if lane == KEY_LANES => {
-                (format!("{root}.log.{lane}.{filter}"), config.pending_max)
-            }
-            (Order::PerKey, filter) => (format!("{root}.log.{lane}.{filter}"), 1),
+        self.store(config, 0, "create").await?;
+        let unknown = || Failure::transient(Outcome::Unknown, "the servers do not list the new consumer yet");
+        let attempt = || async { self.find().await?.ok_or_else(unknown) };
+        Ok(self.topic.api.retry(&self.path(), Retry::Always, attempt).await?)
+    }
+
+    /// `action` is `create`, `update` or empty for either. NATS 2.9 ignores it.
+    async fn store(self, config: &GroupConfig, delayed_places: u64, action: &str) -> Result<()> {
+        let (root, lane) = (&self.topic.root, self.index);
+        let filter = match (config.order, config.filter.as_str()) {
+            (Order::Unordered, ">") => String::new(),
+            (Order::Unordered, filter) => format!("{root}.log.*.{filter}"),
+            (Order::PerKey, filter) => format!("{root}.log.{lane}.{filter}"),
         };
+        let is_keyed = lane + 1 < lanes(config);
         let (policy, start) = match config.start {
             Start::Sequence(sequence) => ("by_start_sequence", sequence),
             _ => ("all", 0),
         };
         let request = json!({
             "stream_name": self.topic.stream,
+            "action": action,
             "config": {
-                "durable_name": consumer_name(&self.name, lane),
-                "description": description,
+                "durable_name": self.name(),
+                "description": format::describe(&StoredGroup(config.clone()))?,
                 "deliver_policy": policy,
                 "opt_start_seq": start,
                 "filter_subject": filter,
                 "ack_policy": "explicit",
                 "ack_wait": config.visibility_timeout.as_nanos() as u64,
-                "max_ack_pending": pending_max,
+                "max_ack_pending": if is_keyed { 1 } else { u64::from(config.pending_max) + delayed_places },
                 // The server would silently skip a message at its limit, so the client counts deliveries.
                 "max_deliver": -1,
             },
         });
-        let created =
-            self.topic.api.command("CONSUMER.DURABLE.CREATE", &self.consumer_path(lane), request).await?;
-        created.then_some(()).ok_or_else(|| missing(&self.topic, &self.name))
-    }
-
-    /// Stores the dead letter and then acknowledges the message. If that fails, the repeat is deduplicated.
-    async fn dead_letter(&self, lease: &Lease, reason: &str) -> Result<()> {
-        let (api, message) = (&self.topic.api, &lease.message);
-        if self.count_dead_letters().await? >= self.config.dead_letters_max.into() {
-            return Err(DeadLetter::full(&self.topic.name, &self.name));
+        match self.topic.api.command("CONSUMER.DURABLE.CREATE", &self.path(), request).await {
+            Err(failure) if failure.is(&[ErrorCode::CONSUMER_ALREADY_EXISTS]) => Ok(()),
+            result => result?.then_some(()).ok_or_else(|| missing(self.topic, self.group)),
         }
-        let mut headers =
-            format::copy_headers(message, &self.name, &format!("{} {}", self.created, message.sequence));
-        headers.insert(SUBJECT, escape(&message.subject));
-        headers.insert(SEQUENCE, message.sequence.to_string());
-        headers.insert(ATTEMPT, message.attempt.min(self.config.deliveries_max).to_string());
-        headers.insert(REASON, escape(DeadLetter::shorten(reason)));
-        api.publish(&self.side_subject("dead"), &headers, message.body.clone()).await?.map_err(refusal)?;
-        api.acknowledge(&lease.receipt, "+ACK").await
-    }
-
-    async fn count_dead_letters(&self) -> Result<u64> {
-        let query = json!({ "subjects_filter": self.side_subject("dead") });
-        let info = self.topic.api.call::<StreamInfo>("STREAM.INFO", &self.topic.side_stream, query).await?;
-        Ok(info.ok_or_else(|| missing(&self.topic, &self.name))?.state.subjects.values().sum())
-    }
-
-    fn side_subject(&self, kind: &str) -> String {
-        format!("{}.{kind}.{}", self.topic.root, self.name)
     }
 }
 
@@ -260,21 +306,36 @@ pub(super) fn can_drop(config: &TopicConfig) -> bool {
     config.overflow == Overflow::DropOldest || config.age_max.is_some()
 }
 
-fn decode_letter(stored: StreamMessage) -> DeadLetter {
-    let text = |name| format::text(&stored.headers, name).unwrap_or_default();
-    let mut message = format::message(&text(SUBJECT), Some(&stored.headers), stored.payload.clone());
-    message.sequence = text(SEQUENCE).parse().unwrap_or(0);
-    message.attempt = text(ATTEMPT).parse().unwrap_or(0);
-    DeadLetter::new(stored.sequence, message, text(REASON))
+fn lanes(config: &GroupConfig) -> usize {
+    if config.order == Order::PerKey { KEY_LANES + 1 } else { 1 }
 }
 
-fn consumer_name(group: &str, lane: usize) -> String {
-    format!("{group}~{lane}")
+fn settings(info: &ConsumerInfo, group: &str) -> Result<GroupConfig> {
+    let StoredGroup(config) = format::settings(&info.config.description, group)?;
+    config.validate().map(|()| config)
+}
+
+/// How far the consumer's limit is above `pending_max`.
+fn delayed_places(info: &ConsumerInfo, group: &str) -> Result<u64> {
+    let limit = u64::try_from(info.config.max_ack_pending).unwrap_or(u64::MAX / 4);
+    Ok(limit.saturating_sub(settings(info, group)?.pending_max.into()))
+}
+
+/// Gives new settings to this broker's users of the group.
+fn remember(topic: &RemoteTopic, group: &str, config: GroupConfig) -> Arc<Settings> {
+    let (mut groups, read) = (lock(&topic.groups), (Arc::new(config), Instant::now()));
+    if let Some(settings) = groups.get(group).and_then(Weak::upgrade) {
+        *lock(&settings) = read;
+        return settings;
+    }
+    let settings = Arc::new(Mutex::new(read));
+    groups.retain(|_, settings| settings.strong_count() > 0);
+    groups.insert(group.to_owned(), Arc::downgrade(&settings));
+    settings
 }
 
 fn missing(topic: &RemoteTopic, group: &str) -> Error {
     Error::NotFound { what: group_label(&topic.name, group) }
 }
 
-/// The wait before another attempt to enter a full dead-letter queue.
-const PARKED: std::time::Duration = std::time::Duration::from_secs(1);
+const ROLLUP: &str = "Nats-Rollup";

@@ -1,32 +1,38 @@
 //! The broker on NATS JetStream.
 
-mod api;
+mod admission;
+mod backlog;
+mod dead_letters;
 mod format;
 mod group;
+mod lanes;
 mod session;
+mod settlement;
 mod topic;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 
-use self::api::{Api, unavailable};
+use self::dead_letters::DeadLetters;
 use self::group::RemoteGroup;
 use self::session::RemoteSession;
 use self::topic::RemoteTopic;
-use crate::broker::{Resolution, Session};
+use crate::broker::{Due, Resolution, Session};
 use crate::config::within;
-use crate::error::{Error, Result, topic_label};
+use crate::error::{BoxError, Error, Result, ensure, topic_label};
+use crate::nats::Connection;
+use crate::nats::api::Api;
 use crate::subject::check_name;
-use crate::{Broker, DeadLetter, GroupConfig, Message, Outcome, Published, Stats, TopicConfig};
+use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig};
 
 /// A [`Broker`] on NATS JetStream 2.9 or later, which many processes can share. Clones share a connection.
 ///
-/// A publish returns once a majority of the topic's replicas have written the message. NATS does not sync it to disk
-/// first. Calls retry through leader elections, except a publish without an [`id`](Message::id) whose outcome is
-/// unknown.
+/// A publish returns once a majority of the topic's replicas have written the message. It is synced to disk first only
+/// if the servers have `sync_interval: always`. Calls retry through leader elections, except a publish without an
+/// [`id`](Message::id) whose outcome is unknown.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -35,7 +41,7 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Outcome, Published, Stats,
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), quorate_messaging::Error> {
 /// let broker = Arc::new(JetStream::connect("nats://127.0.0.1:4222").await?);
-/// Queue::open(broker, "thumbnails").await?.send("cat.png".to_owned()).await?;
+/// Queue::attach(broker, "thumbnails").await?.send("cat.png".to_owned()).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -43,6 +49,7 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Outcome, Published, Stats,
 #[doc(alias = "nats")]
 pub struct JetStream {
     api: Arc<Api>,
+    config: JetStreamConfig,
     topics: Arc<Mutex<BTreeMap<String, Arc<RemoteTopic>>>>,
 }
 
@@ -56,7 +63,8 @@ pub struct JetStreamConfig {
     /// The copies of each topic: 1 to 5. That many servers must be up to create one. Default: `None`, which gives a new
     /// topic 3 on a cluster and 1 on a single server, and leaves an existing topic as it is.
     pub replicas: Option<usize>,
-    /// The wait for one answer: 1 ms to 1 hour. Raise it on a slow link. Default: 2 s.
+    /// The wait for the first answer: 1 ms to 1 hour. Each retry waits half as long again. Raise it on a slow link.
+    /// Default: 2 s.
     pub request_timeout: Duration,
     /// How long a request is retried before [`Error::Unavailable`]: `request_timeout` to 1 hour. A call can make
     /// several requests. Default: 30 s, which covers a leader election.
@@ -71,42 +79,41 @@ impl Default for JetStreamConfig {
 }
 
 impl JetStream {
-    /// Connects to one of a comma-separated list of server URLs, with the default settings.
+    /// Connects to one of a comma-separated list of server URLs, with the default settings. A URL may have credentials.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a malformed URL, or [`Error::Unavailable`] if no server accepts the connection.
+    /// As [`Connection::connect`].
     pub async fn connect(urls: &str) -> Result<Self> {
-        let servers: Result<Vec<async_nats::ServerAddr>, _> =
-            urls.split(',').map(|url| url.trim().parse()).collect();
-        let servers = servers.map_err(|error| Error::Invalid { field: "urls", reason: error.to_string() })?;
-        let client =
-            async_nats::connect(servers).await.map_err(|error| unavailable(Outcome::NotDone, error))?;
-        Self::with_client(client, JetStreamConfig::default())
+        Self::with_connection(Connection::connect(urls).await?, JetStreamConfig::default())
     }
 
-    /// Uses a connected async-nats 0.46 client, for example one with credentials or TLS.
+    /// [`with_connection`](Self::with_connection) for a client of async-nats 0.46.
+    pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
+        Self::with_connection(client, config)
+    }
+
+    /// Uses a [`Connection`] or a connected async-nats client, for example one with TLS or a domain.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, or if the client has not connected yet.
-    pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
+    pub fn with_connection(connection: impl Into<Connection>, config: JetStreamConfig) -> Result<Self> {
         let hour = Duration::from_secs(3600);
         check_name("namespace", &config.namespace)?;
         within("replicas", config.replicas.unwrap_or(1), 1..=5)?;
         within("request_timeout", config.request_timeout, Duration::from_millis(1)..=hour)?;
         within("retry_timeout", config.retry_timeout, config.request_timeout..=hour)?;
-        crate::error::ensure(client.server_info().max_payload > 0, "client", || {
-            "it has not connected yet".to_owned()
-        })?;
-        Ok(Self { api: Arc::new(Api { client, config }), topics: Arc::default() })
+        let api = Arc::new(Api::new(connection.into(), config.request_timeout, config.retry_timeout));
+        ensure(api.payload_max() > 0, "client", || "it has not connected yet".to_owned())?;
+        Ok(Self { api, config, topics: Arc::default() })
     }
 
     fn topic(&self, name: &str) -> Result<Arc<RemoteTopic>> {
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut topics = lock(&self.topics);
         if let Some(topic) = topics.get(name) {
             return Ok(Arc::clone(topic));
         }
         check_name("topic", name).map_err(|_| Error::NotFound { what: topic_label(name) })?;
-        let topic = Arc::new(RemoteTopic::new(Arc::clone(&self.api), name));
+        let topic = Arc::new(RemoteTopic::new(Arc::clone(&self.api), &self.config, name));
         topics.insert(name.to_owned(), Arc::clone(&topic));
         Ok(topic)
     }
@@ -120,17 +127,17 @@ impl JetStream {
 impl Broker for JetStream {
     async fn create_topic(&self, topic: &str, config: &TopicConfig) -> Result<()> {
         check_name("topic", topic)?;
-        self.topic(topic)?.create(config).await
+        self.topic(topic)?.open(config, Existing::Update).await.map(drop)
     }
 
     async fn delete_topic(&self, topic: &str) -> Result<()> {
         let deleted = self.topic(topic)?.delete().await;
-        self.topics.lock().unwrap_or_else(PoisonError::into_inner).remove(topic);
+        lock(&self.topics).remove(topic);
         deleted
     }
 
     async fn create_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<()> {
-        RemoteGroup::create(self.topic(topic)?, group, config.clone()).await
+        RemoteGroup::open(self.topic(topic)?, group, config.clone(), Existing::Update).await.map(drop)
     }
 
     async fn delete_group(&self, topic: &str, group: &str) -> Result<()> {
@@ -152,14 +159,77 @@ impl Broker for JetStream {
         after: u64,
         max: usize,
     ) -> Result<Vec<DeadLetter>> {
-        self.group(topic, group).await?.dead_letters(after, max).await
+        DeadLetters(&self.group(topic, group).await?).list(after, max).await
     }
 
     async fn resolve(&self, topic: &str, group: &str, id: u64, resolution: Resolution) -> Result<()> {
-        self.group(topic, group).await?.resolve(id, resolution).await
+        DeadLetters(&self.group(topic, group).await?).resolve(id, resolution).await
     }
 
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
         self.group(topic, group).await?.stats().await
     }
+
+    async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+        Ok(self.topic(topic)?.load().await?.0)
+    }
+
+    async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
+        Ok(GroupConfig::clone(&self.group(topic, group).await?.config()))
+    }
+
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
+        check_name("topic", topic)?;
+        self.topic(topic)?.open(config, Existing::Keep).await
+    }
+
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
+        RemoteGroup::open(self.topic(topic)?, group, config.clone(), Existing::Keep).await
+    }
+
+    async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
+        let (topic, mut headers) = (self.topic(topic)?, format::headers(&message));
+        let delay = due.delay(&message, &topic.recent_config().await?, wall_clock())?;
+        match due {
+            Due::At(time) if !delay.is_zero() => format::set_time(&mut headers, format::DUE, Some(time)),
+            _ if !delay.is_zero() => headers.insert(format::DELAY, delay.as_nanos().to_string()),
+            _ => {}
+        }
+        topic.publish(&message, &headers).await
+    }
+
+    async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>> {
+        backlog::list(&self.group(topic, group).await?, after, max).await
+    }
+
+    async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>> {
+        backlog::oldest_age(&self.group(topic, group).await?).await
+    }
+
+    async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
+        backlog::purge(self.group(topic, group).await?).await
+    }
 }
+
+/// What opening does to the settings of a topic or group that exists.
+#[derive(Clone, Copy, PartialEq)]
+enum Existing {
+    Keep,
+    Update,
+}
+
+fn refused(source: impl Into<BoxError>) -> Error {
+    Error::Refused(source.into().into())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[expect(clippy::disallowed_methods, reason = "due times and the servers' time stamps are on the wall clock")]
+fn wall_clock() -> SystemTime {
+    SystemTime::now()
+}
+
+/// How long settings that were read from the server are used.
+const SETTINGS_LIFE: Duration = Duration::from_secs(1);

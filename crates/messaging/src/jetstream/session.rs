@@ -1,34 +1,38 @@
-//! Pull requests. They can deliver after the fetch that sent them has returned, so a task owns them. It keeps such
-//! messages leased for the next fetch.
+//! Pull requests can deliver after the fetch that sent them has returned, so a task owns them. It keeps such messages
+//! for the next fetch, and gives them back if none comes soon.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::{StatusCode, Subscriber};
+use async_nats::StatusCode;
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::{BoxStream, FuturesOrdered};
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::api::unavailable;
-use super::format;
+use super::format::{self, Receipt};
 use super::group::{RemoteGroup, can_drop};
+use super::lanes::{Lanes, Request, Status};
+use super::settlement::{screen, settle};
 use crate::broker::{Lease, Session, Settlement};
-use crate::error::{BoxError, Error, Result};
-use crate::{DeadLetter, Outcome, handover};
+use crate::error::{Error, Result};
+use crate::handover;
 
 pub(super) struct RemoteSession {
-    group: Arc<RemoteGroup>,
+    pub(super) group: Arc<RemoteGroup>,
     commands: mpsc::Sender<Command>,
 }
 
 enum Command {
     Fetch(Fetch),
     GiveBack(Vec<Lease>),
+    Drain,
 }
 
 type Fetch = (usize, oneshot::Sender<Result<Vec<Lease>>>);
@@ -36,18 +40,19 @@ type Fetch = (usize, oneshot::Sender<Result<Vec<Lease>>>);
 impl RemoteSession {
     pub(super) async fn start(group: RemoteGroup) -> Result<Self> {
         let (group, (commands, inbox)) = (Arc::new(group), mpsc::channel(16));
-        let (config, _) = group.topic.load().await?;
-        let client = &group.topic.api.client;
-        let reply = client.new_inbox();
-        let subscriber = enqueue(&group, client.subscribe(format!("{reply}.*"))).await?;
+        let (topic, (config, _)) = (&group.topic, group.topic.load().await?);
+        let (reply, largest) = (topic.api.inbox(), config.message_bytes_max.min(topic.payload_max) as usize);
+        let can_watch = topic.has_sound_consumers();
         let puller = Puller {
-            pulls: vec![Pull { remaining: 0, until: Instant::now() }; group.lanes()],
+            lanes: Lanes::new(group.lanes, can_watch, topic.api.request_timeout, largest, Instant::now()),
+            answers: topic.api.subscribe(format!("{reply}.*.*")).await?,
             group: Arc::clone(&group),
             reply,
-            subscriber,
+            screening: FuturesOrdered::new(),
             buffer: VecDeque::new(),
             fetches: VecDeque::new(),
             checks: JoinSet::new(),
+            releases: JoinSet::new(),
             counted_before: can_drop(&config).then_some(1),
         };
         tokio::spawn(puller.run(inbox));
@@ -65,170 +70,229 @@ impl Session for RemoteSession {
     }
 
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()> {
-        self.group.settle(lease, settlement).await
+        settle(&self.group, lease, settlement).await
+    }
+
+    async fn drain(&self) -> Result<()> {
+        let _ = self.commands.send(Command::Drain).await;
+        self.commands.closed().await;
+        Ok(())
     }
 }
 
 struct Puller {
     group: Arc<RemoteGroup>,
-    /// The start of the subscriber's subjects. The lane follows.
+    lanes: Lanes,
+    /// The start of the subjects of `answers`. A lane and a request ID follow.
     reply: String,
-    subscriber: Subscriber,
-    pulls: Vec<Pull>,
-    /// Messages that no fetch has taken, with their arrival times.
-    buffer: VecDeque<(Instant, Lease)>,
+    answers: BoxStream<'static, async_nats::Message>,
+    /// Deliveries that need requests of their own, and those behind them.
+    screening: FuturesOrdered<BoxFuture<'static, Option<Lease>>>,
+    /// Messages that no fetch has taken.
+    buffer: VecDeque<Lease>,
     fetches: VecDeque<Fetch>,
     /// At most one inquiry into why pulls fail.
     checks: JoinSet<Result<()>>,
+    releases: JoinSet<()>,
     /// For a topic that can drop messages: its first sequence number at the last count.
     counted_before: Option<u64>,
 }
 
-/// A lane's last pull request.
-#[derive(Clone)]
-struct Pull {
-    remaining: usize,
-    /// When the request counts as lost. With nothing remaining, when the next one may be sent.
-    until: Instant,
-}
-
 impl Puller {
     async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let mut extension = interval(self.group.config.visibility_timeout / 4);
-        let mut retry = interval(RETRY_PAUSE);
-        extension.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut timer, mut deadline) = (pin!(sleep(Duration::ZERO)), None);
         loop {
             tokio::select! {
                 command = commands.recv() => match command {
                     Some(Command::Fetch(fetch)) => self.fetches.push_back(fetch),
                     Some(Command::GiveBack(leases)) => self.keep(leases),
-                    None => break,
+                    Some(Command::Drain) | None => break,
                 },
-                message = self.subscriber.next() => match message {
-                    Some(message) => self.receive(message).await,
+                answer = self.answers.next() => match answer {
+                    Some(answer) => {
+                        self.receive(answer);
+                        if self.lanes.has_lost() {
+                            self.check();
+                        }
+                    }
                     None => return,
                 },
-                Some(checked) = self.checks.join_next() => if let Ok(Err(error)) = checked { self.fail(&error) },
-                _ = extension.tick(), if !self.buffer.is_empty() => self.extend().await,
-                _ = retry.tick(), if !self.fetches.is_empty() => {}
+                Some(screened) = self.screening.next() => self.buffer.extend(screened),
+                Some(checked) = self.checks.join_next() => match checked {
+                    Ok(Err(error)) => self.fail(&error),
+                    _ => {
+                        self.receive_ready();
+                        self.lanes.resume(Instant::now());
+                    }
+                },
+                Some(_) = self.releases.join_next() => {}
+                () = &mut timer, if deadline.is_some() => deadline = None,
             }
-            self.drain().await;
-            if let Err(error) = self.serve().await {
+            self.receive_ready();
+            while let Some(Some(screened)) = self.screening.next().now_or_never() {
+                self.buffer.extend(screened);
+            }
+            self.serve();
+            let now = Instant::now();
+            if let Err(error) = self.pull(now).await {
                 self.fail(&error);
             }
+            let pulls = if self.fetches.is_empty() { None } else { self.lanes.deadline(now) };
+            let next = pulls.into_iter().chain(self.buffer.front().map(|lease| self.held_until(lease))).min();
+            // Waking early does no harm, and is cheaper than moving the timer for each message.
+            if let Some(next) = next.filter(|&next| deadline.is_none_or(|deadline| next < deadline)) {
+                deadline = Some(next);
+                timer.as_mut().reset(next);
+            }
         }
-        self.release().await;
+        self.fail(&Error::Closed);
+        self.finish().await;
     }
 
-    /// Unsubscribes, and gives the buffered messages back.
-    async fn release(mut self) {
-        let _ = enqueue(&self.group, self.subscriber.drain()).await;
-        while let Ok(Some(message)) = timeout(RETRY_PAUSE, self.subscriber.next()).await {
-            self.receive(message).await;
+    /// Listens until no pull can deliver, and gives all messages back.
+    async fn finish(mut self) {
+        loop {
+            while let Some(screened) = self.screening.next().await {
+                self.buffer.extend(screened);
+            }
+            let until = self.lanes.busy_until().unwrap_or_else(Instant::now);
+            let Ok(Some(answer)) = timeout_at(until, self.answers.next()).await else { break };
+            self.receive(answer);
         }
-        if self.pulls.iter().any(|pull| pull.remaining > 0) {
-            // NATS 2.9 spends a redelivery on a pull request that has no subscriber, so those must expire first.
-            // Short leases may end meanwhile, and are left to do so.
-            let wait = PULL_EXPIRY + RETRY_PAUSE;
-            self.buffer.retain(|(_, lease)| lease.timeout > 2 * wait);
-            sleep(wait).await;
+        self.answers = futures_util::stream::empty().boxed();
+        let abandoned: Vec<_> = self.lanes.abandoned().collect();
+        if !abandoned.is_empty() {
+            // Once the server knows that the subscription has ended, an inquiry makes it discard the requests.
+            sleep(UNSUBSCRIBE_PAUSE).await;
+            let inquiries = join_all(abandoned.into_iter().map(|lane| self.group.lane(lane).info()));
+            let _ = timeout(self.group.topic.api.request_timeout, inquiries).await;
         }
-        join_all(self.buffer.iter().map(|(_, lease)| self.group.settle(lease, Settlement::Release))).await;
+        while let Some(lease) = self.buffer.pop_front() {
+            self.release(lease);
+        }
+        self.releases.join_all().await;
     }
 
-    async fn drain(&mut self) {
-        while let Some(Some(message)) = self.subscriber.next().now_or_never() {
-            self.receive(message).await;
+    fn receive_ready(&mut self) {
+        while let Some(Some(answer)) = self.answers.next().now_or_never() {
+            self.receive(answer);
         }
     }
 
-    async fn receive(&mut self, received: async_nats::Message) {
-        let Some((receipt, (attempt, sequence))) =
-            received.reply.and_then(|reply| Some(reply.clone()).zip(position(&reply)))
+    fn receive(&mut self, received: async_nats::Message) {
+        let Some((receipt, subject)) =
+            received.reply.as_ref().and_then(|reply| Receipt::parse(reply).zip(Some(reply)))
         else {
-            let lane = received.subject.rsplit('.').next().and_then(|lane| lane.parse().ok());
-            return self.end_pull(lane.unwrap_or(usize::MAX), received.status);
+            return self.receive_status(&received);
         };
-        let (lane, subject) = self.group.topic.split_subject(&received.subject);
-        let pull = &mut self.pulls[lane % self.group.lanes()];
-        pull.remaining = pull.remaining.saturating_sub(1);
-        if pull.remaining == 0 {
-            pull.until = Instant::now();
+        let (now, headers) = (Instant::now(), received.headers.as_ref());
+        let (lane, own_subject) = self.group.topic.split_subject(&received.subject);
+        let leased = self.lanes.on_message(lane, received.length + subject.len(), now);
+        let mut message = format::message(own_subject, headers, received.payload, receipt.published_at);
+        (message.sequence, message.attempt) = (receipt.sequence, receipt.deliveries);
+        let is_for_other = headers.is_some_and(|headers| format::is_for_other(headers, &self.group.name));
+        let is_plain = message.attempt == 1 && message.due_at.is_none() && !is_for_other;
+        let receipt = Bytes::copy_from_slice(subject.as_bytes());
+        let mut lease = Lease::new(message, self.group.config().visibility_timeout, receipt);
+        lease.sent = Some(leased);
+        if leased + lease.timeout <= now {
+            return tracing::warn!(
+                sequence = lease.message.sequence,
+                "a message arrived after its lease had ended"
+            );
         }
-        let mut message = format::message(subject, received.headers.as_ref(), received.payload);
-        (message.sequence, message.attempt) = (sequence, attempt);
-        let lease =
-            Lease::new(message, self.group.config.visibility_timeout, Bytes::from(receipt.into_string()));
-        let only_for = received.headers.and_then(|headers| format::text(&headers, format::GROUP));
-        let settlement = if only_for.is_some_and(|group| group != self.group.name) {
-            Settlement::Ack
-        } else if attempt > self.group.config.deliveries_max {
-            Settlement::Nack { delay: None, reason: DeadLetter::EXHAUSTED.to_owned() }
-        } else {
-            return self.buffer.push_back((Instant::now(), lease));
-        };
-        if let Err(error) = Box::pin(self.group.settle(&lease, settlement)).await {
-            tracing::warn!(%error, sequence, "cannot settle a message that is not to be delivered; retrying later");
+        // One delivery of a burst reads the settings, and the others wait behind it.
+        let is_stale = self.screening.is_empty() && !self.group.is_config_recent();
+        if is_plain && self.screening.is_empty() && !is_stale {
+            return self.buffer.push_back(lease);
         }
+        let group = Arc::clone(&self.group);
+        self.screening.push_back(Box::pin(async move {
+            if is_stale {
+                let _ = timeout(SETTINGS_WAIT.min(lease.timeout / 4), group.read_config()).await;
+            }
+            let sequence = lease.message.sequence;
+            match timeout_at(leased + lease.timeout, screen(&group, lease, is_for_other)).await {
+                Ok(Ok(lease)) => return lease,
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, sequence, "cannot process a delivery; it will come again")
+                }
+                Err(_) => tracing::warn!(sequence, "a delivery outlasted its lease; it will come again"),
+            }
+            None
+        }));
     }
 
-    fn end_pull(&mut self, lane: usize, status: Option<StatusCode>) {
-        let expired = status == Some(StatusCode::TIMEOUT);
-        if let Some(pull) = self.pulls.get_mut(lane) {
-            *pull = Pull {
-                remaining: 0,
-                until: Instant::now() + if expired { Duration::ZERO } else { RETRY_PAUSE },
-            };
-        }
-        if !expired {
+    fn receive_status(&mut self, received: &async_nats::Message) {
+        let mut tokens = received.subject.rsplit('.');
+        let Some((Ok(id), Ok(lane))) = tokens.next().map(str::parse).zip(tokens.next().map(str::parse))
+        else {
+            return;
+        };
+        let status = match (received.status, received.description.as_deref().unwrap_or_default()) {
+            (Some(StatusCode::IDLE_HEARTBEAT), _) => Status::Heartbeat,
+            (Some(StatusCode::TIMEOUT), _) => Status::Expired,
+            (_, "Message Size Exceeds MaxBytes") => Status::TooLarge,
+            _ => Status::Failed,
+        };
+        if self.lanes.on_status(lane, id, status, Instant::now()) && status == Status::Failed {
             self.check();
         }
     }
 
-    /// Answers the fetches from the buffer, and pulls for the first one that is left.
-    async fn serve(&mut self) -> Result<()> {
+    /// Answers the fetches from the buffer, and gives back what has waited too long for one.
+    fn serve(&mut self) {
         self.fetches.retain(|(_, responder)| !responder.is_closed());
         while !self.buffer.is_empty() {
             let Some((max, responder)) = self.fetches.pop_front() else { break };
-            let leases = self.buffer.drain(..max.min(self.buffer.len())).map(|(_, lease)| lease).collect();
-            self.keep(handover::send(responder, Ok(leases)));
+            let (timeout, count) = (self.group.config().visibility_timeout, max.min(self.buffer.len()));
+            let leases = self.buffer.drain(..count).map(|lease| Lease { timeout, ..lease }).collect();
+            self.keep(responder.send(Ok(leases)).err().and_then(Result::ok).unwrap_or_default());
         }
-        let now = Instant::now();
-        let Some(&(max, _)) =
-            self.fetches.front().filter(|_| self.pulls.iter().any(|pull| pull.until <= now))
-        else {
-            return Ok(());
-        };
-        Box::pin(self.count_dropped()).await?;
-
-        for lane in 0..self.pulls.len() {
-            if self.pulls[lane].until <= now {
-                // The last lane is unordered.
-                Box::pin(self.pull(lane, if lane + 1 == self.pulls.len() { max } else { 1 })).await?;
-            }
+        while self.buffer.front().is_some_and(|lease| self.held_until(lease) <= Instant::now()) {
+            self.buffer.pop_front().into_iter().for_each(|lease| self.release(lease));
         }
-        Ok(())
     }
 
-    async fn pull(&mut self, lane: usize, batch: usize) -> Result<()> {
-        if self.pulls[lane].remaining > 0 {
+    /// Sends the requests that the first waiting fetch needs.
+    async fn pull(&mut self, mut now: Instant) -> Result<()> {
+        let Some(&(max, _)) = self.fetches.front() else { return Ok(()) };
+        let group = Arc::clone(&self.group);
+        let (api, subject) =
+            (&group.topic.api, |lane| group.topic.api.subject(PULL, &group.lane(lane).path()));
+        if let Some(lane) = self.lanes.take_lost(now) {
+            let error = api.silence(&subject(lane), api.request_timeout).into();
+            if !matches!(error, Error::Unavailable { .. }) {
+                return Err(error);
+            }
+        }
+        if self.lanes.has_lost() {
             self.check();
         }
-        let api = &self.group.topic.api;
-        let subject = format!("$JS.API.CONSUMER.MSG.NEXT.{}", self.group.consumer_path(lane));
-        let request = format!("{{\"batch\":{batch},\"expires\":{}}}", PULL_EXPIRY.as_nanos());
-        let reply = format!("{}.{lane}", self.reply);
-        enqueue(&self.group, api.client.publish_with_reply(subject, reply, request.into())).await?;
-        self.pulls[lane] =
-            Pull { remaining: batch, until: Instant::now() + PULL_EXPIRY + api.config.request_timeout };
+        let Some(room @ 1..) = max.checked_sub(self.screening.len()) else { return Ok(()) };
+        self.lanes.lease = group.config().visibility_timeout;
+        if self.counted_before.is_some() && self.lanes.next_lane(room, now).is_some() {
+            Box::pin(self.count_dropped()).await?;
+            now = Instant::now();
+        }
+        while let Some(request) = self.lanes.next_request(room, now) {
+            let Request { lane, id, batch, bytes_max, expiry, heartbeat, .. } = request;
+            let (expires, heartbeat) = (expiry.as_nanos(), heartbeat.as_nanos());
+            let body = format!(
+                r#"{{"batch":{batch},"max_bytes":{bytes_max},"expires":{expires},"idle_heartbeat":{heartbeat}}}"#
+            );
+            if api.send(subject(lane), format!("{}.{lane}.{id}", self.reply), body.into()).await.is_err() {
+                self.lanes.on_status(lane, id, Status::Failed, Instant::now());
+                self.check();
+                break;
+            }
+        }
         Ok(())
     }
 
     async fn count_dropped(&mut self) -> Result<()> {
-        let Some(before) = self.counted_before else { return Ok(()) };
-        let first = self.group.topic.load().await?.1.first_seq;
-        if first > before {
+        let first = self.group.topic.load().await?.1.state.first_seq;
+        if self.counted_before.is_some_and(|before| first > before) {
             self.group.count_dropped(first, &self.group.consumers().await?).await?;
             self.counted_before = Some(first);
         }
@@ -243,15 +307,23 @@ impl Puller {
         }
     }
 
-    async fn extend(&mut self) {
-        // A consumer that has stopped fetching must not hold messages for ever.
-        let hold_max = self.group.config.visibility_timeout * HOLD_TIMEOUTS_MAX;
-        self.buffer.retain(|(arrived, _)| arrived.elapsed() < hold_max);
-        join_all(self.buffer.iter().map(|(_, lease)| self.group.settle(lease, Settlement::Extend))).await;
+    /// A buffered message of an ordered group keeps its whole lane from the other consumers.
+    fn held_until(&self, lease: &Lease) -> Instant {
+        let hold = if self.lanes.is_ordered() { ORDERED_HOLD } else { Duration::MAX };
+        lease.sent.unwrap_or_else(Instant::now) + hold.min(lease.timeout / 4)
+    }
+
+    fn release(&mut self, lease: Lease) {
+        let (group, end) = (Arc::clone(&self.group), lease.sent.unwrap_or_else(Instant::now) + lease.timeout);
+        // After the lease has ended, the server would apply this to another consumer's delivery.
+        if Instant::now() < end {
+            self.releases
+                .spawn(async move { _ = timeout_at(end, settle(&group, &lease, Settlement::Release)).await });
+        }
     }
 
     fn keep(&mut self, leases: Vec<Lease>) {
-        leases.into_iter().rev().for_each(|lease| self.buffer.push_front((Instant::now(), lease)));
+        leases.into_iter().rev().for_each(|lease| self.buffer.push_front(lease));
     }
 
     fn fail(&mut self, error: &Error) {
@@ -261,26 +333,8 @@ impl Puller {
     }
 }
 
-/// Bounds the wait for room in the client's queue, which stays full while it is disconnected.
-async fn enqueue<T, E: Into<BoxError>>(
-    group: &RemoteGroup,
-    send: impl Future<Output = Result<T, E>>,
-) -> Result<T> {
-    let sent = timeout(group.topic.api.config.request_timeout, send).await;
-    sent.map_err(|elapsed| unavailable(Outcome::NotDone, elapsed))?
-        .map_err(|error| unavailable(Outcome::NotDone, error))
-}
-
-/// The delivery count and stream sequence in an acknowledgement subject. Newer servers add two tokens before them.
-fn position(reply: &str) -> Option<(u32, u64)> {
-    let tokens = reply.strip_prefix("$JS.ACK.")?.split('.');
-    let mut numbers = tokens.clone().skip(if tokens.count() == 7 { 2 } else { 4 });
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
-}
-
+const PULL: &str = "CONSUMER.MSG.NEXT";
 const BATCH_MAX: usize = 1024;
-/// NATS 2.9 skips a redelivery that is due just as the waiting pull expires, and the message then waits for its
-/// visibility timeout. A pull often starts with a delay or a lease, so this must not divide their usual lengths.
-const PULL_EXPIRY: Duration = Duration::from_millis(1300);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-const HOLD_TIMEOUTS_MAX: u32 = 30;
+const ORDERED_HOLD: Duration = Duration::from_millis(100);
+const SETTINGS_WAIT: Duration = Duration::from_millis(600);
+const UNSUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);

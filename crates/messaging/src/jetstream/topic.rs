@@ -1,17 +1,18 @@
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, Weak};
 
 use async_nats::HeaderMap;
+use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::ErrorCode;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
-use tokio::time::{Instant, timeout};
-
-use super::api::{Api, StreamState, refusal, unavailable};
-use super::format;
+use super::admission::{Admission, with_margin};
+use super::group::Settings;
+use super::{Existing, JetStreamConfig, format, refused};
 use crate::error::{Error, Result, topic_label};
+use crate::nats::api::{Api, ConsumerInfo, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, found};
 use crate::stored::StoredTopic;
 use crate::{Message, Outcome, Overflow, Published, Retention, TopicConfig};
 
@@ -25,87 +26,65 @@ pub(super) struct RemoteTopic {
     /// The start of all its subjects.
     pub(super) root: String,
     pub(super) rejected: AtomicU64,
-    payload_max: u64,
-    allowance: Mutex<Option<Allowance>>,
-    /// Held by the one publisher that asks for a new allowance.
-    renewal: tokio::sync::Mutex<()>,
-}
-
-/// What this process may publish before it asks the server again.
-///
-/// NATS 2.9 leaves its own overhead out when it admits a message under `max_bytes`, and then deletes the oldest
-/// message to fit it in. So under `Overflow::Reject`, the client enforces the limit.
-#[derive(Debug)]
-struct Allowance {
-    config: TopicConfig,
-    bytes: u64,
-    messages: u64,
-    granted: Instant,
+    /// The settings of the groups in use, so that a change through this broker reaches its consumers at once.
+    pub(super) groups: Mutex<BTreeMap<String, Weak<Settings>>>,
+    pub(super) payload_max: u64,
+    replicas: Option<usize>,
+    admission: Admission,
 }
 
 impl RemoteTopic {
-    pub(super) fn new(api: Arc<Api>, name: &str) -> Self {
-        let namespace = &api.config.namespace;
+    pub(super) fn new(api: Arc<Api>, config: &JetStreamConfig, name: &str) -> Self {
+        let namespace = &config.namespace;
         Self {
             name: name.to_owned(),
             stream: format!("{namespace}~{name}"),
             side_stream: format!("{namespace}~{name}~side"),
             root: format!("{namespace}.{name}"),
             rejected: AtomicU64::new(0),
-            payload_max: api.client.server_info().max_payload as u64,
-            renewal: tokio::sync::Mutex::new(()),
-            allowance: Mutex::new(None),
+            groups: Mutex::default(),
+            payload_max: api.payload_max() as u64,
+            replicas: config.replicas,
+            admission: Admission::default(),
             api,
         }
     }
 
-    pub(super) async fn create(&self, config: &TopicConfig) -> Result<()> {
+    /// Creates the topic if it is missing, and returns the settings that it then has.
+    pub(super) async fn open(&self, config: &TopicConfig, existing: Existing) -> Result<TopicConfig> {
         config.validate()?;
-        let old = self.api.stream(&self.stream).await?.map(|info| info.config);
-        let default_replicas = if self.api.client.server_info().cluster.is_some() { 3 } else { 1 };
-        let replicas =
-            self.api.config.replicas.or(old.as_ref().map(|old| old.num_replicas)).unwrap_or(default_replicas);
-        let (root, description) = (&self.root, format::describe(&StoredTopic(config.clone()))?);
-        if let Some(old) = &old {
-            config.check_update(
-                &format::settings::<StoredTopic>(&old.description, &self.stream)?.0,
-                &self.name,
-            )?;
-            if old.description == description && old.num_replicas == replicas {
-                return Ok(());
+        let old = match found(self.api.info(&self.stream).await)? {
+            Some(info) => info.config,
+            None => {
+                let side = self.side_config(self.replicas.unwrap_or(0));
+                let side = self.store(side, config.bytes_max / 4, Existing::Keep).await?;
+                // The topic exists once its main stream does, so that comes last.
+                let main = self.main_config(config, self.replicas.unwrap_or(side.num_replicas))?;
+                self.store(main, config.bytes_max, Existing::Keep).await?
             }
+        };
+        let StoredTopic(stored) = format::settings(&old.description, &self.stream)?;
+        if existing == Existing::Keep {
+            return Ok(stored);
         }
-        let drops = config.overflow == Overflow::DropOldest;
-        let limit = |value: u64| i64::try_from(value).unwrap_or(-1);
-        // A lower limit would make the server delete the oldest messages, so clients enforce that instead.
-        let held =
-            old.as_ref().filter(|_| !drops).map_or(0, |old| u64::try_from(old.max_msgs).unwrap_or(u64::MAX));
-        let side = json!({
-            "name": self.side_stream,
-            "subjects": [format!("{root}.dead.*"), format!("{root}.dropped.*")],
-            "num_replicas": replicas,
-            "storage": "file",
-            "allow_rollup_hdrs": true,
-        });
-        let main = json!({
-            "name": self.stream,
-            "description": description,
-            "subjects": [format!("{root}.log.>")],
-            "num_replicas": replicas,
-            "storage": "file",
-            "retention": if config.retention == Retention::UntilAcked { "workqueue" } else { "limits" },
-            "discard": if drops { "old" } else { "new" },
-            "max_msgs": limit(config.messages_max.max(held)),
-            "max_bytes": if drops { limit(config.bytes_max) } else { -1 },
-            "max_age": config.age_max.unwrap_or_default().as_nanos() as u64,
-            "duplicate_window": config.effective_dedup_window().as_nanos() as u64,
-        });
-        // The topic exists once its main stream does, so that comes last.
-        let verb = if old.is_some() { "STREAM.UPDATE" } else { "STREAM.CREATE" };
-        self.api.command(verb, &self.side_stream, side).await?;
-        self.api.command(verb, &self.stream, main).await?;
-        *self.allowance() = None;
-        Ok(())
+        config.check_update(&stored, &self.name)?;
+        let mut main = self.main_config(config, self.replicas.unwrap_or(old.num_replicas))?;
+        // A lower limit would make the server delete the oldest messages.
+        if config.overflow == Overflow::Reject {
+            main.max_msgs =
+                if main.max_msgs.min(old.max_msgs) > 0 { main.max_msgs.max(old.max_msgs) } else { -1 };
+        }
+        if (&main.description, main.num_replicas, main.max_msgs)
+            != (&old.description, old.num_replicas, old.max_msgs)
+        {
+            let held = self.api.info(&self.side_stream).await?.state.bytes;
+            self.store(self.side_config(main.num_replicas), held.max(config.bytes_max / 4), Existing::Update)
+                .await?;
+            let held = self.api.info(&self.stream).await?.state.bytes;
+            self.store(main, held.max(config.bytes_max), Existing::Update).await?;
+        }
+        self.admission.reset();
+        Ok(config.clone())
     }
 
     pub(super) async fn delete(&self) -> Result<()> {
@@ -113,19 +92,25 @@ impl RemoteTopic {
         if matches!(found, Ok(_) | Err(Error::NotFound { .. })) {
             self.api.command("STREAM.DELETE", &self.stream, Value::Null).await?;
             self.api.command("STREAM.DELETE", &self.side_stream, Value::Null).await?;
-            *self.allowance() = None;
+            self.admission.reset();
         }
         found.map(drop)
     }
 
-    pub(super) async fn load(&self) -> Result<(TopicConfig, StreamState)> {
-        let info = self.api.stream(&self.stream).await?;
+    pub(super) async fn load(&self) -> Result<(TopicConfig, StreamInfo)> {
+        let info = found(self.api.info(&self.stream).await.map_err(Failure::not_done))?;
         let info = info.ok_or_else(|| Error::NotFound { what: topic_label(&self.name) })?;
-        Ok((format::settings::<StoredTopic>(&info.config.description, &self.stream)?.0, info.state))
+        Ok((format::settings::<StoredTopic>(&info.config.description, &self.stream)?.0, info))
+    }
+
+    pub(super) async fn recent_config(&self) -> Result<TopicConfig> {
+        match self.admission.recent_config() {
+            Some(config) => Ok(config),
+            None => Ok(self.load().await?.0),
+        }
     }
 
     pub(super) async fn publish(&self, message: &Message, headers: &HeaderMap) -> Result<Published> {
-        // The server closes the connection of a client that exceeds its limit.
         let framing: usize =
             headers.iter().flat_map(|(_, values)| values).map(|value| value.as_str().len()).sum();
         let (bytes, max) = ((message.body.len() + framing) as u64, self.payload_max.saturating_sub(HEADROOM));
@@ -137,20 +122,27 @@ impl RemoteTopic {
             .as_ref()
             .map_or(KEY_LANES, |key| crc32fast::hash(key.as_bytes()) as usize % KEY_LANES);
         let subject = format!("{}.log.{lane}.{}", self.root, message.subject);
-        let mut purged = true;
-        for _ in 0..PURGES_MAX {
-            if self.admit(message).await? {
-                match self.api.publish(&subject, headers, message.body.clone()).await? {
-                    Ok(ack) => return Ok(Published { sequence: ack.seq, duplicate: ack.duplicate }),
-                    Err(error) if is_full(&error) => {}
-                    Err(error) => return Err(refusal(error)),
+        let retry = if headers.get(NATS_MESSAGE_ID).is_some() { Retry::Always } else { Retry::IfNotDone };
+        let mut freed = true;
+        for _ in 0..REMOVALS_MAX {
+            if let Some(_permit) =
+                self.admission.admit(message, self.api.retry_timeout, || self.load()).await?
+            {
+                match self.api.publish(&subject, headers, message.body.clone(), retry).await {
+                    Ok(Stored::New(sequence)) => return Ok(Published { sequence, duplicate: false }),
+                    Ok(Stored::Duplicate(sequence)) => return Ok(Published { sequence, duplicate: true }),
+                    Ok(_) => {
+                        return Err(refused("the server reports a conflict for an unconditional publish"));
+                    }
+                    Err(failure) if failure.is_stream_full() && failure.outcome == Outcome::NotDone => {}
+                    Err(failure) => return Err(failure.into()),
                 }
             }
-            // Another publisher may have purged meanwhile, so one more attempt follows a purge that finds nothing.
-            if !purged {
+            // Another publisher may have freed space meanwhile, so one more attempt follows a removal of nothing.
+            if !freed {
                 break;
             }
-            purged = Box::pin(self.purge_acknowledged()).await.map_err(not_done)?;
+            freed = Box::pin(self.remove_acknowledged()).await.map_err(not_done)?;
         }
         self.rejected.fetch_add(1, Ordering::Relaxed);
         Err(Error::Full { what: topic_label(&self.name) })
@@ -162,65 +154,128 @@ impl RemoteTopic {
         rest.split_once('.').map_or((0, rest), |(lane, subject)| (lane.parse().unwrap_or(0), subject))
     }
 
-    /// Validates a message, and returns whether the limits leave room for it.
-    async fn admit(&self, message: &Message) -> Result<bool> {
-        if self.spend(message)? { Ok(true) } else { Box::pin(self.renew_and_spend(message)).await }
+    /// Whether the server has the consumer fixes of 2.10.16. Before them, a pull that a redelivery does not fit loses
+    /// that delivery. In early 2.9 releases, any purge makes consumers forget their unacknowledged messages.
+    pub(super) fn has_sound_consumers(&self) -> bool {
+        self.api.is_at_least([2, 10, 16])
     }
 
-    async fn renew_and_spend(&self, message: &Message) -> Result<bool> {
-        let renewal = timeout(self.api.config.retry_timeout, self.renewal.lock()).await;
-        let _renewal = renewal.map_err(|elapsed| unavailable(Outcome::NotDone, elapsed))?;
-        if self.spend(message)? {
-            return Ok(true);
+    fn side_config(&self, num_replicas: usize) -> StreamConfig {
+        let subjects = ["dead", "dropped"].map(|kind| format!("{}.{kind}.*", self.root));
+        StreamConfig {
+            num_replicas,
+            discard: "new".to_owned(),
+            allow_rollup_hdrs: true,
+            ..StreamConfig::new(self.side_stream.clone(), subjects.into())
         }
-        let (config, state) = self.load().await.map_err(not_done)?;
-        message.validate(&config)?;
-        let (free, places) = if config.overflow == Overflow::Reject {
-            (config.bytes_max.saturating_sub(state.bytes), config.messages_max.saturating_sub(state.messages))
-        } else {
-            (u64::MAX, u64::MAX)
-        };
-        // The server's overhead and other publishers use up the rest.
-        let (bytes, messages) = ((free / 8).saturating_sub(message.size()), places / 8);
-        *self.allowance() = Some(Allowance { config, bytes, messages, granted: Instant::now() });
-        Ok(message.size() <= free && places > 0)
     }
 
-    /// Takes the message's size from the allowance, if that is fresh and large enough.
-    fn spend(&self, message: &Message) -> Result<bool> {
-        let mut allowance = self.allowance();
-        let Some(allowance) =
-            allowance.as_mut().filter(|allowance| allowance.granted.elapsed() < ALLOWANCE_LIFE)
-        else {
-            return Ok(false);
-        };
-        message.validate(&allowance.config)?;
-        let rest = allowance.bytes.checked_sub(message.size()).zip(allowance.messages.checked_sub(1));
-        Ok(rest.map(|rest| (allowance.bytes, allowance.messages) = rest).is_some())
+    fn main_config(&self, config: &TopicConfig, num_replicas: usize) -> Result<StreamConfig> {
+        let drops = config.overflow == Overflow::DropOldest;
+        // `admission` says why.
+        let can_reject = num_replicas == 1 || self.api.is_at_least([2, 12, 0]);
+        let limit = |applies: bool, value: u64| i64::try_from(value).ok().filter(|_| applies).unwrap_or(-1);
+        Ok(StreamConfig {
+            description: format::describe(&StoredTopic(config.clone()))?,
+            num_replicas,
+            retention: if config.retention == Retention::UntilAcked { "workqueue" } else { "limits" }
+                .to_owned(),
+            discard: if drops { "old" } else { "new" }.to_owned(),
+            max_msgs: limit(drops || can_reject, config.messages_max),
+            max_bytes: limit(drops, config.bytes_max),
+            max_age: config.age_max.unwrap_or_default().as_nanos() as u64,
+            duplicate_window: config.effective_dedup_window().as_nanos() as u64,
+            ..StreamConfig::new(self.stream.clone(), vec![format!("{}.log.>", self.root)])
+        })
     }
 
-    fn allowance(&self) -> MutexGuard<'_, Option<Allowance>> {
-        self.allowance.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Creates or updates a stream. If the account requires `max_bytes`, it reserves room for `bytes`.
+    async fn store(&self, mut config: StreamConfig, bytes: u64, existing: Existing) -> Result<StreamConfig> {
+        let send = async |config: &StreamConfig| match existing {
+            Existing::Keep => self.api.ensure_stream(config).await,
+            Existing::Update => {
+                Ok(self.api.call::<StreamInfo>("STREAM.UPDATE", &config.name, json!(config)).await?.config)
+            }
+        };
+        match send(&config).await {
+            Err(failure) if failure.is(&[ErrorCode::STREAM_MAX_BYTES_REQUIRED]) => {}
+            result => return Ok(result?),
+        }
+        config.max_bytes = with_margin(bytes).try_into().unwrap_or(i64::MAX);
+        send(&config).await.map_err(|failure| match failure.outcome {
+            Outcome::NotDone if failure.is_disk_full() => refused(format!(
+                "the NATS account cannot reserve {} bytes on each replica of {}; lower `bytes_max`: {}",
+                config.max_bytes,
+                config.name,
+                failure.into_source()
+            )),
+            _ => failure.into(),
+        })
     }
 
     /// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
-    async fn purge_acknowledged(&self) -> Result<bool> {
-        let (config, state) = self.load().await?;
+    async fn remove_acknowledged(&self) -> Result<bool> {
+        let (config, StreamInfo { state, .. }) = self.load().await?;
         if config.retention == Retention::UntilAcked || state.messages == 0 {
             return Ok(false);
         }
+        let can_purge = self.has_sound_consumers();
+        let wanted =
+            state.first_seq + state.messages.div_ceil(16).min(if can_purge { u64::MAX } else { 256 });
         let names = self.api.consumer_names(&self.stream).await?;
-        let consumers = try_join_all(names.iter().map(|name| self.api.consumer(&self.stream, name))).await?;
-        let busy = consumers.iter().flatten().filter(|info| info.num_pending + info.num_ack_pending > 0);
-        let wanted = state.first_seq + state.messages.div_ceil(16);
-        let keep_from = busy.map(|info| info.ack_floor.stream_seq + 1).fold(wanted, u64::min);
-        Ok(keep_from > state.first_seq
-            && self.api.command("STREAM.PURGE", &self.stream, json!({ "seq": keep_from })).await?)
+        let needs = try_join_all(names.iter().map(|name| async {
+            // A replica that has yet to hear of a new consumer says that there is none.
+            let Some(info) = self.api.consumer(&self.stream, name).await? else { return Ok(0) };
+            self.first_needed(&info, state.first_seq..wanted).await
+        }));
+        let keep_from = needs.await?.into_iter().fold(wanted, u64::min);
+        if keep_from <= state.first_seq {
+            return Ok(false);
+        }
+        // A group that has joined meanwhile needs the oldest messages.
+        if self.api.consumer_names(&self.stream).await? != names {
+            return Ok(true);
+        }
+        if can_purge {
+            return Ok(self.api.command("STREAM.PURGE", &self.stream, json!({ "seq": keep_from })).await?);
+        }
+        try_join_all(
+            (state.first_seq..keep_from).map(|sequence| self.delete_message(&self.stream, sequence)),
+        )
+        .await?;
+        Ok(true)
     }
-}
 
-fn is_full(error: &async_nats::jetstream::Error) -> bool {
-    error.error_code() == ErrorCode::STREAM_STORE_FAILED && error.to_string().contains("maximum")
+    /// A sequence number before which the consumer needs no message of the range.
+    async fn first_needed(&self, info: &ConsumerInfo, range: std::ops::Range<u64>) -> Result<u64> {
+        let (floor, filter) = (info.floor().max(range.start), &info.config.filter_subject);
+        if filter.is_empty() || floor >= range.end {
+            return Ok(floor);
+        }
+        // The floor does not pass the messages that the filter excludes.
+        Ok(match self.api.get(&self.stream, Select::Next(filter, floor)).await? {
+            Some(next) => next.sequence,
+            // The server also answers so if it cannot read a message.
+            None if info.num_pending + info.num_ack_pending > 0 => floor,
+            None => range.end,
+        })
+    }
+
+    /// Succeeds if the message is already gone.
+    pub(super) async fn delete_message(&self, stream: &str, sequence: u64) -> Result<()> {
+        match self
+            .api
+            .command("STREAM.MSG.DELETE", stream, json!({ "seq": sequence, "no_erase": true }))
+            .await
+        {
+            Err(failure) if failure.is(&[ErrorCode::STREAM_MESSAGE_DELETE_FAILED]) => self
+                .api
+                .get(stream, Select::Sequence(sequence))
+                .await?
+                .map_or(Ok(()), |_| Err(failure.into())),
+            result => Ok(result.map(drop)?),
+        }
+    }
 }
 
 /// The failure of a request that comes before the publish.
@@ -236,5 +291,4 @@ fn not_done(error: Error) -> Error {
 pub(super) const KEY_LANES: usize = 16;
 /// Room for header names and for what a dead letter adds.
 const HEADROOM: u64 = 4096;
-const PURGES_MAX: usize = 256;
-const ALLOWANCE_LIFE: Duration = Duration::from_secs(1);
+const REMOVALS_MAX: usize = 256;

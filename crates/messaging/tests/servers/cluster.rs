@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 pub(crate) struct Cluster {
@@ -25,6 +26,11 @@ impl Cluster {
     /// Starts the servers and waits until JetStream can place a replica on each. `limits` goes into their
     /// `jetstream` block.
     pub(crate) async fn start(size: usize, limits: &str) -> Self {
+        Self::start_with(size, limits, "").await
+    }
+
+    /// `more` goes into their configuration files.
+    pub(crate) async fn start_with(size: usize, limits: &str, more: &str) -> Self {
         // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
@@ -34,7 +40,7 @@ impl Cluster {
         let servers = (0..size).map(|index| {
             let (store, file) = (directory.path().join(index.to_string()), directory.path().join(format!("{index}.conf")));
             let mut config = format!(
-                "server_name: s{index}\nlisten: 127.0.0.1:{}\njetstream {{ store_dir: {store:?}\n{limits} }}\n",
+                "server_name: s{index}\nlisten: 127.0.0.1:{}\njetstream {{ store_dir: {store:?}\n{limits} }}\n{more}\n",
                 ports[index]
             );
             if size > 1 {
@@ -45,7 +51,9 @@ impl Cluster {
         });
         let cluster = Self { servers: servers.collect(), ports, _reserved: reserved, _directory: directory };
         let started = Instant::now();
-        let probe = format!(r#"{{"name":"probe","num_replicas":{size}}}"#);
+        // The account may require a limit.
+        let max_bytes = if more.is_empty() { -1 } else { 1024 };
+        let probe = format!(r#"{{"name":"probe","num_replicas":{size},"max_bytes":{max_bytes}}}"#);
         while !cluster.ports.iter().all(|port| TcpStream::connect(("127.0.0.1", *port)).is_ok())
             || cluster.api("STREAM.CREATE.probe", &probe).await["config"].is_null()
         {
@@ -71,23 +79,27 @@ impl Cluster {
         Arc::new(JetStream::with_client(self.client(server).await, config).unwrap())
     }
 
-    /// A broker whose traffic with the first server is held back for `delay` in each direction.
-    pub(crate) async fn slow_broker(&self, delay: Duration) -> Arc<JetStream> {
+    /// Forwards connections to the first server. Each read of up to 256 KiB is held back for `delay`.
+    pub(crate) async fn proxy(&self, delay: Duration) -> Proxy {
         let (listener, port) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), self.ports[0]);
-        let address = listener.local_addr().unwrap().to_string();
-        let forward = async move |mut from: OwnedReadHalf, mut to: OwnedWriteHalf| {
-            let mut buffer = vec![0; 1 << 16];
-            while let Ok(count @ 1..) = from.read(&mut buffer).await {
-                sleep(delay).await;
-                let _ = to.write_all(&buffer[..count]).await;
-            }
-        };
+        let (url, (is_open, open)) = (listener.local_addr().unwrap().to_string(), watch::channel(true));
+        let forward =
+            async move |mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut open: watch::Receiver<bool>| {
+                let mut buffer = vec![0; 1 << 18];
+                while let Ok(count @ 1..) = from.read(&mut buffer).await {
+                    sleep(delay).await;
+                    let _ = open.wait_for(|open| *open).await;
+                    let _ = to.write_all(&buffer[..count]).await;
+                }
+            };
         tokio::spawn(async move {
-            let client = listener.accept().await.unwrap().0.into_split();
-            let server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap().into_split();
-            tokio::join!(forward(client.0, server.1), forward(server.0, client.1));
+            let client = listener.accept().await.unwrap().0;
+            let server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+            [&client, &server].iter().for_each(|socket| socket.set_nodelay(true).unwrap());
+            let (client, server) = (client.into_split(), server.into_split());
+            tokio::join!(forward(client.0, server.1, open.clone()), forward(server.0, client.1, open));
         });
-        Arc::new(JetStream::connect(&address).await.unwrap())
+        Proxy { url, is_open }
     }
 
     /// Calls the JetStream API through the first server. Null if there is no answer.
@@ -134,6 +146,13 @@ impl Cluster {
     }
 }
 
+/// It accepts one connection.
+pub(crate) struct Proxy {
+    pub(crate) url: String,
+    /// While it is false, nothing passes and the connection stays open.
+    pub(crate) is_open: watch::Sender<bool>,
+}
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         (0..self.servers.len()).for_each(|server| self.kill(server));
@@ -141,15 +160,15 @@ impl Drop for Cluster {
 }
 
 /// A loopback address for a server that has yet to start, or to restart.
-struct Port {
-    address: SocketAddr,
+pub(crate) struct Port {
+    pub(crate) address: SocketAddr,
     _reservation: Option<TcpSocket>,
 }
 
 impl Port {
     /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
     /// Elsewhere the port has to be released.
-    fn reserve() -> Self {
+    pub(crate) fn reserve() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

@@ -1,6 +1,9 @@
 //! Tests on real NATS servers.
 
+mod access;
 mod cluster;
+mod limits;
+mod pulls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -10,10 +13,10 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use quorate_messaging::conformance::Suite;
 use quorate_messaging::{
-    Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Outcome, Queue, Raw, Topic, TopicConfig,
+    Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Queue, Topic, TopicConfig,
 };
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::cluster::Cluster;
 
@@ -24,11 +27,17 @@ fn patient() -> JetStreamConfig {
     config
 }
 
+/// Fails a test that hangs.
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    timeout(Duration::from_secs(90), future).await.expect("the test does not hang")
+}
+
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn single_server_conforms() {
     let cluster = Cluster::start(1, "").await;
-    let failures = Suite::prepare(cluster.broker_at(0, patient()).await).await.unwrap().run().await;
+    let failures =
+        Suite::prepare_revision(cluster.broker_at(0, patient()).await, 2).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -36,47 +45,12 @@ async fn single_server_conforms() {
 #[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
     let mut cluster = Cluster::start(3, "").await;
-    let suite = Suite::prepare(cluster.broker_at(1, patient()).await).await.unwrap();
+    let suite = Suite::prepare_revision(cluster.broker_at(1, patient()).await, 2).await.unwrap();
     cluster.kill(1);
     // The checks count deliveries and publish without IDs, so they cannot run through an election.
     cluster.await_failover(1).await;
     let failures = suite.run().await;
     assert!(failures.is_empty(), "{failures:#?}");
-}
-
-#[tokio::test]
-#[ignore = "needs nats-server"]
-async fn a_publish_repeated_after_full_is_confirmed_only_if_stored() {
-    let cluster = Cluster::start(3, "").await;
-    let mut config = TopicConfig::default();
-    (config.messages_max, config.dedup_window) = (11, Duration::from_secs(2));
-    let topic = Topic::open_with(cluster.broker().await, "events", config).await.unwrap();
-    let mut consumer = topic.group("readers").await.unwrap().consumer();
-    let publish = |body: u32| topic.publish(Message::new(body).with_id(body.to_string()));
-    // An unacknowledged first message keeps the publishers from purging.
-    publish(20).await.unwrap();
-    let held = consumer.receive().await.unwrap();
-    // Each publisher sees room, so it is the server that refuses half of them.
-    let results = (0..20).zip(join_all((0..20).map(publish)).await);
-    let (mut stored, refused): (Vec<_>, Vec<_>) = results.partition(|(_, result)| result.is_ok());
-    assert_eq!(stored.len(), 10, "{stored:?}");
-    stored.sort_by_key(|(_, result)| result.as_ref().unwrap().sequence);
-    held.ack().await.unwrap();
-
-    let check = async {
-        for (body, mut result) in stored.into_iter().chain(refused) {
-            while matches!(result, Err(Error::Full { .. } | Error::Unavailable { .. })) {
-                sleep(Duration::from_millis(50)).await;
-                result = publish(body).await;
-            }
-            let sequence = result.unwrap().sequence;
-            assert_ne!(sequence, 0, "{body} was confirmed but not stored");
-            let delivery = consumer.receive().await.unwrap();
-            assert_eq!((delivery.sequence, delivery.body), (sequence, body));
-            delivery.ack().await.unwrap();
-        }
-    };
-    timeout(Duration::from_secs(90), check).await.unwrap();
 }
 
 #[tokio::test]
@@ -122,33 +96,6 @@ async fn killing_the_leader_under_load_loses_nothing_and_keeps_key_order() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
-async fn server_limits_are_typed_errors() {
-    let cluster = Cluster::start(1, "max_file_store: 1MB").await;
-    let mut config = TopicConfig::default();
-    config.message_bytes_max = 4 << 20;
-    let queue =
-        Queue::open_with(cluster.broker().await, "jobs", config, GroupConfig::default()).await.unwrap();
-    let send = |bytes| queue.send(Raw(vec![7; bytes].into()));
-    assert!(matches!(send(1 << 20).await, Err(Error::TooLarge { .. })));
-    let mut accepted = 0;
-    let error = loop {
-        match send(100_000).await {
-            Ok(_) => accepted += 1,
-            Err(error) => break error,
-        }
-    };
-    assert!(matches!(error, Error::DiskFull { .. }), "{error}");
-    let mut consumer = queue.consumer();
-    for sequence in 1..=accepted {
-        let delivery = consumer.receive().await.unwrap();
-        assert_eq!(delivery.sequence, sequence);
-        delivery.ack().await.unwrap();
-    }
-    send(100_000).await.unwrap();
-}
-
-#[tokio::test]
-#[ignore = "needs nats-server"]
 async fn dead_server_is_unavailable() {
     let mut cluster = Cluster::start(1, "").await;
     let mut config = JetStreamConfig::default();
@@ -159,7 +106,7 @@ async fn dead_server_is_unavailable() {
     let delivery = consumer.receive().await.unwrap();
     cluster.kill(0);
     assert!(matches!(queue.send(2).await, Err(Error::Unavailable { .. })));
-    assert_eq!(delivery.ack().await.unwrap_err().outcome(), Outcome::Unknown);
+    assert!(matches!(delivery.ack().await, Err(Error::Unavailable { .. })));
     assert!(matches!(consumer.receive().await, Err(Error::Unavailable { .. })));
     assert!(matches!(JetStream::connect(&cluster.urls()).await, Err(Error::Unavailable { .. })));
 }
@@ -184,7 +131,8 @@ async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
 #[ignore = "needs nats-server"]
 async fn slow_link_repeats_nothing() {
     let cluster = Cluster::start(1, "").await;
-    let queue = Queue::open(cluster.slow_broker(Duration::from_millis(250)).await, "jobs").await.unwrap();
+    let proxy = cluster.proxy(Duration::from_millis(100)).await;
+    let queue = Queue::open(Arc::new(JetStream::connect(&proxy.url).await.unwrap()), "jobs").await.unwrap();
     join_all((0..20).map(|body| queue.send(body))).await;
     let deliveries = queue.consumer().prefetch(20).take(20).map(|delivery| async {
         let delivery = delivery.unwrap();

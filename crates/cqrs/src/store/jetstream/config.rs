@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use async_nats::jetstream::stream::{Config, DiscardPolicy, Republish};
+use quorate_messaging::nats::api::StreamConfig;
+use serde_json::json;
 
 use crate::Error;
 
@@ -12,6 +13,7 @@ pub struct JetStreamConfig {
     pub(super) name: String,
     pub(super) timeout: Duration,
     replicas: Option<usize>,
+    bytes_max: Option<u64>,
 }
 
 impl JetStreamConfig {
@@ -19,7 +21,7 @@ impl JetStreamConfig {
     ///
     /// It uses the JetStream streams `NAME` and `NAME_values`, and the subjects `cqrs.NAME.>`.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: None }
+        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: None, bytes_max: None }
     }
 
     /// Sets the number of servers that store each commit: 1 to 5. With 3, one server can fail.
@@ -38,8 +40,17 @@ impl JetStreamConfig {
         Self { timeout, ..self }
     }
 
+    /// Sets the size limit of a new store: at least 1 MiB. Appends beyond it fail with [`Error::Full`]. Default: none.
+    ///
+    /// A NATS account with `max_bytes_required` needs it, and reserves it for each of the two streams. An existing
+    /// store keeps its limit, which is the `max_bytes` of its streams.
+    #[must_use]
+    pub fn with_bytes_max(self, bytes_max: u64) -> Self {
+        Self { bytes_max: Some(bytes_max), ..self }
+    }
+
     pub(super) fn validate(&self) -> Result<(), Error> {
-        let Self { name, timeout, replicas } = self;
+        let Self { name, timeout, replicas, bytes_max } = self;
         let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
         let (field, reason) = if !plain || !(1..=64).contains(&name.len()) {
             ("name", format!("{name:?} is not 1 to 64 of a-z, A-Z, 0-9 and `-`"))
@@ -47,6 +58,8 @@ impl JetStreamConfig {
             ("replicas", format!("{replicas} is outside 1..=5"))
         } else if timeout.is_zero() || *timeout > Duration::from_secs(3600) {
             ("timeout", format!("{timeout:?} is zero or above an hour"))
+        } else if let Some(bytes @ ..0x10_0000) = bytes_max {
+            ("bytes_max", format!("{bytes} is below 1 MiB"))
         } else {
             return Ok(());
         };
@@ -61,41 +74,40 @@ impl JetStreamConfig {
         format!("{}_values", self.name)
     }
 
-    /// A `num_replicas` of 0 stands for the default.
-    pub(super) fn streams(&self) -> [Config; 2] {
-        let stream = |name, kind| Config {
-            name,
-            description: Some(MARKER.to_owned()),
-            subjects: vec![self.subject(kind, ">")],
+    pub(super) fn streams(&self) -> [StreamConfig; 2] {
+        let stream = |name, kind| StreamConfig {
+            description: MARKER.to_owned(),
             num_replicas: self.replicas.unwrap_or(0),
-            ..Config::default()
+            max_bytes: self.bytes_max.map_or(-1, |bytes| bytes.try_into().unwrap_or(i64::MAX)),
+            ..StreamConfig::new(name, vec![self.subject(kind, ">")])
         };
         let (source, destination) = (self.subject("events", ">"), self.subject("stored", ">"));
-        let events = Config {
-            discard: DiscardPolicy::New,
+        let events = StreamConfig {
+            discard: "new".to_owned(),
             deny_delete: true,
             deny_purge: true,
-            duplicate_window: Duration::from_secs(120),
-            republish: Some(Republish { source, destination, headers_only: true }),
+            duplicate_window: Duration::from_secs(120).as_nanos() as u64,
+            republish: json!({ "src": source, "dest": destination, "headers_only": true }),
             ..stream(self.name.clone(), "events")
         };
-        [events, Config { max_messages_per_subject: 1, ..stream(self.values_stream(), "values") }]
+        [events, StreamConfig { max_msgs_per_subject: 1, ..stream(self.values_stream(), "values") }]
     }
 }
 
 /// Checks that an existing stream can be used in place of the wanted one. Operators may add size limits.
-pub(super) fn check(wanted: &Config, found: &Config) -> Result<(), Error> {
-    let settings = |config: &Config| {
+pub(super) fn check(wanted: &StreamConfig, found: &StreamConfig) -> Result<(), Error> {
+    let duration = |nanos| format!("{:?}", Duration::from_nanos(nanos));
+    let settings = |config: &StreamConfig| {
         [
-            ("description", format!("{:?}", config.description.as_deref().unwrap_or_default())),
+            ("description", format!("{:?}", config.description)),
             ("subjects", format!("{:?}", config.subjects)),
             ("num_replicas", if wanted.num_replicas == 0 { 0 } else { config.num_replicas }.to_string()),
-            ("storage", format!("{:?}", config.storage)),
-            ("retention", format!("{:?}", config.retention)),
-            ("discard", format!("{:?}", config.discard)),
-            ("max_age", format!("{:?}", config.max_age)),
-            ("max_msgs_per_subject", config.max_messages_per_subject.max(0).to_string()),
-            ("duplicate_window", format!("{:?}", config.duplicate_window.min(wanted.duplicate_window))),
+            ("storage", config.storage.clone()),
+            ("retention", config.retention.clone()),
+            ("discard", config.discard.clone()),
+            ("max_age", duration(config.max_age)),
+            ("max_msgs_per_subject", config.max_msgs_per_subject.max(0).to_string()),
+            ("duplicate_window", duration(config.duplicate_window.min(wanted.duplicate_window))),
         ]
     };
     match settings(wanted).into_iter().zip(settings(found)).find(|(wanted, found)| wanted != found) {

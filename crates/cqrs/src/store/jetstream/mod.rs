@@ -3,61 +3,84 @@
 //! A commit is one message, its stream is the subject, and its position is the sequence number. Reads ask the
 //! stream's leader for single messages, so the store needs no consumers.
 
-use async_nats::header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_ID};
-use async_nats::jetstream::message::StreamMessage;
-use async_nats::{Client, HeaderMap};
+use std::time::Duration;
+
 use async_trait::async_trait;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::Outcome;
-use tokio::sync::watch;
+use quorate_messaging::nats::Connection;
+use quorate_messaging::nats::api::{Api, Cause, Failure, Retry, Select, Stored, StreamInfo, StreamState};
+use quorate_messaging::nats::async_nats::header::{
+    NATS_EXPECTED_LAST_SEQUENCE, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_ID,
+};
+use quorate_messaging::nats::async_nats::jetstream::ErrorCode;
+use quorate_messaging::nats::async_nats::jetstream::message::StreamMessage;
+use quorate_messaging::nats::async_nats::{Client, HeaderMap};
+use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use super::Backend;
 use crate::{Commit, Error, StreamId};
 
-mod api;
 mod config;
-use api::{Api, Failure, Select};
+mod search;
 pub use config::JetStreamConfig;
+use search::Search;
 
 /// The backend on NATS JetStream 2.9 or later, which any number of processes can share.
 ///
 /// ```no_run
+/// use quorate_cqrs::store::nats::Connection;
 /// use quorate_cqrs::store::{EventStore, JetStream, JetStreamConfig};
 ///
 /// # async fn connect() -> Result<(), Box<dyn std::error::Error>> {
-/// let client = async_nats::connect("nats://127.0.0.1:4222").await?;
-/// let store = EventStore::new(JetStream::connect(client, JetStreamConfig::new("shop")).await?);
+/// let connection = Connection::connect("nats://127.0.0.1:4222").await?;
+/// let store = EventStore::new(JetStream::open(connection, JetStreamConfig::new("shop")).await?);
 /// # Ok(())
 /// # }
 /// ```
 ///
 /// Calls are retried through a reconnection or a leader change, up to the [timeout](JetStreamConfig::with_timeout).
-/// A retried append is stored once. Loading an aggregate takes one round trip for each commit since its snapshot.
+/// A retried append is stored once. Loading an aggregate takes a request for each commit since its snapshot, and sends
+/// them concurrently.
 #[derive(Debug)]
 pub struct JetStream {
     api: Api,
     config: JetStreamConfig,
     changes: watch::Sender<()>,
     notifier: JoinHandle<()>,
+    /// Limits the reads in flight, so that their answers fit the server's buffer for this client.
+    reads: Semaphore,
+    /// Held by an append that must know the stream's exact size.
+    sized_append: Mutex<()>,
+    has_value_limit: bool,
 }
 
 impl JetStream {
-    /// Creates the store's two JetStream streams, or checks those that exist.
+    /// Creates the store's two JetStream streams, or checks those that exist. It takes a [`Connection`] or an async-nats
+    /// client.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, or if an existing stream belongs to something else, has another number
     /// of replicas than was set, or could discard events. [`Error::Storage`] if the server refuses or does not answer in time.
-    pub async fn connect(client: Client, config: JetStreamConfig) -> Result<Self, Error> {
+    pub async fn open(connection: impl Into<Connection>, config: JetStreamConfig) -> Result<Self, Error> {
         config.validate()?;
-        let api = Api::new(client.clone(), config.timeout);
+        let api = Api::new(connection.into(), config.timeout.min(REQUEST_TIMEOUT), config.timeout);
+        let mut has_value_limit = false;
         for wanted in config.streams() {
-            let found = api.retry(|| api.get_or_create(&wanted)).await.map_err(Failure::not_done)?;
+            let found = api.ensure_stream(&wanted).await.map_err(|failure| {
+                if !failure.is(&[ErrorCode::STREAM_MAX_BYTES_REQUIRED]) {
+                    return read_error(failure);
+                }
+                let reason = "the NATS account requires a limit; set one with `with_bytes_max`".to_owned();
+                Error::Invalid { field: "bytes_max", reason }
+            })?;
             config::check(&wanted, &found)?;
+            has_value_limit = found.max_bytes > 0 || found.max_msgs > 0;
         }
-        let subscription = client.subscribe(config.subject("stored", ">")).await;
-        let mut stored = subscription.map_err(|error| Error::storage(Outcome::NotDone, error))?;
+        let mut stored = api.subscribe(config.subject("stored", ">")).await.map_err(read_error)?;
         let changes = watch::Sender::default();
         let sender = changes.clone();
         let notifier = tokio::spawn(async move {
@@ -65,58 +88,133 @@ impl JetStream {
                 sender.send_replace(());
             }
         });
-        Ok(Self { api, config, changes, notifier })
+        Ok(Self {
+            api,
+            config,
+            changes,
+            notifier,
+            reads: Semaphore::new(READS_MAX),
+            sized_append: Mutex::new(()),
+            has_value_limit,
+        })
+    }
+
+    /// [`open`](Self::open) for a client of async-nats 0.46.
+    pub async fn connect(client: Client, config: JetStreamConfig) -> Result<Self, Error> {
+        Self::open(client, config).await
     }
 
     fn subject(&self, stream: &StreamId) -> String {
         self.config.subject("events", &format!("{}.{}", escape(stream.aggregate()), escape(stream.id())))
     }
 
-    async fn commit(&self, select: Select<'_>) -> Result<Option<Commit>, Error> {
-        let message = self.api.retry(|| self.api.get(&self.config.name, select)).await;
-        message.map_err(Failure::not_done)?.as_ref().map(decode).transpose()
+    async fn info(&self) -> Result<StreamInfo, Error> {
+        self.api.info(&self.config.name).await.map_err(read_error)
     }
 
-    /// Reads a position that is known to exist. A new leader may need a moment until it has it.
-    async fn existing(&self, position: u64) -> Result<Commit, Error> {
-        let get = || async {
-            let message = self.api.get(&self.config.name, Select::Sequence(position)).await?;
-            message.ok_or_else(|| {
-                Failure::Transient(format!("the commit at position {position} is missing").into())
-            })
-        };
-        decode(&self.api.retry(get).await.map_err(Failure::not_done)?)
+    async fn commit(&self, select: Select<'_>) -> Result<Option<Commit>, Error> {
+        self.api.get(&self.config.name, select).await.map_err(read_error)?.as_ref().map(decode).transpose()
+    }
+
+    /// Reads a commit that is known to exist. A new leader may need a moment until it has it.
+    async fn existing(&self, select: Select<'_>, position: u64) -> Result<Commit, Error> {
+        let turn = tokio::time::timeout(self.config.timeout, self.reads.acquire()).await;
+        let _turn = turn.map_err(|elapsed| Error::storage(Outcome::NotDone, elapsed))?;
+        let missing =
+            || Failure::transient(Outcome::NotDone, format!("the commit at position {position} is missing"));
+        let get = || async { self.api.try_get(&self.config.name, select).await?.ok_or_else(missing) };
+        let subject = self.api.subject("STREAM.MSG.GET", &self.config.name);
+        decode(&self.api.retry(&subject, Retry::Always, get).await.map_err(read_error)?)
+    }
+
+    /// Fails if the server has deleted commits from this position on. Its limits delete the oldest first.
+    fn check_complete(&self, info: &StreamInfo, from: u64) -> Result<(), Error> {
+        let StreamState { first_seq, last_seq, messages, .. } = info.state;
+        let has_gaps = !info.config.deny_delete && first_seq + messages <= last_seq;
+        if first_seq <= from && !has_gaps {
+            return Ok(());
+        }
+        let (name, lost) = (&self.config.name, last_seq.saturating_sub(messages));
+        let reason = format!("the JetStream stream {name} has lost {lost} commits; restore it from a backup");
+        Err(Error::Corrupt { reason })
     }
 
     /// Offers a commit as the successor of the one at position `last`, and returns the commit that became that.
-    async fn offer(&self, subject: &str, last: u64, commit: &Commit) -> Result<Commit, Failure> {
-        // Clustered servers up to at least 2.9.20 check the expected sequence only before they replicate a message,
-        // so two concurrent appends can both pass. Equal message IDs make the server drop the second of them.
-        let mut headers = HeaderMap::new();
+    async fn offer(
+        &self,
+        subject: &str,
+        last: u64,
+        commit: &Commit,
+        is_sized: bool,
+    ) -> Result<Commit, Failure> {
+        let (body, mut headers) = (commit.to_bytes(), HeaderMap::new());
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, last.to_string());
-        // They also find headers by substring search, so an ID must not be able to spell a header's name.
-        headers.insert(NATS_MESSAGE_ID, format!("{subject}.{last}").replace('-', "%2D"));
-        if let Some(position) = self.api.publish(subject, headers, commit.to_bytes()).await? {
-            return Ok(commit.clone().at(position));
+        // Clustered servers up to 2.9.20 check the expected sequence only before they replicate a message, so two
+        // concurrent appends can both pass. Equal message IDs make the server drop the second of them. They also find
+        // headers by substring search, so an ID must not be able to spell a header's name.
+        let id = format!("{subject}.{last}").replace('-', "%2D");
+        let mut is_full = false;
+        if is_sized {
+            let StreamInfo { config, state } = self.api.info(&self.config.name).await?;
+            let bytes = state.bytes + (body.len() + subject.len() + id.len() + OVERHEAD_BYTES) as u64;
+            is_full = config.max_bytes > 0 && bytes > config.max_bytes.unsigned_abs();
+            headers.insert(NATS_EXPECTED_LAST_SEQUENCE, state.last_seq.to_string());
+        }
+        if !is_full {
+            let mut with_id = headers.clone();
+            with_id.insert(NATS_MESSAGE_ID, id);
+            let mut stored = self.api.try_publish(subject, &with_id, body.clone().into()).await?;
+            // A refused append can leave its ID reserved. The servers that reserve IDs check sequences correctly.
+            if matches!(stored, Stored::Reserved) {
+                stored = self.api.try_publish(subject, &headers, body.into()).await?;
+            }
+            if let Stored::New(position) = stored {
+                return Ok(commit.clone().at(position));
+            }
         }
         // The winner may be an earlier attempt of this call.
-        let winner = self.api.get(&self.config.name, Select::Next(subject, last + 1)).await?;
-        let winner =
-            winner.ok_or_else(|| Failure::Transient("a concurrent append is still in flight".into()))?;
-        decode(&winner).map_err(|error| Failure::Transient(error.into()))
+        match self.api.try_get(&self.config.name, Select::Next(subject, last + 1)).await? {
+            Some(winner) => decode(&winner)
+                .map_err(|error| Failure { outcome: Outcome::Unknown, ..Failure::fatal(error) }),
+            None if is_full => Err(Failure { outcome: Outcome::NotDone, cause: Cause::Full }),
+            None => Err(Failure::transient(Outcome::NotDone, "a concurrent append is still in flight")),
+        }
+    }
+
+    /// A server closes the connection of a client that exceeds its `max_payload`.
+    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        let limit = self.api.payload_max();
+        let max = limit.saturating_sub(HEADER_BYTES_MAX);
+        if limit == 0 || bytes <= max { Ok(()) } else { Err(Error::TooLarge { bytes, max }) }
     }
 }
 
 #[async_trait]
 impl Backend for JetStream {
     async fn append(&self, commit: &Commit) -> Result<u64, Error> {
-        self.api.check_size(&commit.to_bytes())?;
-        let subject = self.subject(commit.stream());
-        let last = self.commit(Select::Last(&subject)).await?;
+        let (subject, bytes) = (self.subject(commit.stream()), commit.to_bytes().len());
+        self.check_size(bytes)?;
+        // At `max_bytes`, older servers leave their overhead out when they admit a message, and then delete the oldest
+        // one to fit it in. So the client checks the size, and makes the append fail if another has come between.
+        let can_delete = !self.api.is_at_least([2, 10, 5]);
+        let info = async {
+            if can_delete || commit.expected_version() == 0 { self.info().await.map(Some) } else { Ok(None) }
+        };
+        let (last, info) = tokio::try_join!(self.commit(Select::Last(&subject)), info)?;
+        if let (None, Some(info)) = (&last, &info) {
+            self.check_complete(info, 1)?;
+        }
         commit.check_version(last.as_ref().map_or(0, Commit::version))?;
         let last = last.as_ref().map_or(0, Commit::position);
-        let winner =
-            self.api.retry(|| self.offer(&subject, last, commit)).await.map_err(Failure::of_write)?;
+        let is_sized = can_delete && info.is_some_and(|info| info.config.max_bytes > 0);
+        // The lock only spares this process's appends their conflicts.
+        let _turn = match is_sized {
+            true => tokio::time::timeout(self.config.timeout, self.sized_append.lock()).await.ok(),
+            false => None,
+        };
+        let _upload = self.api.upload_turn(bytes).await.map_err(read_error)?;
+        let offer = || self.offer(&subject, last, commit, is_sized);
+        let winner = self.api.retry(&subject, Retry::Always, offer).await.map_err(write_error)?;
         if winner.checkpoint().commit_id() == commit.checkpoint().commit_id() {
             Ok(winner.position())
         } else {
@@ -124,33 +222,39 @@ impl Backend for JetStream {
         }
     }
 
-    async fn read_stream(
-        &self,
-        stream: &StreamId,
-        mut from: u64,
-        limit: usize,
-    ) -> Result<Vec<Commit>, Error> {
-        let (subject, mut commits) = (self.subject(stream), Vec::new());
-        while commits.len() < limit {
-            let Some(commit) = self.commit(Select::Next(&subject, from)).await? else { break };
-            from = commit.position() + 1;
-            commits.push(commit);
+    async fn read_stream(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
+        let subject = self.subject(stream);
+        let last = async { if limit > 1 { self.commit(Select::Last(&subject)).await } else { Ok(None) } };
+        let (first, last) = tokio::try_join!(self.commit(Select::Next(&subject, from)), last)?;
+        if from == 1 && first.as_ref().is_none_or(|first| first.expected_version() > 0) {
+            self.check_complete(&self.info().await?, from)?;
         }
-        Ok(commits)
+        let Some(first) = first else { return Ok(Vec::new()) };
+        let mut search = Search::new(first, last, limit);
+        loop {
+            let probes = search.probes(READS_MAX);
+            if probes.is_empty() {
+                return Ok(search.finish());
+            }
+            let found =
+                try_join_all(probes.iter().map(|&from| self.existing(Select::Next(&subject, from), from)))
+                    .await?;
+            probes.into_iter().zip(found).for_each(|(from, commit)| search.add(from, commit));
+        }
     }
 
     async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
-        let positions = (from..=self.head().await?).take(limit);
-        stream::iter(positions)
-            .map(|position| self.existing(position))
+        let info = self.info().await?;
+        self.check_complete(&info, from)?;
+        stream::iter((from..=info.state.last_seq).take(limit))
+            .map(|position| self.existing(Select::Sequence(position), position))
             .buffered(READS_MAX)
             .try_collect()
             .await
     }
 
     async fn head(&self) -> Result<u64, Error> {
-        let info = self.api.retry(|| self.api.info(&self.config.name)).await.map_err(Failure::not_done)?;
-        Ok(info.state.last_sequence)
+        Ok(self.info().await?.state.last_seq)
     }
 
     fn changes(&self) -> watch::Receiver<()> {
@@ -158,16 +262,35 @@ impl Backend for JetStream {
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error> {
-        self.api.check_size(&value)?;
+        self.check_size(value.len())?;
+        // At its limit, this stream would delete other values. The margin is for concurrent writers.
+        if self.has_value_limit {
+            let info = self.api.info(&self.config.values_stream()).await;
+            let StreamInfo { config, state } = info.map_err(read_error)?;
+            let exceeds = |used: u64, max: i64| max > 0 && used > (max - max / 5).unsigned_abs();
+            if exceeds(state.bytes + value.len() as u64, config.max_bytes)
+                || exceeds(state.messages + 1, config.max_msgs)
+            {
+                return Err(Error::Full { outcome: Outcome::NotDone });
+            }
+        }
         let subject = self.config.subject("values", &escape(key));
-        let publish = || self.api.publish(&subject, HeaderMap::new(), value.clone());
-        self.api.retry(publish).await.map(drop).map_err(Failure::of_write)
+        self.api
+            .publish(&subject, &HeaderMap::new(), value.into(), Retry::Always)
+            .await
+            .map(drop)
+            .map_err(write_error)
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         let (stream, subject) = (self.config.values_stream(), self.config.subject("values", &escape(key)));
-        let message = self.api.retry(|| self.api.get(&stream, Select::Last(&subject))).await;
-        Ok(message.map_err(Failure::not_done)?.map(|message| message.payload.into()))
+        let message = self.api.get(&stream, Select::Last(&subject)).await.map_err(read_error)?;
+        Ok(message.map(|message| message.payload.into()))
+    }
+
+    async fn close(&self) -> Result<(), Error> {
+        self.notifier.abort();
+        Ok(())
     }
 }
 
@@ -178,7 +301,18 @@ impl Drop for JetStream {
 }
 
 fn decode(message: &StreamMessage) -> Result<Commit, Error> {
-    Commit::from_bytes(message.sequence, &message.payload)
+    Ok(Commit::from_bytes(message.sequence, &message.payload)?.or_time(message.time.into()))
+}
+
+fn read_error(failure: Failure) -> Error {
+    Error::storage(Outcome::NotDone, failure.into_source())
+}
+
+fn write_error(failure: Failure) -> Error {
+    match failure.outcome {
+        outcome if failure.is_stream_full() || failure.is_disk_full() => Error::Full { outcome },
+        outcome => Error::storage(outcome, failure.into_source()),
+    }
 }
 
 /// Makes any text one subject token, without wildcards, separators or white space.
@@ -187,5 +321,8 @@ fn escape(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string()
 }
 
-/// The requests that one read has in flight.
-const READS_MAX: usize = 32;
+const READS_MAX: usize = 64;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const HEADER_BYTES_MAX: usize = 2048;
+/// Covers the names and numbers in an append's headers, and the server's record.
+const OVERHEAD_BYTES: usize = 256;

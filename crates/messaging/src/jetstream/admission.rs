@@ -1,0 +1,162 @@
+//! A topic's size limits under `Overflow::Reject`, as publishers enforce them.
+//!
+//! The server's own limits are not safe. At `max_bytes`, NATS before 2.10.5 can admit a message and delete the oldest
+//! one. At `max_msgs`, the replicas of a 2.9 queue can decide differently, and a 2.10 cluster blocks the message's ID.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{SETTINGS_LIFE, lock};
+use crate::error::Result;
+use crate::nats::api::{Failure, StreamInfo};
+use crate::{Message, Outcome, Overflow, TopicConfig};
+
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    state: Mutex<State>,
+    /// Held by the one publisher that asks the server for its size.
+    renewal: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The topic's settings, and when they were read.
+    config: Option<(TopicConfig, Instant)>,
+    /// What this process may publish before it asks the server again.
+    allowance: Amount,
+    /// Admitted messages whose publish has not ended.
+    in_flight: Amount,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Amount {
+    messages: u64,
+    bytes: u64,
+}
+
+/// Room for one message, until its publish ends.
+pub(super) struct Permit<'a> {
+    admission: &'a Admission,
+    bytes: u64,
+}
+
+impl Admission {
+    /// Validates a message, and returns `None` if the limits leave no room for it. `load` reads the topic.
+    pub(super) async fn admit<F>(
+        &self,
+        message: &Message,
+        patience: Duration,
+        load: impl Fn() -> F,
+    ) -> Result<Option<Permit<'_>>>
+    where
+        F: Future<Output = Result<(TopicConfig, StreamInfo)>>,
+    {
+        if let Some(permit) = self.spend(message)? {
+            return Ok(Some(permit));
+        }
+        let busy =
+            || Failure::transient(Outcome::NotDone, "earlier publishes to the topic have no answer yet");
+        let renewal = timeout(patience, self.renewal.lock()).await.map_err(|_| busy())?;
+        let (_renewal, started, bytes) = (renewal, Instant::now(), message.size());
+        loop {
+            if let Some(permit) = self.spend(message)? {
+                return Ok(Some(permit));
+            }
+            // Nothing is admitted from here on. The server may or may not have counted what is in flight.
+            let unsure = {
+                let mut state = lock(&self.state);
+                state.allowance = Amount::default();
+                state.in_flight
+            };
+            let (config, info) = Box::pin(load()).await?;
+            message.validate(&config)?;
+            let free = free(&config, &info);
+            if let Some(rest) = free.less(unsure).and_then(|free| free.less(Amount { messages: 1, bytes })) {
+                let mut state = lock(&self.state);
+                state.config = Some((config, Instant::now()));
+                // The server's overhead and other publishers use up the rest.
+                state.allowance = Amount { messages: rest.messages / 8, bytes: rest.bytes / 8 };
+                return Ok(Some(self.permit(&mut state, bytes)));
+            }
+            if free.less(Amount { messages: 1, bytes }).is_none() {
+                return Ok(None);
+            }
+            if started.elapsed() >= patience {
+                return Err(busy().into());
+            }
+            sleep(IN_FLIGHT_PAUSE).await;
+        }
+    }
+
+    pub(super) fn recent_config(&self) -> Option<TopicConfig> {
+        lock(&self.state).recent_config().cloned()
+    }
+
+    /// Makes the next publish read the topic.
+    pub(super) fn reset(&self) {
+        lock(&self.state).config = None;
+    }
+
+    fn spend(&self, message: &Message) -> Result<Option<Permit<'_>>> {
+        let mut state = lock(&self.state);
+        let Some(config) = state.recent_config() else { return Ok(None) };
+        message.validate(config)?;
+        let bytes = message.size();
+        let Some(rest) = state.allowance.less(Amount { messages: 1, bytes }) else { return Ok(None) };
+        state.allowance = rest;
+        Ok(Some(self.permit(&mut state, bytes)))
+    }
+
+    fn permit(&self, state: &mut State, bytes: u64) -> Permit<'_> {
+        state.in_flight.messages += 1;
+        state.in_flight.bytes += bytes;
+        Permit { admission: self, bytes }
+    }
+}
+
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        let mut state = lock(&self.admission.state);
+        state.in_flight.messages -= 1;
+        state.in_flight.bytes -= self.bytes;
+    }
+}
+
+impl State {
+    fn recent_config(&self) -> Option<&TopicConfig> {
+        self.config.as_ref().filter(|(_, read)| read.elapsed() < SETTINGS_LIFE).map(|(config, _)| config)
+    }
+}
+
+impl Amount {
+    fn less(self, other: Self) -> Option<Self> {
+        Some(Self {
+            messages: self.messages.checked_sub(other.messages)?,
+            bytes: self.bytes.checked_sub(other.bytes)?,
+        })
+    }
+}
+
+fn free(config: &TopicConfig, info: &StreamInfo) -> Amount {
+    if config.overflow != Overflow::Reject {
+        return Amount { messages: u64::MAX, bytes: u64::MAX };
+    }
+    Amount {
+        messages: config.messages_max.saturating_sub(info.state.messages),
+        bytes: config.bytes_max.min(usable_bytes(info)).saturating_sub(info.state.bytes),
+    }
+}
+
+/// What clients may store in a stream, so that concurrent ones stay below its `max_bytes`.
+pub(super) fn usable_bytes(info: &StreamInfo) -> u64 {
+    u64::try_from(info.config.max_bytes).ok().filter(|&max| max > 0).map_or(u64::MAX, |max| max - max / 5)
+}
+
+/// The `max_bytes` that makes this many bytes usable.
+pub(super) fn with_margin(bytes: u64) -> u64 {
+    bytes.saturating_add(bytes / 4).saturating_add(1 << 20)
+}
+
+const IN_FLIGHT_PAUSE: Duration = Duration::from_millis(2);

@@ -1,0 +1,153 @@
+//! A group's unacknowledged messages.
+//!
+//! The server reports only where each consumer's acknowledgements are complete, and how many are missing beyond that.
+//! A queue removes acknowledged messages, but on a topic they cannot be told from the others.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use super::group::RemoteGroup;
+use super::session::RemoteSession;
+use super::{format, wall_clock};
+use crate::broker::{Session, Settlement};
+use crate::error::Result;
+use crate::nats::api::{ConsumerInfo, Select};
+use crate::{Message, Retention};
+
+pub(super) async fn list(group: &RemoteGroup, after: u64, max: usize) -> Result<Vec<Message>> {
+    let (consumers, mut messages) = (group.consumers().await?, Vec::new());
+    let mut heads = try_join_all(consumers.iter().map(|info| next(group, info, after))).await?;
+    let mut bytes = 0;
+    while messages.len() < max.min(PAGE_MAX) && bytes < PAGE_BYTES_MAX {
+        let sequences =
+            heads.iter().zip(0..).filter_map(|(head, lane)| Some((head.as_ref()?.sequence, lane)));
+        let Some((sequence, lane)) = sequences.min() else { break };
+        let following = next(group, &consumers[lane], sequence).await?;
+        messages.extend(std::mem::replace(&mut heads[lane], following));
+        bytes += messages.last().map_or(0, Message::size);
+    }
+    Ok(messages)
+}
+
+pub(super) async fn oldest_age(group: &RemoteGroup) -> Result<Option<Duration>> {
+    let consumers = group.consumers().await?;
+    Ok(try_join_all(consumers.iter().map(|info| lane_age(group, info))).await?.into_iter().flatten().max())
+}
+
+pub(super) async fn purge(group: RemoteGroup) -> Result<u64> {
+    #[derive(Deserialize)]
+    struct Purged {
+        purged: u64,
+    }
+    let (config, info) = group.topic.load().await?;
+    if config.retention == Retention::UntilAcked {
+        let Purged { purged } =
+            group.topic.api.call("STREAM.PURGE", &group.topic.stream, Value::Null).await?;
+        return group.clear_refunds().await.map(|()| purged);
+    }
+    // Other groups need the messages, and a consumer cannot be moved. So this one acknowledges them all.
+    let lag = group.stats().await?.lag;
+    let session = RemoteSession::start(group).await?;
+    let discarded = discard(&session, info.state.last_seq).await;
+    session.drain().await?;
+    discarded.map(|()| lag)
+}
+
+/// Acknowledges the group's messages up to `last`.
+async fn discard(session: &RemoteSession, last: u64) -> Result<()> {
+    let group = &session.group;
+    let mut done = vec![0; group.lanes];
+    loop {
+        let mut is_finished = true;
+        // What other consumers hold, or what waits for a retry, is acknowledged by its sequence number.
+        for (lane, info) in group.consumers().await?.iter().enumerate() {
+            let end = if info.num_ack_pending == 0 { 0 } else { info.delivered.stream_seq.min(last) };
+            let first = next(group, info, done[lane]).await?.map(|message| message.sequence);
+            // The counts of a replicated consumer can be ahead of its positions, so only the stream is asked.
+            is_finished &= first.is_none_or(|first| first > last);
+            if let Some(first) = first.filter(|&first| first <= end) {
+                done[lane] = end.min(first + 255);
+                let path = &group.lane(lane).path();
+                try_join_all((first..=done[lane]).map(|sequence| async move {
+                    group
+                        .topic
+                        .api
+                        .acknowledge(&format!("$JS.ACK.{path}.1.{sequence}.0.0.0"), "+ACK".into())
+                        .await
+                }))
+                .await?;
+            }
+        }
+        if is_finished {
+            return Ok(());
+        }
+        while let Ok(leases) = timeout(QUIET, session.fetch(usize::MAX)).await {
+            let leases = leases?;
+            try_join_all(leases.iter().map(|lease| {
+                session.settle(
+                    lease,
+                    if lease.message.sequence <= last { Settlement::Ack } else { Settlement::Release },
+                )
+            }))
+            .await?;
+            if leases.iter().any(|lease| lease.message.sequence > last) {
+                break;
+            }
+        }
+    }
+}
+
+/// Reads on until a message that was never delayed, since the later ones are younger.
+async fn lane_age(group: &RemoteGroup, info: &ConsumerInfo) -> Result<Option<Duration>> {
+    let (now, delivered) = (wall_clock(), info.delivered.stream_seq);
+    let (mut oldest, mut after, mut unexplained) = (None, 0, info.num_ack_pending);
+    for step in 0..2 * SCAN_MAX {
+        if unexplained == 0 || step == SCAN_MAX {
+            after = after.max(delivered);
+        }
+        let Some(message) = next(group, info, after).await? else { break };
+        after = message.sequence;
+        let Some(due) = message.due_at else {
+            return Ok(
+                oldest.max(message.published_at.map(|time| now.duration_since(time).unwrap_or_default()))
+            );
+        };
+        oldest = oldest.max(now.duration_since(due).ok());
+        // A message that is not due cannot have been acknowledged.
+        unexplained = unexplained.saturating_sub((due > now).into());
+    }
+    Ok(oldest)
+}
+
+/// The first message after a sequence number that a consumer may still need.
+async fn next(group: &RemoteGroup, info: &ConsumerInfo, mut after: u64) -> Result<Option<Message>> {
+    let topic = &group.topic;
+    let filter = match info.config.filter_subject.as_str() {
+        "" => &format!("{}.log.>", topic.root),
+        filter => filter,
+    };
+    while let Some(from) = after.checked_add(1) {
+        let Some(stored) = topic.api.get(&topic.stream, Select::Next(filter, from.max(info.floor()))).await?
+        else {
+            break;
+        };
+        if !format::is_for_other(&stored.headers, &group.name) {
+            let subject = topic.split_subject(&stored.subject).1;
+            let message =
+                format::message(subject, Some(&stored.headers), stored.payload, Some(stored.time.into()));
+            return Ok(Some(Message { sequence: stored.sequence, ..message }));
+        }
+        after = stored.sequence;
+    }
+    Ok(None)
+}
+
+const PAGE_MAX: usize = 1024;
+const PAGE_BYTES_MAX: u64 = 16 << 20;
+/// The most delayed messages that `oldest_age` reads among the delivered ones, and again among the others.
+const SCAN_MAX: usize = 128;
+const QUIET: Duration = Duration::from_millis(100);

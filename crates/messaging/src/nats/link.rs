@@ -1,0 +1,128 @@
+//! What is needed of a NATS client, for each supported version of async-nats. Messages have the types of 0.46.
+
+use std::any::Any;
+use std::fmt::Debug;
+
+use async_nats::{HeaderMap, Message};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+
+use super::Connection;
+use crate::error::BoxError;
+
+#[async_trait]
+pub(super) trait Link: Debug + Send + Sync + 'static {
+    /// Waits for the answer without a time limit. Returns `None` if nothing subscribes to the subject.
+    async fn request(
+        &self,
+        subject: String,
+        headers: Option<HeaderMap>,
+        body: Bytes,
+    ) -> Result<Option<Bytes>, BoxError>;
+
+    async fn send(&self, subject: String, reply: String, body: Bytes) -> Result<(), BoxError>;
+
+    async fn subscribe(&self, subject: String) -> Result<BoxStream<'static, Message>, BoxError>;
+
+    fn inbox(&self) -> String;
+
+    fn is_connected(&self) -> bool;
+
+    fn server(&self) -> Server;
+
+    fn as_any(&self) -> &dyn Any;
+}
+
+/// The server that the client last connected to. All is empty before the first connection.
+pub(super) struct Server {
+    pub(super) version: String,
+    pub(super) payload_max: usize,
+    pub(super) is_clustered: bool,
+    pub(super) domain: Option<String>,
+}
+
+macro_rules! link {
+    ($nats:ident, $headers_out:expr, $message_in:expr) => {
+        impl From<$nats::Client> for Connection {
+            fn from(client: $nats::Client) -> Self {
+                Self::new(client)
+            }
+        }
+
+        #[async_trait]
+        impl Link for $nats::Client {
+            async fn request(
+                &self,
+                subject: String,
+                headers: Option<HeaderMap>,
+                body: Bytes,
+            ) -> Result<Option<Bytes>, BoxError> {
+                let mut request = $nats::Request::new().payload(body).timeout(None);
+                request.headers = headers.map($headers_out);
+                match self.send_request(subject, request).await {
+                    Ok(answer) => Ok(Some(answer.payload)),
+                    Err(error) if error.kind() == $nats::RequestErrorKind::NoResponders => Ok(None),
+                    Err(error) => Err(error.into()),
+                }
+            }
+
+            async fn send(&self, subject: String, reply: String, body: Bytes) -> Result<(), BoxError> {
+                Ok(self.publish_with_reply(subject, reply, body).await?)
+            }
+
+            async fn subscribe(&self, subject: String) -> Result<BoxStream<'static, Message>, BoxError> {
+                Ok($nats::Client::subscribe(self, subject).await?.map($message_in).boxed())
+            }
+
+            fn as_any(&self) -> &dyn Any {
+                self
+            }
+
+            fn inbox(&self) -> String {
+                self.new_inbox()
+            }
+
+            fn is_connected(&self) -> bool {
+                self.connection_state() == $nats::connection::State::Connected
+            }
+
+            fn server(&self) -> Server {
+                let $nats::ServerInfo { version, max_payload, cluster, domain, .. } = self.server_info();
+                Server { version, payload_max: max_payload, is_clustered: cluster.is_some(), domain }
+            }
+        }
+    };
+}
+
+link!(async_nats, std::convert::identity, std::convert::identity);
+
+#[cfg(feature = "async-nats-053")]
+mod v053 {
+    use super::*;
+
+    macro_rules! convert {
+        ($headers:expr, $nats:ident) => {{
+            let mut converted = $nats::HeaderMap::new();
+            for (name, values) in $headers.iter() {
+                values.iter().for_each(|value| converted.append(name.to_string(), value.as_str()));
+            }
+            converted
+        }};
+    }
+
+    fn message_in(message: async_nats_053::Message) -> Message {
+        Message {
+            subject: message.subject.into_string().into(),
+            reply: message.reply.map(|reply| reply.into_string().into()),
+            payload: message.payload,
+            headers: message.headers.map(|headers| convert!(headers, async_nats)),
+            status: message.status.and_then(|status| status.as_u16().try_into().ok()),
+            description: message.description,
+            length: message.length,
+        }
+    }
+
+    link!(async_nats_053, |headers: HeaderMap| convert!(headers, async_nats_053), message_in);
+}

@@ -1,0 +1,155 @@
+//! The connection to NATS. The [`JetStream`](crate::JetStream) broker and the event store of `quorate-cqrs` can share
+//! one.
+
+#[doc(hidden)]
+pub mod api;
+mod link;
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+#[doc(no_inline)]
+pub use async_nats;
+use async_nats::{ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError};
+#[cfg(feature = "async-nats-053")]
+#[doc(no_inline)]
+pub use async_nats_053;
+use percent_encoding::percent_decode_str;
+
+use self::link::Link;
+use crate::Outcome;
+use crate::error::{BoxError, Error, Result};
+use crate::subject::check_name;
+
+/// A connection to NATS, and the JetStream domain to use. Clones share it.
+///
+/// It also converts from a client of [`async_nats`] 0.46 or, with the feature `async-nats-053`, of 0.53. Such a client
+/// keeps the server's errors to itself, so a missing permission then shows as a timeout.
+///
+/// ```no_run
+/// use quorate_messaging::nats::Connection;
+/// use quorate_messaging::{JetStream, JetStreamConfig};
+///
+/// # async fn connect() -> Result<(), quorate_messaging::Error> {
+/// let connection = Connection::connect("nats://shop:secret@127.0.0.1:4222").await?.with_domain("hub")?;
+/// let broker = JetStream::with_connection(connection, JetStreamConfig::default())?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Connection {
+    link: Arc<dyn Link>,
+    domain: Option<String>,
+    /// The server's latest permission errors.
+    violations: Arc<Mutex<VecDeque<String>>>,
+    /// Limits the large messages that wait for their confirmation.
+    uploads: Arc<tokio::sync::Semaphore>,
+}
+
+impl Connection {
+    /// Connects to one of a comma-separated list of server URLs, and reconnects whenever needed.
+    ///
+    /// A URL may have a percent-encoded `user:password@` or `token@`. The first that does serves for all servers.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a malformed URL, [`Error::Refused`] for wrong credentials, or [`Error::Unavailable`] if no
+    /// server accepts the connection.
+    pub async fn connect(urls: &str) -> Result<Self> {
+        let (servers, mut attempts) = (parse(urls)?, 0);
+        loop {
+            attempts += 1;
+            match Self::open(&servers, ConnectOptions::new()).await {
+                // The client does not try the other servers if one dies during the handshake.
+                Err((ConnectErrorKind::Io, _)) if attempts < servers.len() => {}
+                result => return result.map_err(connect_error),
+            }
+        }
+    }
+
+    /// Like [`connect`](Self::connect), with options such as TLS or a credentials file. It replaces their event
+    /// callback.
+    pub async fn connect_with(urls: &str, options: ConnectOptions) -> Result<Self> {
+        Self::open(&parse(urls)?, options).await.map_err(connect_error)
+    }
+
+    /// Uses the JetStream of another domain, such as the hub of a leaf node.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless the name has 1 to 64 ASCII letters, digits, `-` and `_`.
+    pub fn with_domain(self, domain: &str) -> Result<Self> {
+        check_name("domain", domain).map(|()| Self { domain: Some(domain.to_owned()), ..self })
+    }
+
+    /// The client, for other uses of NATS. It is `None` if the connection was made from another version's.
+    pub fn client(&self) -> Option<async_nats::Client> {
+        self.link.as_any().downcast_ref().cloned()
+    }
+
+    fn new(link: impl Link) -> Self {
+        let uploads = Arc::new(tokio::sync::Semaphore::new(api::UPLOAD_BYTES_MAX));
+        Self { link: Arc::new(link), domain: None, violations: Arc::default(), uploads }
+    }
+
+    async fn open(servers: &[ServerAddr], mut options: ConnectOptions) -> Result<Self, ConnectFailure> {
+        let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
+            Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
+            Some((token, None)) => options.token(decode(token)),
+            None => options,
+        };
+        let violations = Arc::<Mutex<VecDeque<String>>>::default();
+        let recorded = Arc::clone(&violations);
+        let options = options.event_callback(move |event| {
+            let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
+            match event {
+                Event::ServerError(ServerError::Other(text)) if text.contains("Permissions Violation") => {
+                    recorded.truncate(VIOLATIONS_MAX - 1);
+                    recorded.push_front(text);
+                }
+                Event::Disconnected => recorded.clear(),
+                _ => {}
+            }
+            std::future::ready(())
+        });
+        match tokio::time::timeout(CONNECT_TIMEOUT, options.connect(servers)).await {
+            Ok(Ok(client)) => Ok(Self { violations, ..client.into() }),
+            Ok(Err(error)) => Err((error.kind(), error.into())),
+            Err(elapsed) => Err((ConnectErrorKind::TimedOut, elapsed.into())),
+        }
+    }
+
+    /// The permission error that explains why a request got no answer. One for a publish is reported once, because
+    /// the operator may grant the permission.
+    fn violation(&self, subject: &str) -> Option<String> {
+        let mut violations = self.violations.lock().unwrap_or_else(PoisonError::into_inner);
+        let publish = format!("Publish to \"{subject}\"");
+        match violations.iter().position(|text| text.contains(&publish)) {
+            Some(index) => violations.remove(index),
+            None => {
+                let inbox = self.link.inbox();
+                let replies = format!("Subscription to \"{}.", inbox.rsplit_once('.')?.0);
+                violations.iter().find(|text| text.contains(&replies)).cloned()
+            }
+        }
+    }
+}
+
+type ConnectFailure = (ConnectErrorKind, BoxError);
+
+fn connect_error((kind, source): ConnectFailure) -> Error {
+    match kind {
+        ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
+            Error::Refused(source.into())
+        }
+        _ => Error::Unavailable { outcome: Outcome::NotDone, source: source.into() },
+    }
+}
+
+fn parse(urls: &str) -> Result<Vec<ServerAddr>> {
+    let servers: Result<_, std::io::Error> = urls.split(',').map(|url| url.trim().parse()).collect();
+    servers.map_err(|error| Error::Invalid { field: "urls", reason: error.to_string() })
+}
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const VIOLATIONS_MAX: usize = 256;
