@@ -64,19 +64,22 @@ impl Cluster {
             _directory: directory,
         };
 
-        let context = jetstream::new(cluster.connect().await);
         let probe = jetstream::stream::Config {
             name: "probe".into(),
             num_replicas: size,
             max_bytes: if config.is_empty() { -1 } else { 1024 },
             ..Default::default()
         };
-        let ready = async {
-            while !matches!(tokio::time::timeout(SECOND, context.create_stream(&probe)).await, Ok(Ok(_))) {
-                tokio::time::sleep(SECOND / 20).await;
+        // Each attempt has a new client, so that none depends on a connection from before the cluster had formed.
+        let attempt = async || jetstream::new(cluster.connect().await).create_stream(&probe).await.map(drop);
+        let started = tokio::time::Instant::now();
+        loop {
+            match tokio::time::timeout(2 * SECOND, attempt()).await {
+                Ok(Ok(())) => break,
+                failure => assert!(started.elapsed() < 60 * SECOND, "the servers did not start: {failure:?}"),
             }
-        };
-        tokio::time::timeout(60 * SECOND, ready).await.expect("the servers start");
+            tokio::time::sleep(SECOND / 10).await;
+        }
         cluster
     }
 

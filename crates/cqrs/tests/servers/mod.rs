@@ -23,6 +23,12 @@ async fn connect(client: &Client, config: JetStreamConfig) -> Result<EventStore,
     JetStream::connect(client.clone(), config).await.map(EventStore::new)
 }
 
+/// It only has to compile.
+fn _connecting_can_be_spawned(client: Client) {
+    tokio::spawn(JetStream::connect(client, JetStreamConfig::new("shop")));
+    tokio::spawn(quorate_messaging::JetStream::connect(""));
+}
+
 async fn replicated(cluster: &Cluster, name: &str) -> EventStore {
     let config = JetStreamConfig::new(name.replace('_', "-")).with_timeout(PATIENCE);
     connect(&cluster.connect().await, config).await.unwrap()
