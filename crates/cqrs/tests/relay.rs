@@ -47,6 +47,8 @@ async fn messages_are_in_order_and_have_stable_distinct_ids() {
     assert_eq!(Vec::from_iter(first.iter().map(|message| message.body)), [1, 10, -10, 2, 20, 3, 30]);
     assert_eq!((ids(&first).len(), first[0].key.as_deref()), (7, Some("alice")));
 
+    // The broker still knows the last ID until then.
+    tokio::time::sleep(TopicConfig::default().dedup_window).await;
     projector.rebuild().await.unwrap();
     projector.catch_up(PATIENCE).await.unwrap();
     assert_eq!(ids(&drain(&queue).await), ids(&first));
