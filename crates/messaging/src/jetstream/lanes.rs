@@ -175,6 +175,12 @@ impl Lanes {
         lane.active
     }
 
+    /// How much earlier a lease may have begun than [`on_message`](Self::on_message) says. With a long request, only
+    /// the arrival is known.
+    pub(super) fn transit_max(&self, lease: Duration) -> Duration {
+        if self.can_watch { Duration::ZERO } else { (lease / 10).min(TRANSIT_MAX) }
+    }
+
     pub(super) fn on_status(&mut self, lane: usize, id: u64, status: Status, now: Instant) -> bool {
         let is_ordered = self.is_ordered();
         let Some(lane) = self.lanes.get_mut(lane).filter(|lane| lane.last.id == id && lane.remaining > 0)
@@ -263,6 +269,7 @@ const TURN: Duration = Duration::from_millis(40);
 const LONG_EXPIRY: Duration = Duration::from_millis(61_300);
 const HEARTBEAT_MIN: Duration = Duration::from_millis(100);
 const HEARTBEAT_MAX: Duration = Duration::from_millis(2300);
+const TRANSIT_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

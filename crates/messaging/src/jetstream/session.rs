@@ -246,7 +246,10 @@ impl Puller {
         while !self.buffer.is_empty() {
             let Some((max, responder)) = self.fetches.pop_front() else { break };
             let (timeout, count) = (self.group.config().visibility_timeout, max.min(self.buffer.len()));
-            let leases = self.buffer.drain(..count).map(|lease| Lease { timeout, ..lease }).collect();
+            let transit = self.lanes.transit_max(timeout);
+            let earlier = |sent: Instant| sent.checked_sub(transit).unwrap_or(sent);
+            let hand_out = |lease: Lease| Lease { timeout, sent: lease.sent.map(earlier), ..lease };
+            let leases = self.buffer.drain(..count).map(hand_out).collect();
             self.keep(responder.send(Ok(leases)).err().and_then(Result::ok).unwrap_or_default());
         }
         while self.buffer.front().is_some_and(|lease| self.held_until(lease) <= Instant::now()) {
