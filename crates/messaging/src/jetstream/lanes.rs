@@ -34,6 +34,8 @@ struct Lane {
     remaining: usize,
     /// When the last request was sent or, if it is a long one, last brought an answer in time.
     active: Instant,
+    /// When the last request that was no watch was sent.
+    pulled: Instant,
     /// When the last request counts as lost. With nothing remaining, when the next one may be sent.
     until: Instant,
 }
@@ -74,6 +76,7 @@ impl Lanes {
             last: Request::default(),
             remaining: 0,
             active: now,
+            pulled: now,
             until: now,
         };
         let (lanes, bytes_max) = ((0..count).map(lane).collect(), PULL_BYTES.max(2 * message_bytes_max));
@@ -152,6 +155,7 @@ impl Lanes {
         let until = now + request.silence_max() + self.patience;
         let lane = &mut self.lanes[index];
         (lane.last, lane.remaining, lane.active, lane.until) = (request, request.batch, now, until);
+        lane.pulled = if request.is_watch { lane.pulled } else { now };
         Some(request)
     }
 
@@ -172,7 +176,8 @@ impl Lanes {
         }
         // A keyed lane delivers nothing until this message is settled.
         lane.has_work = index + 1 == count || !self.can_watch;
-        lane.active
+        // A cluster replicates a delivery first, so the message can arrive after its pull has expired.
+        if self.can_watch { lane.pulled } else { lane.active }
     }
 
     /// How much earlier a lease may have begun than [`on_message`](Self::on_message) says. With a long request, only
@@ -331,6 +336,16 @@ mod tests {
             lanes.next_request(2, healed).unwrap();
             assert_eq!(lanes.on_message(0, 1, healed), healed);
         }
+    }
+
+    #[test]
+    fn a_message_that_arrives_after_its_pull_has_expired_is_leased_from_that_pull() {
+        let sent = Instant::now();
+        let mut lanes = Lanes::new(1, true, SECOND, 1000, sent);
+        let pull = lanes.next_request(1, sent).unwrap();
+        lanes.on_status(0, pull.id, Status::Expired, sent + pull.expiry);
+        assert!(lanes.next_request(1, sent + pull.expiry).unwrap().is_watch);
+        assert_eq!(lanes.on_message(0, 1, sent + SECOND), sent);
     }
 
     #[test]
