@@ -1,11 +1,11 @@
 //! Which pull requests a consumer sends, as a sans-IO state machine.
 //!
-//! The server leases a message as soon as a request waits for it, so a consumer asks for no more than it can take. It
-//! cannot know which of an ordered group's lanes have work, so it *watches* them: a request for one byte leases nothing,
-//! and ends when a message is ready. Idle consumers watch too, since a long watch is cheap and safe to abandon.
+//! The server leases a message as soon as a request waits for it, so a consumer asks for no more than it can take. An
+//! idle consumer *watches* its lane: a request for one byte leases nothing, ends when a message is ready, and is safe to
+//! abandon.
 //!
-//! Old servers lose a redelivery to such a request, and to one that has just expired. There, all requests are long, a
-//! watch pulls one message, and the session gives back what it cannot use.
+//! Old servers lose a redelivery to such a request, and to one that has just expired. There, and in ordered groups, all
+//! requests are long, a watch pulls one message, and the session gives back what it cannot use.
 
 use std::time::Duration;
 

@@ -42,7 +42,8 @@ impl RemoteSession {
         let (group, (commands, inbox)) = (Arc::new(group), mpsc::channel(16));
         let (topic, (config, _)) = (&group.topic, group.topic.load().await?);
         let (reply, largest) = (topic.api.inbox(), config.message_bytes_max.min(topic.payload_max) as usize);
-        let can_watch = topic.has_sound_consumers();
+        // With one-byte watches, an ordered group on a 2.15 cluster sometimes lost an attempt of a job.
+        let can_watch = topic.has_sound_consumers() && group.lanes == 1;
         let puller = Puller {
             lanes: Lanes::new(group.lanes, can_watch, topic.api.request_timeout, largest, Instant::now()),
             answers: topic.api.subscribe(format!("{reply}.*.*")).await?,
