@@ -224,7 +224,7 @@ impl Lanes {
         }
     }
 
-    /// The lanes where an old server would spend a redelivery on a request that nobody listens to any more.
+    /// The lanes where an old server would spend a redelivery on a request without a subscriber.
     pub(super) fn abandoned(&self) -> impl Iterator<Item = usize> {
         self.lanes.iter().filter(|lane| !self.can_watch && lane.remaining > 0).map(|lane| lane.last.lane)
     }

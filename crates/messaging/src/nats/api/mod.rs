@@ -82,7 +82,7 @@ impl Api {
         self.is_local(&server.domain) && numbers.ge(version)
     }
 
-    /// Repeats an attempt on `subject` until it succeeds, fails for good or has used up the retry timeout.
+    /// Repeats an attempt on `subject` until it succeeds, fails permanently or exceeds the retry timeout.
     pub async fn retry<T, F>(&self, subject: &str, retry: Retry, attempt: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
