@@ -4,8 +4,8 @@
 //! idle consumer *watches* its lane: a request for one byte leases nothing, ends when a message is ready, and is safe to
 //! abandon.
 //!
-//! Old servers lose a redelivery to such a request, and to one that has just expired. There, and in ordered groups, all
-//! requests are long, a watch pulls one message, and the session gives back what it cannot use.
+//! Old servers lose a redelivery to such a request, and to one that has just expired. There, all requests are long, a
+//! watch pulls one message, and the session gives back what it cannot use.
 
 use std::time::Duration;
 
@@ -56,10 +56,17 @@ pub(super) struct Request {
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Status {
     Heartbeat,
-    Expired,
+    /// The request has ended, but the server has assigned it all but this many messages.
+    Ended(End, usize),
+    Failed,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum End {
+    /// The request has expired or got its whole batch.
+    Finished,
     /// The next message exceeds the request's bytes.
     TooLarge,
-    Failed,
 }
 
 impl Lanes {
@@ -176,7 +183,7 @@ impl Lanes {
         }
         // A keyed lane delivers nothing until this message is settled.
         lane.has_work = index + 1 == count || !self.can_watch;
-        // A cluster replicates a delivery first, so the message can arrive after its pull has expired.
+        // The message can arrive after its pull was given up.
         if self.can_watch { lane.pulled } else { lane.active }
     }
 
@@ -195,15 +202,22 @@ impl Lanes {
         let was_used = lane.remaining < lane.last.batch;
         match status {
             Status::Heartbeat => lane.hear(now, self.patience),
-            Status::Expired => {
+            // A cluster replicates deliveries before it sends them, so the status can overtake them.
+            Status::Ended(_, unfilled) if unfilled < lane.remaining => {
+                lane.remaining -= unfilled;
+                lane.hear(now, self.patience);
+            }
+            Status::Ended(End::Finished, _) => {
                 (lane.remaining, lane.until, lane.has_work) = (0, now, was_used && !is_ordered)
             }
-            Status::TooLarge => (lane.remaining, lane.until, lane.has_work) = (0, now, true),
+            Status::Ended(End::TooLarge, _) => {
+                (lane.remaining, lane.until, lane.has_work) = (0, now, true);
+                // A message that is too large for a whole pull was stored under other limits.
+                if !was_used && lane.last.bytes_max == self.bytes_max {
+                    self.bytes_max = self.bytes_max.saturating_mul(2);
+                }
+            }
             Status::Failed => (lane.remaining, lane.until, lane.has_work) = (0, now + RETRY_PAUSE, false),
-        }
-        // A message that is too large for a whole pull was stored under other limits.
-        if status == Status::TooLarge && !was_used && lane.last.bytes_max == self.bytes_max {
-            self.bytes_max = self.bytes_max.saturating_mul(2);
         }
         true
     }
@@ -297,7 +311,7 @@ mod tests {
             assert!(pulls.map(|request| request.batch).sum::<usize>() <= 2);
             let request = pending.remove(0);
             if request.bytes_max == 1 {
-                lanes.on_status(request.lane, request.id, Status::TooLarge, now);
+                lanes.on_status(request.lane, request.id, Status::Ended(End::TooLarge, 1), now);
             } else {
                 (0..request.batch).for_each(|_| _ = lanes.on_message(request.lane, 10, now));
                 served.push(request.lane);
@@ -343,9 +357,24 @@ mod tests {
         let sent = Instant::now();
         let mut lanes = Lanes::new(1, true, SECOND, 1000, sent);
         let pull = lanes.next_request(1, sent).unwrap();
-        lanes.on_status(0, pull.id, Status::Expired, sent + pull.expiry);
+        lanes.on_status(0, pull.id, Status::Ended(End::Finished, 1), sent + pull.expiry);
         assert!(lanes.next_request(1, sent + pull.expiry).unwrap().is_watch);
         assert_eq!(lanes.on_message(0, 1, sent + SECOND), sent);
+    }
+
+    #[test]
+    fn a_stopping_consumer_waits_for_deliveries_that_their_status_overtook() {
+        for (end, unfilled) in [(End::Finished, 0), (End::Finished, 2), (End::TooLarge, 1)] {
+            let now = Instant::now();
+            let mut lanes = Lanes::new(1, true, SECOND, 1000, now);
+            let pull = lanes.next_request(3, now).unwrap();
+            lanes.on_status(0, pull.id, Status::Ended(end, unfilled), now);
+            for _ in unfilled..3 {
+                assert!(lanes.busy_until() > Some(now) && lanes.next_request(3, now).is_none());
+                lanes.on_message(0, 1, now);
+            }
+            assert!(lanes.busy_until().is_none() && lanes.next_request(3, now).is_some());
+        }
     }
 
     #[test]
@@ -353,7 +382,7 @@ mod tests {
         let mut now = Instant::now();
         let mut lanes = Lanes::new(1, true, SECOND, 1000, now);
         let pull = lanes.next_request(1, now).unwrap();
-        lanes.on_status(0, pull.id, Status::Expired, now);
+        lanes.on_status(0, pull.id, Status::Ended(End::Finished, 1), now);
         let watch = lanes.next_request(1, now).unwrap();
         assert!(!lanes.on_status(0, pull.id, Status::Failed, now) && lanes.busy_until().is_none());
         for _ in 0..50 {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::format::{self, Receipt};
 use super::group::{RemoteGroup, can_drop};
-use super::lanes::{Lanes, Request, Status};
+use super::lanes::{End, Lanes, Request, Status};
 use super::settlement::{screen, settle};
 use crate::broker::{Lease, Session, Settlement};
 use crate::error::{Error, Result};
@@ -42,8 +42,7 @@ impl RemoteSession {
         let (group, (commands, inbox)) = (Arc::new(group), mpsc::channel(16));
         let (topic, (config, _)) = (&group.topic, group.topic.load().await?);
         let (reply, largest) = (topic.api.inbox(), config.message_bytes_max.min(topic.payload_max) as usize);
-        // With one-byte watches, an ordered group on a 2.15 cluster sometimes lost an attempt of a job.
-        let can_watch = topic.has_sound_consumers() && group.lanes == 1;
+        let can_watch = topic.has_sound_consumers();
         let puller = Puller {
             lanes: Lanes::new(group.lanes, can_watch, topic.api.request_timeout, largest, Instant::now()),
             answers: topic.api.subscribe(format!("{reply}.*.*")).await?,
@@ -230,10 +229,12 @@ impl Puller {
         else {
             return;
         };
+        let unfilled = received.headers.as_ref().and_then(|headers| headers.get(UNFILLED));
+        let unfilled = unfilled.and_then(|count| count.as_str().parse().ok()).unwrap_or(usize::MAX);
         let status = match (received.status, received.description.as_deref().unwrap_or_default()) {
             (Some(StatusCode::IDLE_HEARTBEAT), _) => Status::Heartbeat,
-            (Some(StatusCode::TIMEOUT), _) => Status::Expired,
-            (_, "Message Size Exceeds MaxBytes") => Status::TooLarge,
+            (Some(StatusCode::TIMEOUT), _) | (_, "Batch Completed") => Status::Ended(End::Finished, unfilled),
+            (_, "Message Size Exceeds MaxBytes") => Status::Ended(End::TooLarge, unfilled),
             _ => Status::Failed,
         };
         if self.lanes.on_status(lane, id, status, Instant::now()) && status == Status::Failed {
@@ -338,6 +339,7 @@ impl Puller {
 }
 
 const PULL: &str = "CONSUMER.MSG.NEXT";
+const UNFILLED: &str = "Nats-Pending-Messages";
 const BATCH_MAX: usize = 1024;
 const ORDERED_HOLD: Duration = Duration::from_millis(100);
 const SETTINGS_WAIT: Duration = Duration::from_millis(600);
