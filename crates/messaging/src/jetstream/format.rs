@@ -136,6 +136,7 @@ pub(super) const TIME: &str = "Quorate-Time";
 pub(super) const DUE: &str = "Quorate-Due";
 /// When a message is due, from the server's time stamp.
 pub(super) const DELAY: &str = "Quorate-Delay";
+pub(super) const ROLLUP: &str = "Nats-Rollup";
 
 #[cfg(test)]
 mod tests {

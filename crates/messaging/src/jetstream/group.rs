@@ -151,7 +151,7 @@ impl RemoteGroup {
     /// Records that the delivery with this receipt, which has the number `attempt`, is none.
     pub(super) async fn refund(&self, receipt: &Receipt, attempt: u32) -> Result<()> {
         let mut headers = HeaderMap::new();
-        headers.insert(ROLLUP, "sub");
+        headers.insert(format::ROLLUP, "sub");
         let count = receipt.deliveries.saturating_sub(attempt).saturating_add(1).to_string();
         let subject = self.refund_subject(receipt.sequence);
         Ok(self.topic.api.publish(&subject, &headers, count.into(), Retry::Always).await.map(drop)?)
@@ -198,7 +198,7 @@ impl RemoteGroup {
         if total > old.total {
             let mut headers = HeaderMap::new();
             headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, version.to_string());
-            headers.insert(ROLLUP, "sub");
+            headers.insert(format::ROLLUP, "sub");
             // On a conflict, another process has counted the gap.
             let body = json!(Dropped { total, before: first }).to_string();
             api.publish(&subject, &headers, body.into(), Retry::Always).await?;
@@ -337,5 +337,3 @@ fn remember(topic: &RemoteTopic, group: &str, config: GroupConfig) -> Arc<Settin
 fn missing(topic: &RemoteTopic, group: &str) -> Error {
     Error::NotFound { what: group_label(&topic.name, group) }
 }
-
-const ROLLUP: &str = "Nats-Rollup";

@@ -5,8 +5,10 @@ use std::sync::{Arc, Mutex, Weak};
 use async_nats::HeaderMap;
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::ErrorCode;
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::admission::{Admission, with_margin};
 use super::group::Settings;
@@ -144,6 +146,9 @@ impl RemoteTopic {
             }
             freed = Box::pin(self.remove_acknowledged()).await.map_err(not_done)?;
         }
+        if let Some(sequence) = Box::pin(self.find_duplicate(&subject, headers)).await {
+            return Ok(Published { sequence, duplicate: true });
+        }
         self.rejected.fetch_add(1, Ordering::Relaxed);
         Err(Error::Full { what: topic_label(&self.name) })
     }
@@ -160,6 +165,26 @@ impl RemoteTopic {
         self.api.is_at_least([2, 10, 16])
     }
 
+    /// Whether a refused publish leaves the stream as it was. `admission` says what older clusters do.
+    fn can_refuse(&self, num_replicas: usize) -> bool {
+        num_replicas == 1 || self.api.is_at_least([2, 12, 0])
+    }
+
+    /// The stored message with the ID in `headers`. The server has no lookup by ID, but checks for a duplicate before it
+    /// refuses an invalid rollup.
+    async fn find_duplicate(&self, subject: &str, headers: &HeaderMap) -> Option<u64> {
+        let mut probe = HeaderMap::new();
+        probe.insert(NATS_MESSAGE_ID, headers.get(NATS_MESSAGE_ID)?.clone());
+        probe.insert(format::ROLLUP, "none");
+        if !self.can_refuse(self.load().await.ok()?.1.config.num_replicas) {
+            return None;
+        }
+        match timeout(self.api.request_timeout, self.api.try_publish(subject, &probe, Bytes::new())).await {
+            Ok(Ok(Stored::Duplicate(sequence))) => Some(sequence),
+            _ => None,
+        }
+    }
+
     fn side_config(&self, num_replicas: usize) -> StreamConfig {
         let subjects = ["dead", "dropped"].map(|kind| format!("{}.{kind}.*", self.root));
         StreamConfig {
@@ -172,8 +197,6 @@ impl RemoteTopic {
 
     fn main_config(&self, config: &TopicConfig, num_replicas: usize) -> Result<StreamConfig> {
         let drops = config.overflow == Overflow::DropOldest;
-        // `admission` says why.
-        let can_reject = num_replicas == 1 || self.api.is_at_least([2, 12, 0]);
         let limit = |applies: bool, value: u64| i64::try_from(value).ok().filter(|_| applies).unwrap_or(-1);
         Ok(StreamConfig {
             description: format::describe(&StoredTopic(config.clone()))?,
@@ -181,7 +204,7 @@ impl RemoteTopic {
             retention: if config.retention == Retention::UntilAcked { "workqueue" } else { "limits" }
                 .to_owned(),
             discard: if drops { "old" } else { "new" }.to_owned(),
-            max_msgs: limit(drops || can_reject, config.messages_max),
+            max_msgs: limit(drops || self.can_refuse(num_replicas), config.messages_max),
             max_bytes: limit(drops, config.bytes_max),
             max_age: config.age_max.unwrap_or_default().as_nanos() as u64,
             duplicate_window: config.effective_dedup_window().as_nanos() as u64,

@@ -55,6 +55,33 @@ async fn publishes_repeated_after_full_are_stored_once() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
+async fn a_full_queue_recognises_a_stored_id_and_reserves_no_other() {
+    for size in [1, 3] {
+        let cluster = Cluster::start(size, "").await;
+        let broker = cluster.broker_at(0, patient()).await;
+        let queue = Queue::open_with(broker, "jobs", holding(1), GroupConfig::default()).await.unwrap();
+        let publish = |body: u32| queue.publish(Message::new(body).with_id(body.to_string()));
+        let is_old_cluster = size > 1 && !cluster.client(0).await.is_server_compatible(2, 12, 0);
+        publish(1).await.unwrap();
+        match publish(1).await {
+            Err(Error::Full { .. }) if is_old_cluster => {}
+            repeat => assert!(repeat.is_ok_and(|repeat| repeat.duplicate && repeat.sequence == 1)),
+        }
+        assert!(matches!(publish(2).await, Err(Error::Full { .. })));
+        let mut consumer = queue.consumer();
+        soon(consumer.receive()).await.unwrap().ack().await.unwrap();
+        let stored = loop {
+            match publish(2).await {
+                Err(Error::Full { .. }) => sleep(SECOND / 10).await,
+                result => break result.unwrap(),
+            }
+        };
+        assert_eq!((stored.sequence, stored.duplicate), (2, false));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
 async fn groups_that_join_a_full_topic_with_a_server_down_lose_nothing() {
     let mut cluster = Cluster::start(3, "").await;
     let topic = Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(8)).await.unwrap();
