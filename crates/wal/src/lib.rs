@@ -27,8 +27,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The crate has no features. Its `README.md` lists guarantees and limits; see also `docs/operations.md`,
-//! `docs/design.md` and `FORMAT.md`.
+//! The feature `serde` derives `Serialize` and `Deserialize` for the IDs. The crate's `README.md` lists guarantees and
+//! limits; see also `docs/operations.md`, `docs/design.md` and `FORMAT.md`.
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
