@@ -1,7 +1,7 @@
 //! Causal consistency checking by bad-pattern detection.
 
 mod accesses;
-mod pasts;
+mod clocks;
 
 use std::fmt;
 
@@ -97,7 +97,7 @@ pub fn causal(history: &History, causality: Causality) -> Result<Option<BadPatte
     causal_within(history, causality, Budget::default().bytes)
 }
 
-/// The same with a memory limit.
+/// [`causal`] with a memory limit.
 pub(crate) fn causal_within(
     history: &History,
     causality: Causality,
@@ -115,25 +115,25 @@ pub(crate) fn causal_within(
             return found(BadPatternKind::ThinAirRead, &[at]);
         }
     }
-    let Some(pasts) = accesses.pasts(&accesses.read_from()) else {
-        return found(BadPatternKind::CyclicCO, &accesses.cycle(&accesses.read_from()));
+    let Some(clocks) = accesses.clocks(&accesses.reads_from()) else {
+        return found(BadPatternKind::CyclicCO, &accesses.cycle(&accesses.reads_from()));
     };
-    if let Some((kind, operations)) = accesses.stale_read(&pasts, None) {
+    if let Some((kind, operations)) = accesses.stale_read(&clocks, None) {
         return found(kind, &operations);
     }
     match causality {
         Causality::Weak => Ok(None),
         Causality::Convergent => {
-            let mut edges = accesses.read_from();
+            let mut edges = accesses.reads_from();
             for reader in 0..accesses.list.len() {
-                edges.extend(accesses.overwritten(&pasts, reader));
+                edges.extend(accesses.overwritten(&clocks, reader));
             }
-            match accesses.pasts(&edges) {
+            match accesses.clocks(&edges) {
                 Some(_) => Ok(None),
                 None => found(BadPatternKind::CyclicCF, &accesses.cycle(&edges)),
             }
         }
-        Causality::Memory => match accesses.memory(&pasts) {
+        Causality::Memory => match accesses.memory(&clocks) {
             Some((kind, operations)) => found(kind, &operations),
             None => Ok(None),
         },

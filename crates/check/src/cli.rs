@@ -16,8 +16,8 @@ use crate::txn::{Finding, Workload};
 use crate::{AppendList, Counter, Kv, Lock, Queue, Register, Set, Value};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
-use options::{Options, What};
-use outcome::{Outcome, Refusal};
+use options::{Options, Target};
+use outcome::{CheckError, Outcome};
 
 /// Receives the outcome to report if the time limit is reached from now on.
 type Progress<'a> = &'a dyn Fn(Outcome);
@@ -50,7 +50,7 @@ pub fn main() -> ExitCode {
         Some(limit) => run_within(&options, limit),
         None => run(&options, &drop),
     };
-    result.map_or_else(|refusal| refusal.deliver(&options), |outcome| outcome.deliver(&options))
+    result.map_or_else(|error| error.emit(&options), |outcome| outcome.emit(&options))
 }
 
 fn warn(message: &str) {
@@ -59,7 +59,7 @@ fn warn(message: &str) {
 
 /// Runs the check in another thread, because the checkers never read a clock.
 #[inline]
-fn run_within(options: &Options, limit: Duration) -> Result<Outcome, Refusal> {
+fn run_within(options: &Options, limit: Duration) -> Result<Outcome, CheckError> {
     let latest = Arc::new(Mutex::new(Outcome::new(Finding::Unknown, options.property(), None)));
     let (done, result) = mpsc::channel();
     let (options, shared) = (options.clone(), Arc::clone(&latest));
@@ -80,7 +80,7 @@ fn run_within(options: &Options, limit: Duration) -> Result<Outcome, Refusal> {
 }
 
 #[inline]
-fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
+fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, CheckError> {
     let bytes = if options.file.as_os_str() == "-" {
         let mut bytes = Vec::new();
         io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
@@ -90,9 +90,9 @@ fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
     let bytes = bytes.map_err(|error| format!("cannot read the history: {error}"))?;
     let recording = recording(options, &bytes)?;
     let has_initial = matches!(
-        options.what,
-        What::Model(ModelName::Register | ModelName::CasRegister | ModelName::Kv)
-            | What::Transactions(Workload::RwRegister)
+        options.target,
+        Target::Model(ModelName::Register | ModelName::CasRegister | ModelName::Kv)
+            | Target::Transactions(Workload::RwRegister)
     );
     let initial = match &options.initial {
         Some(text) if has_initial => {
@@ -105,9 +105,9 @@ fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
         }
         None => Value::Nil,
     };
-    let workload = match options.what {
-        What::Transactions(workload) => workload,
-        What::Model(name) if recording.has_wide_transactions() => match name {
+    let workload = match options.target {
+        Target::Transactions(workload) => workload,
+        Target::Model(name) if recording.has_wide_transactions() => match name {
             ModelName::AppendList => Workload::ListAppend,
             ModelName::Register | ModelName::CasRegister | ModelName::Kv => Workload::RwRegister,
             _ => {
@@ -118,7 +118,7 @@ fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, Refusal> {
                 );
             }
         },
-        What::Model(name) => {
+        Target::Model(name) => {
             let (recorded, counts) = (recording.history(name)?, recording.counts());
             drop(recording);
             let check = operations::Check::new(options, &recorded, counts, progress);
@@ -141,18 +141,18 @@ fn recording<'a>(options: &Options, bytes: &'a [u8]) -> Result<Recording<'a>, Re
     if recording.events().is_empty() {
         return Err(ReadError { line: 1, column: 1, kind: ReadErrorKind::NoEvents });
     }
-    if let Some(tells) = options.failed_cas {
-        recording = recording.failed_cas(tells);
+    if let Some(meaning) = options.failed_cas {
+        recording = recording.failed_cas(meaning);
     }
-    if let Some(tells) = options.nil_read {
-        recording = recording.nil_read(tells);
+    if let Some(meaning) = options.nil_read {
+        recording = recording.nil_read(meaning);
     }
     Ok(if options.ignore_times { recording.ignore_times() } else { recording })
 }
 
 /// Maps the initial value to nil for checkers that assume it. A non-initial nil becomes a word that no file can
 /// contain.
-fn renamed(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
+fn initial_to_nil(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
     match value {
         _ if is_initial(value) => Value::Nil,
         Value::Nil => Value::Word("nil".into()),
@@ -161,4 +161,4 @@ fn renamed(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
 }
 
 const UNKNOWN: u8 = 2;
-const TOLD_MAX: usize = 40;
+const PRINTED_MAX: usize = 40;

@@ -74,25 +74,25 @@ pub fn additions(history: &History, finally: &Value) -> Additions {
                 known.entry(item).or_default().removed = true;
             }
             (Call::Add(item), Reply::Returned { .. }) => known.entry(item).or_default().added = true,
-            (Call::Add(item), Reply::Unknown) => known.entry(item).or_default().perhaps = true,
+            (Call::Add(item), Reply::Unknown) => known.entry(item).or_default().maybe_added = true,
             _ => {}
         }
     }
-    let mut there: Vec<&Value> = finally.items().unwrap_or_default().iter().collect();
-    there.sort();
-    there.dedup();
+    let mut present: Vec<&Value> = finally.items().unwrap_or_default().iter().collect();
+    present.sort();
+    present.dedup();
     let mut report = Additions::default();
-    for item in &there {
+    for item in &present {
         match known.get(item) {
-            None | Some(Known { added: false, perhaps: false, .. }) => {
+            None | Some(Known { added: false, maybe_added: false, .. }) => {
                 report.unexpected.push((*item).clone())
             }
-            Some(Known { added: false, perhaps: true, .. }) => report.recovered.push((*item).clone()),
+            Some(Known { added: false, maybe_added: true, .. }) => report.recovered.push((*item).clone()),
             Some(Known { added: true, .. }) => {}
         }
     }
     for (item, known) in known {
-        if known.added && !known.removed && there.binary_search(&item).is_err() {
+        if known.added && !known.removed && present.binary_search(&item).is_err() {
             report.lost.push(item.clone());
         }
     }
@@ -102,7 +102,7 @@ pub fn additions(history: &History, finally: &Value) -> Additions {
 #[derive(Default)]
 struct Known {
     added: bool,
-    perhaps: bool,
+    maybe_added: bool,
     removed: bool,
 }
 

@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod backtrack;
 pub mod causal;
 #[cfg(feature = "cli")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cli")))]
@@ -23,15 +24,14 @@ pub mod cli;
 pub mod convergence;
 mod history;
 mod linear;
+mod minimization;
 mod model;
 mod models;
 pub mod picture;
 pub mod read;
-mod retreat;
 mod roles;
 mod sequential;
 pub mod session;
-mod thinning;
 pub mod txn;
 mod value;
 mod words;

@@ -1,19 +1,19 @@
 mod blocks;
 mod branch;
 mod decided;
+mod enqueue_order;
 pub(crate) mod intern;
 mod memo;
 mod minimal;
 mod prepare;
 mod projected;
+mod randomized;
 mod search;
 mod shrink;
 mod sources;
 mod table;
 #[cfg(test)]
 mod tests;
-mod turns;
-mod wander;
 mod zones;
 
 use super::history::{History, Operation, Reply};
@@ -23,7 +23,7 @@ use intern::Interner;
 use prepare::Prepared;
 use search::{Progress, Search};
 
-pub(super) use minimal::minimal_spelt;
+pub(super) use minimal::minimal_with_format;
 pub use minimal::{Minimal, Start, minimal};
 pub(super) use prepare::Item;
 
@@ -57,14 +57,14 @@ pub(super) use prepare::Item;
 /// optimizations.
 #[doc(alias("linearizability", "Knossos", "Porcupine"))]
 pub fn linearizable<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
-    decide(model, history.operations(), budget, FIRST_TURN)
+    decide(model, history.operations(), budget, FIRST_ROUND)
 }
 
 fn decide<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
     budget: &Budget,
-    first_turn: u64,
+    first_round: u64,
 ) -> Verdict {
     let mut undecided = Vec::new();
     let mut orders = Vec::new();
@@ -77,20 +77,20 @@ fn decide<M: Model>(
             None => undecided.push((key, ids)),
         }
     }
-    // Most searches are over in their first turn, and leave their memory to the next.
+    // Searches are created lazily: most finish in their first round and free their memory for the next.
     let mut fresh = undecided.into_iter().map(|(key, ids)| {
         let items: Vec<Item> = ids.into_iter().map(Item::whole).collect();
         (key, Search::new(model, operations, Prepared::new(model, operations, &items)))
     });
     let mut open = Vec::new();
-    let mut limit = first_turn;
+    let mut limit = first_round;
     let mut spent = 0u64;
     while fresh.len() + open.len() > 0 {
         let mut still_open: Vec<(Value, Search<'_, M>)> = Vec::new();
         // The memory of the open searches, all of which share the budget.
         let mut held: usize = open.iter().map(|(_, search): &(Value, Search<'_, M>)| search.bytes()).sum();
         for (key, mut search) in fresh.by_ref().chain(open) {
-            held -= if limit == first_turn { 0 } else { search.bytes() };
+            held -= if limit == first_round { 0 } else { search.bytes() };
             let free = budget.bytes.saturating_sub(held);
             let allowed = limit.min(budget.configurations.saturating_sub(spent));
             let before = search.configurations();
@@ -102,7 +102,8 @@ fn decide<M: Model>(
                     let ids = search.ids();
                     let (longest, blocked) = search.longest();
                     let violation = Violation { key, longest, blocked };
-                    // Looking ahead, a search gives up before it comes to the operation that is wrong.
+                    // With lookahead, a search fails before it reaches the invalid response, so `locate` must find
+                    // that.
                     if !search.looks_ahead() {
                         return Verdict::Violated(violation);
                     }
@@ -110,7 +111,7 @@ fn decide<M: Model>(
                     drop(search);
                     return Verdict::Violated(locate(model, operations, &ids, &used, violation));
                 }
-                Progress::Paused if before == 0 && allowed == first_turn => {
+                Progress::Paused if before == 0 && allowed == first_round => {
                     match without_search(&search, &key) {
                         Some(Ok(order)) => orders.push((key, order)),
                         Some(Err(verdict)) => return verdict,
@@ -121,10 +122,11 @@ fn decide<M: Model>(
                     }
                 }
                 Progress::Paused => {
-                    // Where depth does not help, chance may.
+                    // A randomized search can succeed where the depth-first search is stuck behind an early wrong
+                    // choice.
                     let mut other = Search::new(model, operations, search.prepared.clone());
                     let allowed = limit.min(budget.configurations.saturating_sub(spent));
-                    let found = other.wander(allowed, free.saturating_sub(search.bytes()));
+                    let found = other.randomized_search(allowed, free.saturating_sub(search.bytes()));
                     spent += other.configurations();
                     if found {
                         orders.push((key, other.order()));
@@ -142,9 +144,9 @@ fn decide<M: Model>(
             break;
         }
         open = still_open;
-        limit = limit.saturating_mul(TURN_GROWTH);
+        limit = limit.saturating_mul(ROUND_GROWTH);
     }
-    Verdict::Holds(Witness { orders: if has_parts { joined(operations, orders) } else { orders } })
+    Verdict::Holds(Witness { orders: if has_parts { merge_orders(operations, orders) } else { orders } })
 }
 
 /// Tries the decision procedures on the object of a paused search. Returns an order or a violation.
@@ -155,7 +157,7 @@ fn without_search<M: Model>(search: &Search<'_, M>, key: &Value) -> Option<Resul
     let core = match blocks::decide(model, operations, &items, blocks::GUESSES_MAX) {
         Some(Ok(order)) => return Some(Ok(order)),
         // Blaming one of the conflicting operations takes searches, so a long conflict is the last resort.
-        Some(Err(core)) if core.len() as u64 <= FIRST_TURN => return Some(blame(core)),
+        Some(Err(core)) if core.len() as u64 <= FIRST_ROUND => return Some(blame(core)),
         found => found.and_then(Result::err),
     };
     match decided::decide(model, operations, &search.prepared) {
@@ -252,7 +254,7 @@ fn locate<M: Model>(
     let mut returns: Vec<(u64, usize)> =
         ids.iter().filter_map(|id| Some((operations[*id].returned()?, *id))).collect();
     returns.sort_unstable();
-    let limit = used.configurations.saturating_mul(TURN_GROWTH).saturating_add(FIRST_TURN);
+    let limit = used.configurations.saturating_mul(ROUND_GROWTH).saturating_add(FIRST_ROUND);
     let (mut low, mut high) = (0, returns.len().saturating_sub(1));
     while low <= high {
         let middle = usize::midpoint(low, high);
@@ -312,8 +314,8 @@ fn keys<I, O>(operations: &[Operation<I, O>]) -> Vec<(Value, Vec<usize>)> {
     }
 }
 
-/// One order for each key from those of its parts, in which everything happens as early as it can.
-pub(super) fn joined<I, O>(
+/// Merges the orders of each key's parts into one, linearizing each operation as early as possible.
+pub(super) fn merge_orders<I, O>(
     operations: &[Operation<I, O>],
     mut orders: Vec<(Value, Vec<usize>)>,
 ) -> Vec<(Value, Vec<usize>)> {
@@ -339,8 +341,9 @@ pub(super) fn state_bytes<M: Model>(model: &M, state: &M::State) -> usize {
     weight.saturating_add(weight / 4 + ALLOCATION_BYTES)
 }
 
-// Most objects are decided within their first turn; the factor wastes at most a third of all turns.
-const FIRST_TURN: u64 = 1_000;
-const TURN_GROWTH: u64 = 4;
-/// The allocator's header and padding for what a state owns.
+// Search states per object in the first round, which decides most objects. With a growth factor of 4, all earlier
+// rounds together cost at most a third of the last.
+const FIRST_ROUND: u64 = 1_000;
+const ROUND_GROWTH: u64 = 4;
+/// The allocator's header and padding for a state's heap data.
 const ALLOCATION_BYTES: usize = 16;

@@ -84,7 +84,7 @@ impl fmt::Display for Call {
 }
 
 /// Returns `after` unless the output is a boolean other than `expected`.
-fn told<S>(output: Option<&Value>, expected: bool, after: S) -> Option<S> {
+fn if_outcome_matches<S>(output: Option<&Value>, expected: bool, after: S) -> Option<S> {
     match output {
         Some(Value::Bool(answer)) => (*answer == expected).then_some(after),
         _ => Some(after),

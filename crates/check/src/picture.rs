@@ -31,22 +31,22 @@ pub fn minimal<I: Display, O: Display>(
     least: &Minimal,
 ) -> String {
     let operations: Vec<_> = least.operations.iter().map(|id| (*id, &history.operations()[*id])).collect();
-    let held = least.start.as_ref().map(|start| start.told(TITLE_MAX - BEFORE_LETTERS_MAX));
-    let remarks = least.contrast(history);
+    let held = least.start.as_ref().map(|start| start.describe(TITLE_MAX - START_LABEL_MAX));
+    let captions = least.contrast(history);
     let blocked = least.operations.last().copied().or(Some(violation.blocked));
-    draw(title, &operations, &Notes { order: &[], blocked, optional: &least.optional, held, remarks })
+    draw(title, &operations, &Notes { order: &[], blocked, optional: &least.optional, held, captions })
 }
 
-/// What is known of the operations that are drawn.
+/// Annotations for the operations in a diagram.
 #[derive(Default)]
 struct Notes<'a> {
     order: &'a [OperationId],
     blocked: Option<OperationId>,
     optional: &'a [OperationId],
-    /// What the object held before them.
+    /// The object's state before the operations.
     held: Option<String>,
-    /// What stands beneath them.
-    remarks: Vec<String>,
+    /// Lines of text below the timeline.
+    captions: Vec<String>,
 }
 
 fn draw<I: Display, O: Display>(
@@ -55,31 +55,32 @@ fn draw<I: Display, O: Display>(
     notes: &Notes<'_>,
 ) -> String {
     let drawn = &operations[operations.len().saturating_sub(DRAWN_MAX)..];
-    let mut moments: Vec<u64> = drawn
+    let mut times: Vec<u64> = drawn
         .iter()
         .flat_map(|(_, operation)| [Some(operation.invoked), operation.returned()])
         .flatten()
         .collect();
-    moments.sort_unstable();
-    moments.dedup();
+    times.sort_unstable();
+    times.dedup();
     let mut processes: Vec<u64> = drawn.iter().map(|(_, operation)| operation.process).collect();
     processes.sort_unstable();
     processes.dedup();
     let lanes = lanes(drawn, &processes);
-    let untold = operations.len() - drawn.len();
-    let untold = (untold > 0).then(|| format!("{untold} operations"));
-    let before = notes.held.iter().cloned().chain(untold).collect::<Vec<_>>().join(", then ");
-    let label = cut_middle(&before, BEFORE_LETTERS_MAX);
-    let left = if before.is_empty() { LEFT } else { LEFT + label.chars().count() as f64 * LETTER + 24.0 };
-    let is_wordy = drawn.iter().any(|(_, operation)| told(operation).chars().count() > BRIEF_LETTERS_MAX);
-    let stride = if is_wordy { 2.0 * STEP } else { STEP };
-    let width = (left + moments.len() as f64 * stride + RIGHT).max(text_width(title, &notes.remarks));
+    let omitted = operations.len() - drawn.len();
+    let omitted = (omitted > 0).then(|| format!("{omitted} operations"));
+    let before = notes.held.iter().cloned().chain(omitted).collect::<Vec<_>>().join(", then ");
+    let label = cut_middle(&before, START_LABEL_MAX);
+    let left = if before.is_empty() { LEFT } else { LEFT + label.chars().count() as f64 * CHAR_WIDTH + 24.0 };
+    let has_long_labels =
+        drawn.iter().any(|(_, operation)| bar_label(operation).chars().count() > SHORT_LABEL_MAX);
+    let stride = if has_long_labels { 2.0 * STEP } else { STEP };
+    let width = (left + times.len() as f64 * stride + RIGHT).max(text_width(title, &notes.captions));
     let height = TOP
         + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>()
-        + notes.remarks.len() as f64 * REMARK
+        + notes.captions.len() as f64 * CAPTION_HEIGHT
         + BOTTOM;
     let mut svg = String::new();
-    head(&mut svg, title, width, height);
+    header(&mut svg, title, width, height);
     let mut top = TOP;
     let mut tops = Vec::new();
     for (process, lane) in processes.iter().zip(&lanes) {
@@ -98,7 +99,7 @@ fn draw<I: Display, O: Display>(
         );
         top += lane.rows as f64 * ROW;
     }
-    foot(&mut svg, &notes.remarks, top);
+    footer(&mut svg, &notes.captions, top);
     if !before.is_empty() {
         line(
             &mut svg,
@@ -115,9 +116,8 @@ fn draw<I: Display, O: Display>(
             ),
         );
     }
-    let place = |moment: u64, part: f64| {
-        left + (moments.partition_point(|other| *other < moment) as f64 + part) * stride
-    };
+    let place =
+        |time: u64, part: f64| left + (times.partition_point(|other| *other < time) as f64 + part) * stride;
     for (index, (id, operation)) in drawn.iter().enumerate() {
         let lane = processes.partition_point(|process| *process < operation.process);
         let top = tops[lane] + lanes[lane].places[&index] as f64 * ROW;
@@ -138,27 +138,27 @@ fn draw<I: Display, O: Display>(
 /// If there are more than 60 transactions, only the last 59 are drawn. With `None`, the diagram says "no anomaly".
 pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction]) -> String {
     let involved = anomaly.map_or(&[][..], |anomaly| &anomaly.transactions);
-    // The last of the others has the place of all of them.
+    // The first box stands for all omitted transactions.
     let others = involved.len().saturating_sub(BOXES_MAX);
     let involved = &involved[others..];
     let proofs = anomaly.iter().flat_map(|anomaly| &anomaly.proofs).take(BOXES_MAX);
     let proofs = proofs.map(|(id, proof)| format!("T{id} {proof}"));
-    let remarks: Vec<String> = anomaly.map(ToString::to_string).into_iter().chain(proofs).collect();
+    let captions: Vec<String> = anomaly.map(ToString::to_string).into_iter().chain(proofs).collect();
     let bottom = TOP + involved.len() as f64 * BOX_STEP;
-    let height = bottom + (remarks.len() + 1) as f64 * REMARK;
+    let height = bottom + (captions.len() + 1) as f64 * CAPTION_HEIGHT;
     let mut svg = String::new();
-    head(&mut svg, title, (BOX_WIDTH + 220.0).max(text_width(title, &remarks)), height);
+    header(&mut svg, title, (BOX_WIDTH + 220.0).max(text_width(title, &captions)), height);
     let Some(anomaly) = anomaly else {
         line(&mut svg, format_args!("<text x='16' y='60'>no anomaly</text></svg>"));
         return svg;
     };
-    foot(&mut svg, &remarks, bottom);
+    footer(&mut svg, &captions, bottom);
     for (index, id) in involved.iter().enumerate() {
         let top = TOP + index as f64 * BOX_STEP;
         let accesses: Vec<String> = transactions[*id].accesses.iter().map(ToString::to_string).collect();
         let label = match index {
             0 if others > 0 => format!("{} transactions", others + 1),
-            _ => cut(&format!("T{id}: {}", accesses.join(", ")), (BOX_WIDTH / LETTER) as usize),
+            _ => cut(&format!("T{id}: {}", accesses.join(", ")), (BOX_WIDTH / CHAR_WIDTH) as usize),
         };
         line(
             &mut svg,
@@ -200,7 +200,7 @@ pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction
     svg
 }
 
-/// The rows of a process, which has more than one where an unknown operation runs on beside others.
+/// The rows of a process. It needs several if an unknown operation overlaps its later ones.
 struct Lane {
     rows: usize,
     places: std::collections::BTreeMap<usize, usize>,
@@ -240,9 +240,9 @@ fn bar<I: Display, O: Display>(
 ) {
     let from = place(operation.invoked, 0.1);
     let to = operation.returned().map_or(width - 4.0, |at| place(at, 0.9));
-    let label = told(operation);
+    let label = bar_label(operation);
     let shown = step.map_or_else(|| label.clone(), |step| format!("{}. {label}", step + 1));
-    let room = (((to - from) / LETTER) as usize).max(3);
+    let room = (((to - from) / CHAR_WIDTH) as usize).max(3);
     line(
         svg,
         format_args!(
@@ -259,16 +259,16 @@ fn bar<I: Display, O: Display>(
     );
 }
 
-fn told<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
-    let answer = match &operation.reply {
+fn bar_label<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
+    let response = match &operation.reply {
         Reply::Returned { output, .. } => format!(" → {output}"),
         Reply::Failed => " failed".to_owned(),
         Reply::Unknown => " → ?".to_owned(),
     };
-    format!("{}{answer}", operation.asked())
+    format!("{}{response}", operation.asked())
 }
 
-fn head(svg: &mut String, title: &str, width: f64, height: f64) {
+fn header(svg: &mut String, title: &str, width: f64, height: f64) {
     line(
         svg,
         format_args!(
@@ -281,18 +281,18 @@ fn head(svg: &mut String, title: &str, width: f64, height: f64) {
     line(svg, format_args!("<text class='title' x='16' y='26'>{}</text>", escape(&cut(title, TITLE_MAX))));
 }
 
-/// Lines of text from `top` downwards.
-fn foot(svg: &mut String, remarks: &[String], top: f64) {
-    for (index, remark) in remarks.iter().enumerate() {
-        let base = top + (index + 1) as f64 * REMARK;
-        line(svg, format_args!("<text x='16' y='{base:.0}'>{}</text>", escape(&cut(remark, TITLE_MAX))));
+/// Writes the captions, from `top` downwards.
+fn footer(svg: &mut String, captions: &[String], top: f64) {
+    for (index, caption) in captions.iter().enumerate() {
+        let base = top + (index + 1) as f64 * CAPTION_HEIGHT;
+        line(svg, format_args!("<text x='16' y='{base:.0}'>{}</text>", escape(&cut(caption, TITLE_MAX))));
     }
 }
 
-/// How wide a picture must be for its title and its remarks.
-fn text_width(title: &str, remarks: &[String]) -> f64 {
-    let width = |text: &str, letter: f64| text.chars().count().min(TITLE_MAX) as f64 * letter + 32.0;
-    remarks.iter().map(|remark| width(remark, LETTER)).fold(width(title, TITLE_LETTER), f64::max)
+/// The width that the title and the captions need.
+fn text_width(title: &str, captions: &[String]) -> f64 {
+    let width = |text: &str, char_width: f64| text.chars().count().min(TITLE_MAX) as f64 * char_width + 32.0;
+    captions.iter().map(|caption| width(caption, CHAR_WIDTH)).fold(width(title, TITLE_CHAR_WIDTH), f64::max)
 }
 
 fn line(svg: &mut String, text: std::fmt::Arguments<'_>) {
@@ -300,21 +300,21 @@ fn line(svg: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = writeln!(svg, "{text}");
 }
 
-/// The first `letters` characters.
-pub(super) fn cut(text: &str, letters: usize) -> String {
-    match text.char_indices().nth(letters) {
-        Some(_) => text.chars().take(letters.saturating_sub(1)).chain(['…']).collect(),
+/// Truncates `text` to `max_chars` characters, ending in an ellipsis.
+pub(super) fn cut(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
+        Some(_) => text.chars().take(max_chars.saturating_sub(1)).chain(['…']).collect(),
         None => text.to_owned(),
     }
 }
 
-/// The first and the last of `letters` characters: of what an object holds, either end may be what matters.
-pub(super) fn cut_middle(text: &str, letters: usize) -> String {
+/// Shortens `text` to `max_chars` characters by cutting out the middle, because either end of a state can matter.
+pub(super) fn cut_middle(text: &str, max_chars: usize) -> String {
     let count = text.chars().count();
-    if count <= letters {
+    if count <= max_chars {
         return text.to_owned();
     }
-    let kept = letters.saturating_sub(1);
+    let kept = max_chars.saturating_sub(1);
     let (first, last) = (kept / 2, kept - kept / 2);
     text.chars().take(first).chain(['…']).chain(text.chars().skip(count - last)).collect()
 }
@@ -345,16 +345,16 @@ const RIGHT: f64 = 24.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 16.0;
 const ROW: f64 = 32.0;
-const REMARK: f64 = 18.0;
+const CAPTION_HEIGHT: f64 = 18.0;
 const STEP: f64 = 72.0;
-/// The width of a letter, for cutting labels that would not fit.
-const LETTER: f64 = 7.4;
-const TITLE_LETTER: f64 = 8.6;
-/// Where an operation takes more letters, all bars are twice as long.
-const BRIEF_LETTERS_MAX: usize = 24;
+/// The width of a character, for truncating labels that would not fit.
+const CHAR_WIDTH: f64 = 7.4;
+const TITLE_CHAR_WIDTH: f64 = 8.6;
+/// If any label is longer than this, all bars are twice as long.
+const SHORT_LABEL_MAX: usize = 24;
 const DRAWN_MAX: usize = 200;
-/// Of what was before the operations that are drawn.
-const BEFORE_LETTERS_MAX: usize = 40;
+/// The maximum length of the label for the starting state and the omitted operations.
+const START_LABEL_MAX: usize = 40;
 const BOXES_MAX: usize = 60;
 const BOX_STEP: f64 = 58.0;
 const BOX_WIDTH: f64 = 640.0;

@@ -88,7 +88,7 @@ pub use transactions::Transactions;
 use std::borrow::Cow;
 
 use super::value::Value;
-use cursor::{Cursor, Flaw};
+use cursor::{Cursor, OffsetError};
 use event::Events;
 
 /// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first events.
@@ -109,7 +109,7 @@ pub fn parse(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, Read
     };
     let error = match events {
         Ok(events) => return Ok(Recording::new(text, format, events)),
-        Err(flaw) => flaw.locate(&text),
+        Err(error) => error.locate(&text),
     };
     // A stray byte explains a syntax error on its line. UTF-16 and UTF-32 have zero bytes.
     Err(match encoding::invalid_column(bytes, error.line).filter(|_| !bytes.contains(&0)) {
@@ -118,9 +118,9 @@ pub fn parse(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, Read
     })
 }
 
-fn events(text: &str, format: Format) -> Result<Events<'_>, Flaw> {
+fn events(text: &str, format: Format) -> Result<Events<'_>, OffsetError> {
     if u32::try_from(text.len()).is_err() {
-        return Err(Flaw { at: 0, kind: ReadErrorKind::TooLong });
+        return Err(OffsetError { at: 0, kind: ReadErrorKind::TooLong });
     }
     let mut events = match format {
         Format::Edn | Format::PorcupineKv => edn::events(&mut Cursor::new(text))?,

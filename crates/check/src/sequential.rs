@@ -3,8 +3,10 @@ mod minimal;
 use std::collections::BTreeMap;
 
 use super::history::{History, Operation, Reply};
-use super::linear::intern::{Interner, QuickMap, Seen};
-use super::linear::{Budget, Exhausted, Verdict, Violation, Witness, joined, linearizable, state_bytes};
+use super::linear::intern::{FastMap, Interner, Seen};
+use super::linear::{
+    Budget, Exhausted, Verdict, Violation, Witness, linearizable, merge_orders, state_bytes,
+};
 use super::model::{Effect, Model};
 use super::value::Value;
 
@@ -43,11 +45,11 @@ pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, b
     let operations = history.operations();
     let mut search = Search::new(model, operations);
     let half = Budget { configurations: budget.configurations / 2, ..*budget };
-    match decide(&mut search, &Budget { configurations: half.configurations.min(FIRST_TURN), ..half }) {
+    match decide(&mut search, &Budget { configurations: half.configurations.min(FIRST_ROUND), ..half }) {
         Verdict::Unknown(_) => {}
         verdict => return verdict,
     }
-    if awaits_answers(operations) {
+    if has_sequential_processes(operations) {
         match linearizable(
             model,
             history,
@@ -55,7 +57,7 @@ pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, b
         ) {
             Verdict::Holds(Witness { orders }) => {
                 let orders = orders.into_iter().map(|(_, order)| (Value::Nil, order)).collect();
-                return Verdict::Holds(Witness { orders: joined(operations, orders) });
+                return Verdict::Holds(Witness { orders: merge_orders(operations, orders) });
             }
             Verdict::Unknown(exhausted) => search.configurations += exhausted.configurations,
             Verdict::Violated(_) => {}
@@ -64,8 +66,8 @@ pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, b
     decide(&mut search, budget)
 }
 
-/// Whether no process asks while an answer is still to come, so that the order in time includes that of each.
-fn awaits_answers<I, O>(operations: &[Operation<I, O>]) -> bool {
+/// Whether each process waits for a response before its next invocation, so that real-time order implies program order.
+fn has_sequential_processes<I, O>(operations: &[Operation<I, O>]) -> bool {
     let mut all: Vec<&Operation<I, O>> = operations.iter().collect();
     all.sort_by_key(|operation| (operation.process, operation.invoked));
     all.windows(2)
@@ -75,7 +77,7 @@ fn awaits_answers<I, O>(operations: &[Operation<I, O>]) -> bool {
 fn decide<M: Model>(search: &mut Search<'_, M>, budget: &Budget) -> Verdict {
     loop {
         search.observe();
-        search.remember();
+        search.update_best();
         if search.is_done() {
             let order =
                 search.trail.iter().map(|step| search.chains[step.chain as usize].ids[step.at as usize]);
@@ -85,21 +87,21 @@ fn decide<M: Model>(search: &mut Search<'_, M>, budget: &Budget) -> Verdict {
             let configurations = search.configurations;
             return Verdict::Unknown(Exhausted { key: Value::Nil, configurations });
         }
-        search.configurations += 1 + search.chains.len() as u64 / CHAINS;
+        search.configurations += 1 + search.chains.len() as u64 / CHAINS_PER_CONFIGURATION;
         let mut next = 0;
         if !search.is_new() {
-            match search.back() {
+            match search.backtrack() {
                 Some(chain) => next = chain,
                 None => return search.violated(),
             }
         }
-        // Try the chains from `next` on; where none is left, go back and try the ones after it there.
+        // Try the chains from `next` on. If none can advance, backtrack and try the chains after the last choice.
         loop {
             if let Some(chain) = (next..search.chains.len()).find(|chain| search.may_follow(*chain)) {
                 search.follow(chain, true);
                 break;
             }
-            match search.back() {
+            match search.backtrack() {
                 Some(chain) => next = chain,
                 None => return search.violated(),
             }
@@ -107,10 +109,10 @@ fn decide<M: Model>(search: &mut Search<'_, M>, budget: &Budget) -> Verdict {
     }
 }
 
-/// Operations that happen in this order: a process' own, or a single unknown one.
+/// Operations in program order: a process's successful operations, or a single unknown one.
 struct Chain {
     ids: Vec<usize>,
-    /// For an unknown one: the chain of its process, and how far that must have come.
+    /// For an unknown operation: its process's chain, and how many operations of that chain must precede it.
     after: Option<(usize, u32)>,
 }
 
@@ -127,11 +129,11 @@ struct Search<'a, M: Model> {
     history: &'a [Operation<M::Input, M::Output>],
     chains: Vec<Chain>,
     places: Vec<u32>,
-    objects: QuickMap<&'a Value, u32>,
+    objects: FastMap<&'a Value, u32>,
     states: Interner<M::State>,
-    /// What the states take, about.
+    /// The estimated heap memory of `states`.
     states_bytes: usize,
-    held: Vec<u32>,
+    current: Vec<u32>,
     trail: Vec<Step>,
     seen: Seen,
     key: Vec<u64>,
@@ -140,8 +142,8 @@ struct Search<'a, M: Model> {
     best: Best,
 }
 
-/// The order that came furthest. It shares its first `common` operations with the trail, so that keeping it costs
-/// no more than what was added since.
+/// The longest partial order found. It shares its first `common` operations with the trail, so an update copies only
+/// the rest.
 #[derive(Default)]
 struct Best {
     order: Vec<usize>,
@@ -152,7 +154,7 @@ struct Best {
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, history: &'a [Operation<M::Input, M::Output>]) -> Self {
         let chains = chains(model, history);
-        let mut objects = QuickMap::default();
+        let mut objects = FastMap::default();
         for operation in history {
             let next = objects.len() as u32;
             objects.entry(&operation.key).or_insert(next);
@@ -166,7 +168,7 @@ impl<'a, M: Model> Search<'a, M> {
             model,
             history,
             places: vec![0; chains.len()],
-            held: vec![initial; objects.len()],
+            current: vec![initial; objects.len()],
             chains,
             objects,
             states,
@@ -194,7 +196,7 @@ impl<'a, M: Model> Search<'a, M> {
     fn after(&mut self, id: usize) -> Option<u32> {
         let operation = &self.history[id];
         let object = self.objects[&operation.key] as usize;
-        let state = self.states.value(self.held[object]);
+        let state = self.states.value(self.current[object]);
         let next = self.model.step(state, &operation.call, operation.output())?;
         let count = self.states.len();
         let number = self.states.number(next);
@@ -208,7 +210,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.seen.bytes() + self.states.bytes() + self.states_bytes
     }
 
-    /// Lets everything that only observes happen: it changes nothing, so the others can follow it as before.
+    /// Applies each read that is next in its chain and legal. This loses no solution, because a read does not change
+    /// the state.
     fn observe(&mut self) {
         let mut any = true;
         while any {
@@ -232,7 +235,7 @@ impl<'a, M: Model> Search<'a, M> {
         let Some(id) = self.head(chain) else { return false };
         let object = self.objects[&self.history[id].key] as usize;
         match self.after(id) {
-            Some(after) => self.chains[chain].after.is_none() || after != self.held[object],
+            Some(after) => self.chains[chain].after.is_none() || after != self.current[object],
             None => false,
         }
     }
@@ -241,17 +244,17 @@ impl<'a, M: Model> Search<'a, M> {
         let Some(id) = self.head(chain) else { return };
         let Some(after) = self.after(id) else { return };
         let object = self.objects[&self.history[id].key];
-        let before = std::mem::replace(&mut self.held[object as usize], after);
+        let before = std::mem::replace(&mut self.current[object as usize], after);
         let at = self.places[chain];
         self.trail.push(Step { chain: chain as u32, at, object, before, is_choice });
         self.places[chain] += 1;
         self.left -= usize::from(self.chains[chain].after.is_none());
     }
 
-    /// Takes back everything up to the last choice; the chain after the chosen one.
-    fn back(&mut self) -> Option<usize> {
+    /// Undoes the steps up to and including the last choice. Returns the next chain to try there.
+    fn backtrack(&mut self) -> Option<usize> {
         while let Some(step) = self.trail.pop() {
-            self.held[step.object as usize] = step.before;
+            self.current[step.object as usize] = step.before;
             self.places[step.chain as usize] = step.at;
             self.left += usize::from(self.chains[step.chain as usize].after.is_none());
             if step.is_choice {
@@ -264,22 +267,22 @@ impl<'a, M: Model> Search<'a, M> {
 
     fn is_new(&mut self) -> bool {
         self.key.fill(0);
-        for (index, number) in self.places.iter().chain(&self.held).enumerate() {
+        for (index, number) in self.places.iter().chain(&self.current).enumerate() {
             self.key[index / 2] |= u64::from(*number) << (index % 2 * 32);
         }
         self.seen.insert(&self.key)
     }
 
-    fn remember(&mut self) {
+    fn update_best(&mut self) {
         if self.trail.len() > self.best.order.len() || self.best.order.is_empty() {
             let blocked = (0..self.chains.len())
                 .filter(|chain| self.chains[*chain].after.is_none())
                 .find_map(|chain| self.head(chain));
             self.best.blocked = blocked.unwrap_or(self.best.blocked);
             self.best.order.truncate(self.best.common);
-            let news = self.trail[self.best.common..].iter();
-            let news = news.map(|step| self.chains[step.chain as usize].ids[step.at as usize]);
-            self.best.order.extend(news);
+            let added = self.trail[self.best.common..].iter();
+            let added = added.map(|step| self.chains[step.chain as usize].ids[step.at as usize]);
+            self.best.order.extend(added);
             self.best.common = self.trail.len();
         }
     }
@@ -316,7 +319,7 @@ fn chains<M: Model>(model: &M, history: &[Operation<M::Input, M::Output>]) -> Ve
     known
 }
 
-/// Chains that are looked through in the time of one configuration, about.
-const CHAINS: u64 = 128;
-/// Configurations after which an order in real time is looked for.
-const FIRST_TURN: u64 = 10_000;
+/// Roughly how many chains can be scanned in the time of one configuration.
+const CHAINS_PER_CONFIGURATION: u64 = 128;
+/// The number of configurations to visit before trying the linearizability checker.
+const FIRST_ROUND: u64 = 10_000;

@@ -1,16 +1,16 @@
 //! Session guarantees: read your writes, monotonic reads, monotonic writes and writes follow reads.
 
-mod demands;
+mod constraints;
 mod order;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::history::{History, Reply};
-use super::linear::intern::QuickMap;
+use super::linear::intern::FastMap;
 use super::models::Call;
 use super::value::Value;
-use demands::Ranked;
+use constraints::Ranked;
 use order::Order;
 
 /// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section
@@ -106,15 +106,15 @@ pub enum SessionError {
 pub fn sessions(history: &History, order: VersionOrder) -> Result<Vec<BrokenGuarantee>, SessionError> {
     let log = Log::gather(history, order);
     let mut broken = match order {
-        VersionOrder::Values => log.breaches_by_value(),
-        VersionOrder::Sessions => Order::new(&log)?.breaches(&log),
+        VersionOrder::Values => log.violations_by_value(),
+        VersionOrder::Sessions => Order::new(&log)?.violations(&log),
     };
-    let place = |breach: &BrokenGuarantee| {
-        let last = breach.seen.map_or(breach.second, |(_, last)| last);
-        (history.operations()[last].invoked, last, breach.guarantee)
+    let place = |violation: &BrokenGuarantee| {
+        let last = violation.seen.map_or(violation.second, |(_, last)| last);
+        (history.operations()[last].invoked, last, violation.guarantee)
     };
     broken.sort_by_key(place);
-    broken.dedup_by_key(|breach| place(breach));
+    broken.dedup_by_key(|violation| place(violation));
     Ok(broken)
 }
 
@@ -125,7 +125,8 @@ struct Step<'a> {
     time: usize,
     object: usize,
     is_write: bool,
-    /// An unknown write may happen after what its session did next, so nothing is held against it.
+    /// Whether the operation returned. An unknown write may take effect after its session's later operations, so it
+    /// does not constrain them.
     is_known: bool,
     value: &'a Value,
 }
@@ -139,7 +140,7 @@ struct Log<'a> {
 impl<'a> Log<'a> {
     fn gather(history: &'a History, order: VersionOrder) -> Self {
         let operations = history.operations();
-        let mut objects: QuickMap<&Value, usize> = QuickMap::default();
+        let mut objects: FastMap<&Value, usize> = FastMap::default();
         let mut sessions: BTreeMap<u64, Vec<Step<'a>>> = BTreeMap::new();
         let mut ids: Vec<usize> = (0..operations.len()).collect();
         if order == VersionOrder::Sessions {
@@ -147,8 +148,8 @@ impl<'a> Log<'a> {
             let others = operations.iter().filter(|operation| {
                 operation.reply != Reply::Failed && !matches!(operation.call, Call::Read | Call::Write(_))
             });
-            let unclear: BTreeSet<&Value> = others.map(|operation| &operation.key).collect();
-            ids.retain(|id| !unclear.contains(&operations[*id].key));
+            let skipped_keys: BTreeSet<&Value> = others.map(|operation| &operation.key).collect();
+            ids.retain(|id| !skipped_keys.contains(&operations[*id].key));
         }
         ids.sort_by_key(|id| (operations[*id].invoked, *id));
         for (time, id) in ids.into_iter().enumerate() {
@@ -167,14 +168,17 @@ impl<'a> Log<'a> {
         Self { sessions: sessions.into_values().collect(), objects: objects.len() }
     }
 
-    /// The broken guarantees if values are in version order.
-    fn breaches_by_value(&self) -> Vec<BrokenGuarantee> {
+    /// Finds the violations under [`VersionOrder::Values`].
+    fn violations_by_value(&self) -> Vec<BrokenGuarantee> {
         let ranked = Ranked::new(self, |step| step.value);
-        let all = (0..self.sessions.len()).flat_map(|session| ranked.demands(session));
-        all.filter_map(|demands| {
-            let own = demands.newer.value;
-            demands.highest().filter(|highest| *highest > own)?;
-            demands.at_least(own).find(|(value, _)| *value > own).map(|(_, demand)| demand.breach())
+        let all = (0..self.sessions.len()).flat_map(|session| ranked.constraints(session));
+        all.filter_map(|constraints| {
+            let own = constraints.newer.value;
+            constraints.highest().filter(|highest| *highest > own)?;
+            constraints
+                .at_least(own)
+                .find(|(value, _)| *value > own)
+                .map(|(_, constraint)| constraint.violation())
         })
         .collect()
     }

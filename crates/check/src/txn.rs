@@ -306,7 +306,7 @@ impl Workload {
         }
     }
 
-    /// What it consists of, for an error message.
+    /// Describes the workload's operations, for an error message.
     pub(super) const fn accesses(self) -> &'static str {
         match self {
             Self::ListAppend => "a list of [:append key value] and [:r key value]",
@@ -314,8 +314,8 @@ impl Workload {
         }
     }
 
-    /// Whether such a transaction may ask for this.
-    pub(super) const fn asks(self, access: &Access) -> bool {
+    /// Whether the workload has this kind of operation.
+    pub(super) const fn allows_request(self, access: &Access) -> bool {
         match access {
             Access::Read { .. } => true,
             Access::Append { .. } => matches!(self, Self::ListAppend),
@@ -323,8 +323,8 @@ impl Workload {
         }
     }
 
-    /// Whether an object can have answered so.
-    pub(super) const fn answers(self, access: &Access) -> bool {
+    /// Whether the access's result has a type that the workload can return.
+    pub(super) const fn allows_response(self, access: &Access) -> bool {
         match (self, access) {
             (Self::ListAppend, Access::Read { value, .. }) => matches!(value, Value::Nil | Value::List(_)),
             _ => true,
@@ -333,7 +333,7 @@ impl Workload {
 }
 
 impl Access {
-    /// The access of that name: `r` or `read`, `w` or `write`, `append`.
+    /// Creates an access from its name, such as `r` or `read`, `w` or `write`, or `append`.
     pub(super) fn new(name: &str, key: Value, value: Value) -> Option<Self> {
         Some(match name {
             "r" | "read" | "get" => Self::Read { key, value },
@@ -343,7 +343,7 @@ impl Access {
         })
     }
 
-    /// The access of a list such as `[:w key value]`. A read may leave out its value.
+    /// Parses a micro-operation such as `[:w key value]`. A read may omit its value.
     pub(super) fn parse(item: &Value) -> Option<Self> {
         let Value::List(parts) = item else { return None };
         let [Value::Word(name) | Value::Text(name), key, value @ ..] = &**parts else { return None };
@@ -352,9 +352,9 @@ impl Access {
         (value.len() == 1 || (value.is_empty() && access.written().is_none())).then_some(access)
     }
 
-    /// Whether it can be the completion of `asked`.
-    pub(super) fn answers(&self, asked: &Self) -> bool {
-        std::mem::discriminant(self) == std::mem::discriminant(asked) && self.key() == asked.key()
+    /// Whether this can be the completion of `request`.
+    pub(super) fn completes(&self, request: &Self) -> bool {
+        std::mem::discriminant(self) == std::mem::discriminant(request) && self.key() == request.key()
     }
 
     fn key(&self) -> &Value {
@@ -362,7 +362,7 @@ impl Access {
         key
     }
 
-    /// The object and the value, unless it only reads.
+    /// The key and value of a write or an append.
     fn written(&self) -> Option<(&Value, &Value)> {
         match self {
             Self::Append { key, value } | Self::Write { key, value } => Some((key, value)),
@@ -461,17 +461,17 @@ impl fmt::Display for Anomaly {
     }
 }
 
-/// An anomaly that is no cycle.
+/// Creates an anomaly that is not a cycle.
 fn contradiction(kind: AnomalyKind, transactions: Vec<usize>, detail: String) -> Anomaly {
     Anomaly { kind, transactions, edges: Vec::new(), proofs: Vec::new(), detail }
 }
 
 /// Adds an anomaly without a cycle, unless enough of its kind were reported.
 fn report(anomalies: &mut Vec<Anomaly>, kind: AnomalyKind, transactions: Vec<usize>, detail: String) {
-    if anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < TOLD_MAX {
+    if anomalies.iter().filter(|anomaly| anomaly.kind == kind).count() < REPORTED_MAX {
         anomalies.push(contradiction(kind, transactions, detail));
     }
 }
 
 /// The maximum number of reported anomalies of one kind, and of transactions in a lost update.
-const TOLD_MAX: usize = 16;
+const REPORTED_MAX: usize = 16;

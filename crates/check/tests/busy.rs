@@ -1,4 +1,4 @@
-//! Two thousand operations of up to fifty processes on one object: what a person records in a minute gets a verdict.
+//! Histories of 2,000 operations by up to 50 processes on one object, as a one-minute test records, get a verdict.
 
 use quorate_check::{
     AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Reply, Set, Value, Verdict,
@@ -8,34 +8,34 @@ use quorate_core::Rng;
 
 use super::specs::Spec;
 
-/// What processes do that never rest: each asks, is served at some moment, and is answered some time later.
-pub(crate) fn made(
+/// Simulates closed-loop clients. Each operation is invoked, takes effect and returns at separate random times.
+pub(crate) fn generate(
     spec: Spec,
-    (count, processes, lost): (usize, usize, u32),
+    (count, processes, timeouts): (usize, usize, u32),
     rng: &mut Rng,
     mut call: impl FnMut(&mut Rng, i64) -> Call,
 ) -> Vec<Operation> {
     let mut state = spec.initial();
     let mut operations: Vec<Operation> = Vec::new();
-    // For each process what it waits for, and what that was answered once it was served.
+    // Each process's operation in flight, with its response once it has taken effect.
     let mut waiting: Vec<Option<(usize, Option<Value>)>> = vec![None; processes];
-    let mut moment = 0;
+    let mut time = 0;
     while operations.len() < count || waiting.iter().any(Option::is_some) {
-        moment += 1;
+        time += 1;
         let process = rng.index(processes);
         match waiting[process].take() {
             None if operations.len() < count => {
                 let call = call(rng, operations.len() as i64);
                 waiting[process] = Some((operations.len(), None));
                 let (key, reply) = (Value::Nil, Reply::Unknown);
-                operations.push(Operation { process: process as u64, key, call, invoked: moment, reply });
+                operations.push(Operation { process: process as u64, key, call, invoked: time, reply });
             }
             None => {}
             Some((id, None)) => {
                 let call = operations[id].call.clone();
                 let (after, output) = spec.serve(&state, &call);
-                if rng.chance(lost) {
-                    // Of what got lost half never happened.
+                if rng.chance(timeouts) {
+                    // Half of the operations that time out never take effect.
                     if rng.chance(500_000) {
                         state = after;
                     }
@@ -44,13 +44,13 @@ pub(crate) fn made(
                     waiting[process] = Some((id, Some(output)));
                 }
             }
-            Some((id, Some(output))) => operations[id].reply = Reply::Returned { at: moment, output },
+            Some((id, Some(output))) => operations[id].reply = Reply::Returned { at: time, output },
         }
     }
     operations
 }
 
-/// The verdict on a history and on one in which an answer somewhere in the midst was changed to another's.
+/// The verdicts for a history, and for a copy in which one response is replaced by an earlier operation's.
 fn verdicts<M>(
     name: &str,
     model: &M,
@@ -66,12 +66,12 @@ where
     let verdict = linearizable(model, &good, &budget);
     assert!(!verdict.is_violated(), "{name}, seed {seed}: {verdict:?}");
     let mut operations = operations.to_vec();
-    let told: Vec<usize> = (0..operations.len())
+    let informative: Vec<usize> = (0..operations.len())
         .filter(|id| operations[*id].output().is_some_and(|output| *output != Value::Nil))
         .collect();
-    let from = rng.index(told.len() / 2);
-    let (from, to) = (told[from], told[from + told.len() / 2]);
-    let wrong = operations[from].output().cloned().expect("an answer that was chosen for being one");
+    let from = rng.index(informative.len() / 2);
+    let (from, to) = (informative[from], informative[from + informative.len() / 2]);
+    let wrong = operations[from].output().cloned().expect("an informative operation has a response");
     if let Reply::Returned { output, .. } = &mut operations[to].reply {
         *output = wrong;
     }
@@ -80,9 +80,9 @@ where
 
 type Calls = fn(&mut Rng, i64) -> Call;
 
-/// Checks histories of 5, of 20 and of 50 processes, and that at least so many thirds of them are found to hold, and so many to
-/// be violated once changed. Changes can be harmless, and what is undecided is unknown.
-fn decides<M>(name: &str, model: &M, spec: Spec, lost: u32, calls: Calls, least: [usize; 2])
+/// Checks histories of 5, 20 and 50 processes. `thirds_min` gives the minimum share, in thirds, of originals that are
+/// proved and of corrupted copies that are refuted. A corruption can be harmless, and a verdict can be unknown.
+fn decides<M>(name: &str, model: &M, spec: Spec, timeouts: u32, calls: Calls, thirds_min: [usize; 2])
 where
     M: Model<Input = Call, Output = Value>,
 {
@@ -90,7 +90,7 @@ where
     for processes in [5, 20, 50] {
         for seed in 0..seeds() {
             let mut rng = Rng::from_seed(seed);
-            let operations = made(spec, (2_000, processes, lost), &mut rng, calls);
+            let operations = generate(spec, (2_000, processes, timeouts), &mut rng, calls);
             let (good, bad) = verdicts(name, model, &operations, &mut rng, seed);
             found[0] += usize::from(good.holds());
             found[1] += usize::from(bad.is_violated());
@@ -98,10 +98,10 @@ where
         }
     }
     println!("{name}: of {runs} {} hold, {} are violated once changed", found[0], found[1]);
-    let is_enough = found.iter().zip(least).all(|(found, least)| found * 3 >= least * runs);
+    let is_enough = found.iter().zip(thirds_min).all(|(found, thirds_min)| found * 3 >= thirds_min * runs);
     assert!(
         is_enough,
-        "{name}: of seeds 0..{}, {found:?} of {runs} are decided, not {least:?} thirds",
+        "{name}: of seeds 0..{}, {found:?} of {runs} are decided, not {thirds_min:?} thirds",
         seeds()
     );
 }
@@ -123,11 +123,14 @@ fn token(rng: &mut Rng) -> Value {
 fn busy_queues_are_decided() {
     let unique: Calls =
         |rng, number| if rng.chance(500_000) { Call::Dequeue } else { Call::Enqueue(number.into()) };
-    let alike: Calls = |rng, _| if rng.chance(500_000) { Call::Dequeue } else { Call::Enqueue(few(rng, 20)) };
-    for (name, lost, calls, least) in
-        [("unique", 0, unique, [3, 3]), ("alike", 0, alike, [2, 2]), ("unique, lost", 10_000, unique, [3, 3])]
-    {
-        decides(&format!("queue, {name}"), &Queue, Spec::Queue, lost, calls, least);
+    let repeated: Calls =
+        |rng, _| if rng.chance(500_000) { Call::Dequeue } else { Call::Enqueue(few(rng, 20)) };
+    for (name, timeouts, calls, thirds_min) in [
+        ("unique", 0, unique, [3, 3]),
+        ("repeated", 0, repeated, [2, 2]),
+        ("unique, timeouts", 10_000, unique, [3, 3]),
+    ] {
+        decides(&format!("queue, {name}"), &Queue, Spec::Queue, timeouts, calls, thirds_min);
     }
 }
 
@@ -139,13 +142,13 @@ fn busy_counters_are_decided() {
         |rng, _| if rng.chance(500_000) { Call::Read } else { Call::Increment(1 + rng.range(0..5) as i64) };
     let both: Calls =
         |rng, _| if rng.chance(500_000) { Call::Read } else { Call::Increment(rng.range(0..7) as i64 - 3) };
-    for (name, lost, calls, least) in [
+    for (name, timeouts, calls, thirds_min) in [
         ("ones", 0, ones, [3, 3]),
-        ("ones, lost", 10_000, ones, [3, 3]),
+        ("ones, timeouts", 10_000, ones, [3, 3]),
         ("more", 0, more, [2, 3]),
         ("both", 0, both, [2, 2]),
     ] {
-        decides(&format!("counter, {name}"), &Counter, Spec::Counter, lost, calls, least);
+        decides(&format!("counter, {name}"), &Counter, Spec::Counter, timeouts, calls, thirds_min);
     }
 }
 
@@ -164,13 +167,13 @@ fn busy_sets_are_decided() {
         1 => Call::Remove((number - rng.range(0..200) as i64).into()),
         _ => Call::Add(number.into()),
     };
-    for (name, lost, calls, least) in [
+    for (name, timeouts, calls, thirds_min) in [
         ("items", 0, items, [3, 1]),
         ("adds", 0, adds, [3, 3]),
-        ("adds, lost", 10_000, adds, [3, 3]),
+        ("adds, timeouts", 10_000, adds, [3, 3]),
         ("all", 0, all, [1, 3]),
     ] {
-        decides(&format!("set, {name}"), &Set, Spec::Set, lost, calls, least);
+        decides(&format!("set, {name}"), &Set, Spec::Set, timeouts, calls, thirds_min);
     }
 }
 

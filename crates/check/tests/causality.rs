@@ -1,4 +1,4 @@
-//! Causal consistency and session guarantees, held against their definitions.
+//! Compares the causal consistency and session guarantee checkers with their definitions.
 
 use quorate_check::causal::{BadPatternKind, Causality, causal};
 use quorate_check::session::{Guarantee, SessionError, VersionOrder, sessions};
@@ -7,9 +7,9 @@ use quorate_core::Rng;
 
 use super::weaker::{history, r, w};
 
-/// The causal order, by its definition: each process' own, and from each write to those that read it. Unknown writes
-/// come after what their process did before, and before nothing that it did next.
-fn causes(operations: &[Operation]) -> Option<Vec<u32>> {
+/// The causal order by its definition: the transitive closure of program order and reads-from. An unknown write follows
+/// its process's earlier operations, but does not precede the later ones.
+fn causal_order(operations: &[Operation]) -> Option<Vec<u32>> {
     let mut before = vec![0u32; operations.len()];
     for (at, operation) in operations.iter().enumerate() {
         for (other, earlier) in operations.iter().enumerate() {
@@ -33,14 +33,14 @@ fn causes(operations: &[Operation]) -> Option<Vec<u32>> {
     (0..operations.len()).all(|at| before[at] & 1 << at == 0).then_some(before)
 }
 
-/// Whether the operations of `members` have an order that keeps `before` and in which all of `told` read the last
-/// write of their object.
-fn explained(operations: &[Operation], before: &[u32], members: u32, told: u32) -> bool {
+/// Whether the operations in `members` have an order that respects `before`, and in which each read in `checked`
+/// returns the last write to its object.
+fn has_legal_order(operations: &[Operation], before: &[u32], members: u32, checked: u32) -> bool {
     fn extend(
         operations: &[Operation],
         before: &[u32],
         members: u32,
-        told: u32,
+        checked: u32,
         order: &mut Vec<usize>,
     ) -> bool {
         let done = order.iter().fold(0u32, |all, at| all | 1 << at);
@@ -49,16 +49,16 @@ fn explained(operations: &[Operation], before: &[u32], members: u32, told: u32) 
         }
         (0..operations.len()).any(|at| {
             let is_next = members & !done & 1 << at != 0 && before[at] & members & !done == 0;
-            if !is_next || (told & 1 << at != 0 && !reads_last(operations, order, at)) {
+            if !is_next || (checked & 1 << at != 0 && !reads_last(operations, order, at)) {
                 return false;
             }
             order.push(at);
-            let found = extend(operations, before, members, told, order);
+            let found = extend(operations, before, members, checked, order);
             order.pop();
             found
         })
     }
-    extend(operations, before, members, told, &mut Vec::new())
+    extend(operations, before, members, checked, &mut Vec::new())
 }
 
 fn reads_last(operations: &[Operation], order: &[usize], at: usize) -> bool {
@@ -73,26 +73,29 @@ fn reads_last(operations: &[Operation], order: &[usize], at: usize) -> bool {
     Some(&last.unwrap_or_default()) == operation.output()
 }
 
-/// The definitions 3, 5 and 7 of Bouajjani et al. For differentiated histories the least causal order is the best.
+/// Definitions 3, 5 and 7 of Bouajjani et al. For differentiated histories, it is enough to test the smallest causal
+/// order.
 pub(crate) fn is_causal(operations: &[Operation], causality: Causality) -> bool {
-    let Some(before) = causes(operations) else { return false };
+    let Some(before) = causal_order(operations) else { return false };
     let all = (1u32 << operations.len()) - 1;
     let past = |at: usize| before[at] | 1 << at;
     match causality {
-        Causality::Weak => (0..operations.len()).all(|at| explained(operations, &before, past(at), 1 << at)),
+        Causality::Weak => {
+            (0..operations.len()).all(|at| has_legal_order(operations, &before, past(at), 1 << at))
+        }
         Causality::Memory => (0..operations.len()).all(|at| {
             let is_own = |other: &usize| {
                 operations[*other].process == operations[at].process && past(at) & 1 << *other != 0
             };
             let own = (0..operations.len()).filter(is_own).fold(0, |all, other| all | 1 << other);
-            explained(operations, &before, past(at), own)
+            has_legal_order(operations, &before, past(at), own)
         }),
-        Causality::Convergent => arbitrated(operations, &before, all, &mut Vec::new()),
+        Causality::Convergent => has_arbitration_order(operations, &before, all, &mut Vec::new()),
     }
 }
 
-/// Whether some order of all, that keeps `before`, explains each read by what it has of its own past.
-fn arbitrated(operations: &[Operation], before: &[u32], all: u32, order: &mut Vec<usize>) -> bool {
+/// Whether some total order respects `before` and has each read return the last write in its causal past.
+fn has_arbitration_order(operations: &[Operation], before: &[u32], all: u32, order: &mut Vec<usize>) -> bool {
     let done = order.iter().fold(0u32, |all, at| all | 1 << at);
     if done == all {
         return true;
@@ -103,7 +106,7 @@ fn arbitrated(operations: &[Operation], before: &[u32], all: u32, order: &mut Ve
             return false;
         }
         order.push(at);
-        let found = arbitrated(operations, before, all, order);
+        let found = has_arbitration_order(operations, before, all, order);
         order.pop();
         found
     })
@@ -138,7 +141,7 @@ fn random(rng: &mut Rng) -> History {
 
 #[test]
 fn causal_consistency_agrees_with_its_definitions() {
-    let (mut held, mut broken) = ([0; 3], [0; 3]);
+    let (mut consistent, mut violated) = ([0; 3], [0; 3]);
     for seed in 0..super::transactions::cases() {
         let history = random(&mut Rng::from_seed(seed));
         let kinds = [Causality::Weak, Causality::Convergent, Causality::Memory];
@@ -146,15 +149,15 @@ fn causal_consistency_agrees_with_its_definitions() {
             let expected = is_causal(history.operations(), causality);
             let found = causal(&history, causality).expect("every value is written once");
             assert_eq!(found.is_none(), expected, "{causality:?}, seed {seed}: {found:?} in {history:#?}");
-            (if expected { &mut held } else { &mut broken })[index] += 1;
+            (if expected { &mut consistent } else { &mut violated })[index] += 1;
         }
     }
-    assert!(broken.iter().all(|count| count * 20 > super::transactions::cases()), "{broken:?}");
-    assert!(held.iter().all(|count| count * 20 > super::transactions::cases()), "{held:?}");
+    assert!(violated.iter().all(|count| count * 20 > super::transactions::cases()), "{violated:?}");
+    assert!(consistent.iter().all(|count| count * 20 > super::transactions::cases()), "{consistent:?}");
 }
 
 #[test]
-fn what_came_before_an_unknown_write_is_its_cause() {
+fn an_unknown_write_causally_follows_earlier_operations_of_its_process() {
     let with_end = |is_known: bool| {
         let mut history = History::new();
         let first = history.invoke(1, "a".into(), Call::Write(1.into()));
@@ -176,7 +179,7 @@ fn what_came_before_an_unknown_write_is_its_cause() {
 }
 
 #[test]
-fn a_write_that_must_have_been_seen_is_no_initial_value() {
+fn causal_memory_rejects_an_initial_read_after_an_implied_write() {
     let first = [w("z", 1), w("x", 1), w("y", 1)];
     let second = [w("x", 2), r("z", 0), r("y", 1), r("x", 2)];
     let bad =
@@ -185,15 +188,15 @@ fn a_write_that_must_have_been_seen_is_no_initial_value() {
 }
 
 #[test]
-fn guarantees_reach_across_objects() {
+fn session_guarantees_apply_across_objects() {
     let found = |processes: &[&[(&str, Call, i64)]]| {
-        let breaches = sessions(&history(processes), VersionOrder::Sessions).expect("differentiated");
-        breaches.into_iter().map(|breach| breach.guarantee).collect::<Vec<_>>()
+        let violations = sessions(&history(processes), VersionOrder::Sessions).expect("differentiated");
+        violations.into_iter().map(|violation| violation.guarantee).collect::<Vec<_>>()
     };
-    // Who sees the album must see the photo.
+    // A session that sees the album must see the photo.
     let reader: &[_] = &[r("album", 2), r("photo", 0)];
     assert_eq!(found(&[&[w("photo", 1), w("album", 2)], reader]), [Guarantee::MonotonicWrites]);
-    // Who sees the reply must see the question.
+    // A session that sees the reply must see the question.
     let replier: &[_] = &[r("question", 1), w("reply", 2)];
     let reader: &[_] = &[r("reply", 2), r("question", 0)];
     assert_eq!(found(&[&[w("question", 1)], replier, reader]), [Guarantee::WritesFollowReads]);
@@ -204,20 +207,23 @@ fn guarantees_reach_across_objects() {
 }
 
 #[test]
-fn only_contradictions_are_told_however_many_there_are() {
-    let told = |objects: usize| {
+fn only_real_write_order_violations_are_reported_up_to_the_limit() {
+    let reported = |objects: usize| {
         let names: Vec<String> = (0..objects).map(|number| format!("x{number}")).collect();
         let log =
             |seen, written| names.iter().flat_map(move |name| [r(name, seen), w(name, written)]).collect();
-        // Both of the first saw what the other wrote before they wrote; the third contradicts nobody.
+        // The first two sessions each read the other's write before writing. The third contradicts neither.
         let logs: [Vec<_>; 3] = [log(2, 1), log(1, 2), log(1, 3)];
         let history = history(&logs.each_ref().map(|log| log.as_slice()));
         let processes: Vec<u64> = history.operations().iter().map(|operation| operation.process).collect();
-        let breaches = sessions(&history, VersionOrder::Sessions).expect("differentiated");
-        assert!(breaches.iter().all(|breach| processes[breach.second] < 2), "{objects}: {breaches:?}");
-        breaches.len()
+        let violations = sessions(&history, VersionOrder::Sessions).expect("differentiated");
+        assert!(
+            violations.iter().all(|violation| processes[violation.second] < 2),
+            "{objects}: {violations:?}"
+        );
+        violations.len()
     };
-    assert_eq!([told(1), told(60), told(64), told(65), told(200)], [1, 60, 64, 64, 64]);
+    assert_eq!([reported(1), reported(60), reported(64), reported(65), reported(200)], [1, 60, 64, 64, 64]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Convergence, held against its definitions.
+//! Compares the convergence checks with their definitions.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::oracle::any_order;
 use super::transactions::cases;
 
 #[test]
-fn replicas_have_converged_where_no_two_differ() {
+fn replicas_have_converged_exactly_if_no_two_differ() {
     // Every way for three replicas to hold two objects.
     let choices = [None, Some(Value::Nil), Some(1.into()), Some(2.into())];
     let keys = [Value::from("x"), Value::from("y")];
@@ -34,25 +34,25 @@ fn replicas_have_converged_where_no_two_differ() {
     }
 }
 
-/// Whether the acknowledged calls and some of the unknown ones, in any order, can leave the item `there` or not.
-fn may_end(history: &History, item: &Value, there: bool) -> bool {
+/// Whether some order of the acknowledged calls and any of the unknown ones leaves the item in the state `present`.
+fn may_end(history: &History, item: &Value, present: bool) -> bool {
     let all = history.operations();
     let concerns = |id: &usize| matches!(&all[*id].call, Call::Add(one) | Call::Remove(one) if one == item);
     (0..1 << all.len()).any(|chosen: u32| {
-        let happened = |id: &usize| match all[*id].reply {
+        let took_effect = |id: &usize| match all[*id].reply {
             Reply::Returned { .. } => true,
             Reply::Failed => false,
             Reply::Unknown => chosen >> id & 1 == 1,
         };
-        let mut ids: Vec<usize> = (0..all.len()).filter(concerns).filter(happened).collect();
+        let mut ids: Vec<usize> = (0..all.len()).filter(concerns).filter(took_effect).collect();
         any_order(&mut ids, &|order| {
-            there == order.last().is_some_and(|id| matches!(all[*id].call, Call::Add(_)))
+            present == order.last().is_some_and(|id| matches!(all[*id].call, Call::Add(_)))
         })
     })
 }
 
 #[test]
-fn a_set_is_sound_where_some_order_of_its_calls_leaves_it() {
+fn a_final_set_is_sound_exactly_if_some_order_of_its_calls_produces_it() {
     let items = [0, 1, 2].map(Value::Int);
     let mut sound = 0;
     for seed in 0..cases() {
@@ -69,10 +69,10 @@ fn a_set_is_sound_where_some_order_of_its_calls_leaves_it() {
         let finally: Vec<Value> = items.iter().filter(|_| rng.chance(500_000)).cloned().collect();
         let mut expected = Additions::default();
         for item in items.clone() {
-            let (there, add) = (finally.contains(&item), Call::Add(item.clone()));
+            let (present, add) = (finally.contains(&item), Call::Add(item.clone()));
             let is_acknowledged =
                 history.operations().iter().any(|one| one.call == add && one.output().is_some());
-            match (there, may_end(&history, &item, there)) {
+            match (present, may_end(&history, &item, present)) {
                 (false, false) => expected.lost.push(item),
                 (true, false) => expected.unexpected.push(item),
                 (true, true) if !is_acknowledged => expected.recovered.push(item),

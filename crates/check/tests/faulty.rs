@@ -66,14 +66,14 @@ impl Faulty {
             let call = self.call(&mut rng, number, count, &items);
             let times_out = number != wrong && rng.chance(self.timeouts);
             let output = if number == wrong {
-                self.spoil(&call, &mut items, &earlier, &history)
+                self.faulty_response(&call, &mut items, &earlier, &history)
             } else if times_out && rng.chance(500_000) {
                 Value::Nil
             } else {
                 self.apply(&call, number as i64, &mut items)
             };
-            let moment = 100 + 10 * number as u64;
-            let (invoked, at) = (moment - rng.range(0..25), moment + rng.range(0..25));
+            let time = 100 + 10 * number as u64;
+            let (invoked, at) = (time - rng.range(0..25), time + rng.range(0..25));
             let reply = if times_out { Reply::Unknown } else { Reply::Returned { at, output } };
             history.push(Operation { process: number as u64 % 5, key: Value::Nil, call, invoked, reply });
         }
@@ -143,7 +143,7 @@ impl Faulty {
     }
 
     /// The wrong response. Timeouts and concurrent operations can make it a legal one.
-    fn spoil(self, call: &Call, items: &mut Items, earlier: &Items, history: &History) -> Value {
+    fn faulty_response(self, call: &Call, items: &mut Items, earlier: &Items, history: &History) -> Value {
         if self.object == Object::Lock {
             return true.into();
         }

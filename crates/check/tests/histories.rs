@@ -1,5 +1,5 @@
-//! Recorded histories with known verdicts: our own, which stand beside this file, and those of the folder that
-//! `QUORATE_HISTORIES` names.
+//! Recorded histories with known verdicts: those in `histories/`, and those in the directory that `QUORATE_HISTORIES`
+//! names.
 
 use std::fs;
 use std::io::Write;
@@ -33,7 +33,7 @@ fn expect(path: &Path, model: ModelName, holds: bool) {
     assert!(right, "{}: {verdict:?}", path.display());
 }
 
-/// The folder of recorded histories, or a word to whoever watches that there is none.
+/// The directory of external histories. Prints that the test is skipped if there is none.
 fn folder(test: &str) -> Option<PathBuf> {
     let folder = std::env::var_os("QUORATE_HISTORIES").map(PathBuf::from);
     if folder.is_none() {

@@ -1,4 +1,4 @@
-//! Ordinary files are read in full, and what cannot be understood is refused with its line.
+//! Ordinary files are read in full, and invalid input is rejected with its line number.
 
 use quorate_check::read::{ModelName, ReadError, ReadErrorKind, parse};
 use quorate_check::txn::{Access, Status, Workload};
@@ -41,7 +41,7 @@ fn holds(text: &str) -> bool {
     linearizable(&Register::default(), &history(text).expect(text), &Budget::default()).holds()
 }
 
-fn refusal(text: &str) -> (u32, ReadErrorKind) {
+fn rejection(text: &str) -> (u32, ReadErrorKind) {
     history(text).map(drop).map_err(|error| (error.line, error.kind)).expect_err(text)
 }
 
@@ -94,7 +94,7 @@ fn other_lines_and_records_are_skipped_and_counted() {
     ] {
         for line in lines.iter().chain(records) {
             for text in [format!("{line}\n{text}"), with_line(&text, line), format!("{text}{line}\n")] {
-                // Only the first event tells a log from EDN.
+                // Only the first event distinguishes a log from EDN.
                 if text.trim_start().starts_with('{') && text.contains("\t:ok") {
                     continue;
                 }
@@ -126,9 +126,9 @@ fn an_event_that_is_cut_off_anywhere_is_an_error() {
     for text in [edn(), json(), tagged("#jepsen.history.Op"), tagged("#op "), tagged("^:late ")] {
         let last = text.trim_end().rfind('\n').unwrap() + 1;
         for end in last + 1..text.trim_end().len() {
-            assert_eq!(refusal(&text[..end]).0, 6, "{}", &text[..end]);
+            assert_eq!(rejection(&text[..end]).0, 6, "{}", &text[..end]);
         }
-        assert_eq!(refusal(&format!("{text}INFO {{:proc")).0, 7);
+        assert_eq!(rejection(&format!("{text}INFO {{:proc")).0, 7);
     }
 }
 
@@ -201,7 +201,7 @@ fn a_damaged_event_is_an_error_with_its_line() {
         ),
     ] {
         for line in lines {
-            assert_eq!(refusal(&with_line(&text, line)).0, 3, "{line}");
+            assert_eq!(rejection(&with_line(&text, line)).0, 3, "{line}");
         }
     }
 }
@@ -209,10 +209,10 @@ fn a_damaged_event_is_an_error_with_its_line() {
 #[test]
 fn a_value_under_another_name_is_an_error() {
     let missing = ReadErrorKind::Missing("value");
-    assert_eq!(refusal(&json().replace("value", "data")), (1, missing.clone()));
-    assert_eq!(refusal(&edn().replace(":value", ":value nil :data")), (1, missing.clone()));
-    assert_eq!(refusal(&edn().replace(":read, :value 7", ":read, :result 7")), (6, missing.clone()));
-    assert_eq!(refusal("0 :invoke :write\n0 :ok :write\n"), (1, missing));
+    assert_eq!(rejection(&json().replace("value", "data")), (1, missing.clone()));
+    assert_eq!(rejection(&edn().replace(":value", ":value nil :data")), (1, missing.clone()));
+    assert_eq!(rejection(&edn().replace(":read, :value 7", ":read, :result 7")), (6, missing.clone()));
+    assert_eq!(rejection("0 :invoke :write\n0 :ok :write\n"), (1, missing));
     assert!(holds("{:process 0 :type :invoke :f :read}{:process 0 :type :ok :f :read :time 5}"));
     let unanswered = parse(b"0 :invoke :contains 4\n0 :ok :contains 4\n", None).unwrap();
     assert_eq!(unanswered.history(ModelName::Set).unwrap_err().line, 2);
@@ -220,13 +220,15 @@ fn a_value_under_another_name_is_an_error() {
 
 #[test]
 fn the_value_of_the_completion_counts_unless_it_only_acknowledges() {
-    let call = |f: &str, asked: &str, told: &str| {
-        history(format!("0 :invoke :{f} {asked}\n0 :ok :{f} {told}\n")).unwrap().operations()[0].call.clone()
+    let call = |f: &str, argument: &str, response: &str| {
+        history(format!("0 :invoke :{f} {argument}\n0 :ok :{f} {response}\n")).unwrap().operations()[0]
+            .call
+            .clone()
     };
-    for (asked, told) in
+    for (argument, response) in
         [("nil", "4"), ("", "4"), ("3", "4"), ("4", "nil"), ("4", "true"), ("4", "\"OK\""), ("4", "")]
     {
-        assert_eq!(call("write", asked, told), Call::Write(4.into()), "{asked}, {told}");
+        assert_eq!(call("write", argument, response), Call::Write(4.into()), "{argument}, {response}");
     }
     assert_eq!(call("cas", "nil", "[1 2]"), Call::Cas { expected: 1.into(), new: 2.into() });
 }
@@ -259,7 +261,7 @@ fn joined_files_are_sorted_by_time() {
 }
 
 #[test]
-fn times_that_give_no_order_are_refused() {
+fn times_that_give_no_order_are_rejected() {
     let text = joined(["3", "4"], ["1", "2"]);
     let instant = joined(["5", "5"], ["5", "5"]);
     for (text, line) in [
@@ -267,7 +269,7 @@ fn times_that_give_no_order_are_refused() {
         (text.replace(":time 2", ""), 4),
         (instant.repeat(2) + &text.replace(":process ", ":process 1"), 7),
     ] {
-        assert!(matches!(refusal(&text), (found, ReadErrorKind::Unordered(_)) if found == line), "{text}");
+        assert!(matches!(rejection(&text), (found, ReadErrorKind::Unordered(_)) if found == line), "{text}");
     }
 }
 
@@ -323,7 +325,7 @@ fn a_null_value_beside_a_result_is_an_error() {
         let event = |kind| format!(r#"{{"process":0,"type":"{kind}","f":"read","value":null"#);
         format!("{}}}\n{},\"result\":{result}}}\n", event("invoke"), event("ok"))
     };
-    assert_eq!(refusal(&read("7")), (2, ReadErrorKind::Missing("value")));
+    assert_eq!(rejection(&read("7")), (2, ReadErrorKind::Missing("value")));
     assert!(holds(&read("null")));
 }
 

@@ -1,4 +1,4 @@
-//! The levels of isolation, held against their definitions by operation: some order of commits explains all.
+//! Compares the isolation checkers with operational definitions: some commit order must produce all reads.
 
 use quorate_check::txn::{
     Access, AnomalyKind, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
@@ -9,22 +9,21 @@ use quorate_core::Rng;
 
 use super::transactions::{a, cases, g, history, kinds, r, random, w};
 
-/// What both objects hold.
+/// The values written to each of the two objects.
 type State = [Vec<i64>; 2];
 
 fn object(key: &Value) -> usize {
     usize::from(*key == Value::from("y"))
 }
 
-/// Whether a transaction reads, at each access, one of the states that `may_see` lets it see there, with what it did
-/// itself.
+/// Whether each read of a transaction returns one of `states` plus the transaction's own earlier writes.
 fn fits(transaction: &Transaction, registers: bool, states: &[State]) -> bool {
     let mut own: State = [Vec::new(), Vec::new()];
-    let is_told = matches!(transaction.status, Status::Committed { .. });
+    let is_committed = matches!(transaction.status, Status::Committed { .. });
     transaction.accesses.iter().all(|access| match access {
         Access::Read { key, value } => {
             let at = object(key);
-            !is_told
+            !is_committed
                 || states.iter().any(|state| {
                     let held: Vec<i64> = state[at].iter().chain(&own[at]).copied().collect();
                     match (registers, held.last()) {
@@ -55,7 +54,7 @@ fn written(transaction: &Transaction) -> State {
     own
 }
 
-/// Whether the rest can commit one after the other, when `states` came one after the other so far.
+/// Whether the remaining transactions can commit in some order. `states` holds the state after each commit so far.
 fn extend(
     all: &[Transaction],
     registers: bool,
@@ -72,7 +71,7 @@ fn extend(
         let can_commit = match level {
             Isolation::ReadCommitted => fits(&all[index], registers, states),
             Isolation::SnapshotIsolation => (0..states.len()).any(|snapshot| {
-                // Nobody who committed since the snapshot may have written what it writes.
+                // First committer wins: no commit since the snapshot may have written the same object.
                 let last = &states[states.len() - 1];
                 (0..2).all(|at| own[at].is_empty() || states[snapshot][at] == last[at])
                     && fits(&all[index], registers, &states[snapshot..=snapshot])
@@ -102,7 +101,7 @@ fn is_clean(anomalies: &[quorate_check::txn::Anomaly], level: Isolation) -> bool
 
 #[test]
 fn every_level_of_lists_agrees_with_its_definition() {
-    let mut broken = [0; 3];
+    let mut violated = [0; 3];
     for seed in 0..cases() {
         let all = random(&mut Rng::from_seed(seed), false);
         let report = list_append(&all, Ordering::Free);
@@ -110,10 +109,10 @@ fn every_level_of_lists_agrees_with_its_definition() {
             let expected = extend(&all, false, level, 0, &mut vec![[Vec::new(), Vec::new()]]);
             let clean = is_clean(&report.anomalies, level);
             assert_eq!(clean, expected, "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
-            broken[index] += u64::from(!expected);
+            violated[index] += u64::from(!expected);
         }
     }
-    assert!(broken.iter().all(|count| count * 50 > cases()), "{broken:?} of {}", cases());
+    assert!(violated.iter().all(|count| count * 50 > cases()), "{violated:?} of {}", cases());
 }
 
 /// Transactions that read each register before they write it, so that the order of versions is known.
@@ -145,8 +144,8 @@ fn updates(rng: &mut Rng) -> Vec<Transaction> {
 }
 
 #[test]
-fn registers_that_are_read_before_they_are_written_hide_nothing() {
-    let mut broken = [0; 3];
+fn read_modify_write_registers_hide_no_anomaly() {
+    let mut violated = [0; 3];
     for seed in 0..cases() {
         let all = updates(&mut Rng::from_seed(seed));
         let report = rw_register(&all, Ordering::Free);
@@ -154,10 +153,10 @@ fn registers_that_are_read_before_they_are_written_hide_nothing() {
             let expected = extend(&all, true, level, 0, &mut vec![[Vec::new(), Vec::new()]]);
             let clean = is_clean(&report.anomalies, level);
             assert_eq!(clean, expected, "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
-            broken[index] += u64::from(!expected);
+            violated[index] += u64::from(!expected);
         }
     }
-    assert!(broken[1] * 10 > cases() && broken[2] * 10 > cases(), "{broken:?} of {}", cases());
+    assert!(violated[1] * 10 > cases() && violated[2] * 10 > cases(), "{violated:?} of {}", cases());
 }
 
 #[test]
@@ -167,17 +166,17 @@ fn a_level_is_proved_only_where_it_holds() {
     for seed in 0..cases() {
         for registers in [false, true] {
             let mut all = random(&mut Rng::from_seed(seed), registers);
-            // Nobody looks at the end, so that the last versions have no known order.
+            // Drop the final read, so that the last versions have no known order.
             all.retain(|transaction| transaction.process != 99);
             let workload = if registers { Workload::RwRegister } else { Workload::ListAppend };
             let report = workload.anomalies(&all, Ordering::Free);
             for (index, level) in LEVELS.into_iter().enumerate() {
                 let holds = extend(&all, registers, level, 0, &mut vec![[Vec::new(), Vec::new()]]);
-                let told = format!("{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
+                let context = format!("{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
                 let is_wrong = if holds { report.refutes(level) } else { report.proves(level) };
-                assert!(!is_wrong, "{told}");
+                assert!(!is_wrong, "{context}");
                 let must_decide = !registers && level != Isolation::SnapshotIsolation;
-                assert!(!must_decide || report.proves(level) == holds, "{told}");
+                assert!(!must_decide || report.proves(level) == holds, "{context}");
                 proved[index + 3 * usize::from(registers)] += u64::from(report.proves(level));
             }
         }
@@ -221,7 +220,7 @@ fn blind(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_check_decides_what_the_dependencies_leave_open() {
+fn the_search_decides_levels_that_the_dependency_graph_leaves_open() {
     let mut searched = [0; 2];
     for seed in 0..cases() {
         let workload = if seed % 4 == 0 { Workload::ListAppend } else { Workload::RwRegister };
@@ -242,7 +241,7 @@ fn a_check_decides_what_the_dependencies_leave_open() {
 }
 
 #[test]
-fn rivals_that_nobody_read_may_have_broken_a_snapshot() {
+fn unread_appends_on_a_cycle_leave_snapshot_isolation_undecided() {
     let skewed = [vec![r("x", &[]), a("y", 1), a("z", 1)], vec![r("y", &[]), a("x", 1), a("z", 2)]];
     let report = list_append(&history(&skewed), Ordering::Free);
     assert!(report.proves(Isolation::ReadCommitted) && report.refutes(Isolation::Serializable));
@@ -250,7 +249,7 @@ fn rivals_that_nobody_read_may_have_broken_a_snapshot() {
 }
 
 #[test]
-fn what_was_read_happened_with_all_that_its_transaction_did() {
+fn an_observed_unknown_transaction_commits_all_its_writes() {
     let mut all = history(&[vec![a("x", 1), a("y", 1)], vec![r("x", &[1]), r("y", &[])]]);
     all[0].status = Status::Unknown;
     assert_eq!(kinds(&list_append(&all, Ordering::Free)), [AnomalyKind::GSingle]);
@@ -260,17 +259,17 @@ fn what_was_read_happened_with_all_that_its_transaction_did() {
 }
 
 #[test]
-fn registers_that_are_written_once_hide_nothing() {
+fn registers_that_are_written_once_hide_no_anomaly() {
     let skewed = [vec![g("x", 0), w("y", 1)], vec![g("y", 0), w("x", 1)]];
     let report = rw_register(&history(&skewed), Ordering::Free);
     assert!(report.proves(Isolation::SnapshotIsolation) && report.refutes(Isolation::Serializable));
-    // Of two who wrote without looking nobody knows who was first.
+    // The order of two blind writes is unknown.
     let blind = [vec![w("x", 1)], vec![w("x", 2)]];
     assert!(!rw_register(&history(&blind), Ordering::Free).proves(Isolation::SnapshotIsolation));
 }
 
 #[test]
-fn a_long_fork_is_no_snapshot() {
+fn a_long_fork_violates_snapshot_isolation() {
     let forked =
         [vec![a("x", 1)], vec![a("y", 1)], vec![r("x", &[1]), r("y", &[])], vec![r("x", &[]), r("y", &[1])]];
     let forked: Vec<_> = forked.into_iter().chain([vec![r("x", &[1]), r("y", &[1])]]).collect();
@@ -281,7 +280,7 @@ fn a_long_fork_is_no_snapshot() {
 }
 
 #[test]
-fn a_read_that_can_not_be_repeated_is_read_committed() {
+fn read_committed_allows_non_repeatable_reads() {
     let lists = [vec![a("x", 1)], vec![r("x", &[1]), r("x", &[1, 2])], vec![a("x", 2)]];
     let report = list_append(&history(&lists), Ordering::Free);
     assert!(kinds(&report).contains(&AnomalyKind::NonRepeatableRead), "{report:#?}");
@@ -290,14 +289,14 @@ fn a_read_that_can_not_be_repeated_is_read_committed() {
     let report = rw_register(&history(&registers), Ordering::Free);
     assert!(kinds(&report).contains(&AnomalyKind::NonRepeatableRead), "{report:#?}");
     assert!(is_clean(&report.anomalies, Isolation::ReadCommitted), "{report:#?}");
-    // What a later read sees counts as well.
-    let mut taken_back = history(&[vec![w("x", 1)], vec![g("x", 1), g("x", 2)], vec![w("x", 2)]]);
-    taken_back[2].status = Status::Aborted;
-    assert!(kinds(&rw_register(&taken_back, Ordering::Free)).contains(&AnomalyKind::G1a));
+    // The second read is checked for anomalies too.
+    let mut aborted_writes = history(&[vec![w("x", 1)], vec![g("x", 1), g("x", 2)], vec![w("x", 2)]]);
+    aborted_writes[2].status = Status::Aborted;
+    assert!(kinds(&rw_register(&aborted_writes, Ordering::Free)).contains(&AnomalyKind::G1a));
 }
 
 #[test]
-fn a_process_did_what_it_saw_before_what_is_unknown() {
+fn an_unknown_transaction_follows_earlier_commits_of_its_process() {
     let mut all =
         history(&[vec![a("a", 1)], vec![a("b", 2)], vec![r("b", &[2]), r("a", &[])], vec![r("a", &[1])]]);
     all[1].process = all[0].process;
@@ -308,16 +307,17 @@ fn a_process_did_what_it_saw_before_what_is_unknown() {
 }
 
 #[test]
-fn a_hundred_writers_after_one_version_are_all_told_apart() {
+fn cycles_are_found_among_hundreds_of_writers_after_one_version() {
     for writers in [2, 10, 100, 300] {
         let mut all: Vec<Vec<Access>> = (1..=writers).map(|value| vec![w("x", value)]).collect();
         all.last_mut().expect("some writers").push(w("y", 1));
-        // One reader of the initial version writes too, and saw what the last writer did.
+        // One reader of the initial version also writes, and it observed the last writer.
         all.push(vec![g("y", 1), g("x", 0), w("x", 9_999)]);
         all.push(vec![g("x", 0)]);
         let found = kinds(&rw_register(&history(&all), Ordering::Free));
         assert!(found.contains(&AnomalyKind::GSingle), "{writers} writers: {found:?}");
-        // Nor does a long fork in the same component hide it: who forks saw the last writer and is seen by the reader.
+        // A long fork in the same component must not hide the G-single. One side of the fork reads from the last
+        // writer, and the reader reads from that side.
         let fork = [
             vec![g("y", 1), g("p", 1), g("q", 0), w("z", 1)],
             vec![g("p", 0), g("q", 1)],
@@ -329,15 +329,18 @@ fn a_hundred_writers_after_one_version_are_all_told_apart() {
         let found = kinds(&rw_register(&history(&all), Ordering::Free));
         assert!(found.contains(&AnomalyKind::GSingle), "{writers} writers and a fork: {found:?}");
     }
-    // And all who read one version and wrote the next are before each other.
-    let rivals: Vec<Vec<Access>> = (1..=200).map(|value| vec![g("x", 0), w("x", value)]).collect();
-    assert!(kinds(&rw_register(&history(&rivals), Ordering::Free)).contains(&AnomalyKind::G2));
+    // Transactions that all read one version and overwrite it anti-depend on each other.
+    let writers_of_one_version: Vec<Vec<Access>> =
+        (1..=200).map(|value| vec![g("x", 0), w("x", value)]).collect();
+    assert!(
+        kinds(&rw_register(&history(&writers_of_one_version), Ordering::Free)).contains(&AnomalyKind::G2)
+    );
 }
 
 #[test]
 fn a_cycle_passes_each_transaction_once() {
-    // The first and the second saw each other. In the cycle of all but the second anti-dependencies meet, unless it is
-    // walked by way of the second.
+    // The first two transactions read from each other. The cycle through the first, third and fourth has adjacent
+    // anti-dependencies, unless it detours through the second.
     let all = [
         vec![w("m", 1), g("n", 1), w("k", 1), g("l", 0)],
         vec![g("m", 1), w("n", 1)],

@@ -2,22 +2,22 @@
 //!
 //! The tests that run the `quorate-check` program are in quorate-sim, which builds that binary.
 
-mod answers;
+mod adversarial_sessions;
+mod adversarial_transactions;
 mod busy;
 mod causality;
 mod convergence;
-mod explained;
+mod counterexamples;
 mod faulty;
 mod histories;
 mod inputs;
 mod isolation;
 mod levels;
 mod models;
-mod odd_sessions;
-mod odd_transactions;
 mod oracle;
 mod random;
 mod readers;
+mod responses;
 mod scaling;
 mod specs;
 mod stores;

@@ -1,4 +1,4 @@
-//! Random small histories of every model, held against a search that tries all orders.
+//! Compares the checkers with a brute-force oracle, on small random histories of every model.
 
 use super::oracle::{Order, has_order};
 use super::random::{self, Shape};
@@ -10,7 +10,7 @@ use quorate_check::{
 };
 use quorate_core::Rng;
 
-/// Histories for each model; `QUORATE_CHECK_CASES` sets another number.
+/// The number of histories per model. `QUORATE_CHECK_CASES` overrides it.
 fn cases() -> u64 {
     std::env::var("QUORATE_CHECK_CASES").ok().and_then(|text| text.parse().ok()).unwrap_or(4_000)
 }
@@ -19,7 +19,7 @@ fn agrees<M>(name: &str, model: &M, spec: Spec, shape: &Shape)
 where
     M: Model<Input = Call, Output = Value>,
 {
-    let (mut held, mut broken) = (0, 0);
+    let (mut valid, mut invalid) = (0, 0);
     for seed in 0..cases() {
         let mut rng = Rng::from_seed(seed);
         let history = random::history(model, shape, &mut rng);
@@ -27,18 +27,18 @@ where
         let expected = has_order(spec, operations, Order::RealTime);
         let verdict = linearizable(model, &history, &Budget::default());
         assert_eq!(verdict.holds(), expected, "{name}, seed {seed}: {operations:#?}\n{verdict:?}");
-        decides_rightly(model, spec, operations, seed);
+        check_decision(model, spec, operations, seed);
         match &verdict {
             Verdict::Holds(witness) => {
-                held += 1;
+                valid += 1;
                 for (key, order) in &witness.orders {
-                    is_an_order(spec, operations, key, order, seed);
+                    check_witness(spec, operations, key, order, seed);
                 }
             }
             Verdict::Violated(violation) => {
-                broken += 1;
-                let least = minimal(model, &history, violation, 1_000_000);
-                is_broken(model, spec, operations, &least, Order::RealTime, seed);
+                invalid += 1;
+                let counterexample = minimal(model, &history, violation, 1_000_000);
+                check_counterexample(model, spec, operations, &counterexample, Order::RealTime, seed);
             }
             Verdict::Unknown(_) => panic!("{name}, seed {seed}: unknown within the budget"),
         }
@@ -46,26 +46,26 @@ where
         let verdict = sequential(model, &history, &Budget::default());
         assert_eq!(verdict.holds(), expected, "sequential {name}, seed {seed}: {operations:#?}\n{verdict:?}");
         if let Verdict::Violated(violation) = &verdict {
-            let least = minimal_sequential(model, &history, violation, 1_000_000);
-            is_broken(model, spec, operations, &least, Order::Process, seed);
+            let counterexample = minimal_sequential(model, &history, violation, 1_000_000);
+            check_counterexample(model, spec, operations, &counterexample, Order::Process, seed);
         }
     }
     assert!(
-        held * 50 > cases() && broken * 50 > cases(),
-        "{name}: {held} hold, {broken} don't: no fair mixture"
+        valid * 50 > cases() && invalid * 50 > cases(),
+        "{name}: unbalanced sample: {valid} valid, {invalid} invalid"
     );
 }
 
-/// What the model decides without a search is so.
-fn decides_rightly<M>(model: &M, spec: Spec, operations: &[Operation], seed: u64)
+/// Checks the result of the model's decision procedure against the oracle.
+fn check_decision<M>(model: &M, spec: Spec, operations: &[Operation], seed: u64)
 where
     M: Model<Input = Call, Output = Value>,
 {
     for object in 0..2 {
-        let is_alive = |operation: &&Operation| {
+        let is_relevant = |operation: &&Operation| {
             operation.key == Value::Int(object) && !matches!(operation.reply, Reply::Failed)
         };
-        let mut own: Vec<Operation> = operations.iter().filter(is_alive).cloned().collect();
+        let mut own: Vec<Operation> = operations.iter().filter(is_relevant).cloned().collect();
         own.sort_by_key(|operation| operation.invoked);
         let mut events: Vec<(u64, bool, usize)> = Vec::new();
         for (place, operation) in own.iter().enumerate() {
@@ -73,7 +73,7 @@ where
             events.extend(operation.returned().map(|at| (at, true, place)));
         }
         events.sort_unstable();
-        let moment = |event: (bool, usize)| {
+        let time = |event: (bool, usize)| {
             events
                 .iter()
                 .position(|(_, ends, place)| (*ends, *place) == event)
@@ -85,18 +85,18 @@ where
             .map(|(place, operation)| Span {
                 call: &operation.call,
                 output: operation.output(),
-                invoked: moment((false, place)),
-                returned: moment((true, place)),
+                invoked: time((false, place)),
+                returned: time((true, place)),
             })
             .collect();
-        projects_rightly(model, spec, &own, &spans, seed);
+        check_projection(model, spec, &own, &spans, seed);
         match model.decide(&spans) {
             Decision::Impossible => {
                 assert!(!has_order(spec, &own, Order::RealTime), "seed {seed}: {own:#?}");
             }
             Decision::Order(order) if spans.iter().all(|span| span.output.is_some()) => {
                 let key = Value::Int(object);
-                is_an_order(spec, &own, &key, &order, seed);
+                check_witness(spec, &own, &key, &order, seed);
             }
             Decision::Order(_) | Decision::Unclear => {}
         }
@@ -104,7 +104,7 @@ where
 }
 
 /// Every projection of a valid history is valid.
-fn projects_rightly<M>(model: &M, spec: Spec, own: &[Operation], spans: &[Span<'_, Call, Value>], seed: u64)
+fn check_projection<M>(model: &M, spec: Spec, own: &[Operation], spans: &[Span<'_, Call, Value>], seed: u64)
 where
     M: Model<Input = Call, Output = Value>,
 {
@@ -119,8 +119,8 @@ where
     assert!(is_valid(&left) || !is_valid(own), "seed {seed}: {left:#?} of {own:#?}");
 }
 
-/// The witness holds all that surely happened, once, in real-time order, and is legal.
-fn is_an_order(spec: Spec, operations: &[Operation], key: &Value, order: &[usize], seed: u64) {
+/// Checks that the witness is legal, respects real time, and has each successful operation once.
+fn check_witness(spec: Spec, operations: &[Operation], key: &Value, order: &[usize], seed: u64) {
     let mut state = spec.initial();
     for (place, id) in order.iter().enumerate() {
         let operation = &operations[*id];
@@ -140,28 +140,34 @@ fn is_an_order(spec: Spec, operations: &[Operation], key: &Value, order: &[usize
     }
 }
 
-/// The minimal part has no order either, but has one without the answer that is blamed; and nothing that was left out
-/// would explain it.
-fn is_broken<M>(model: &M, spec: Spec, operations: &[Operation], least: &Minimal, order: Order, seed: u64)
-where
+/// Checks that the counterexample is invalid, that it is valid without the blamed response, and that the omitted
+/// operations cannot make it valid.
+fn check_counterexample<M>(
+    model: &M,
+    spec: Spec,
+    operations: &[Operation],
+    counterexample: &Minimal,
+    order: Order,
+    seed: u64,
+) where
     M: Model<Input = Call, Output = Value>,
 {
-    let is_explained = |ids: &[usize], answered: &[usize]| {
-        let told = |(id, operation): (usize, &Operation)| match operation.output() {
+    let is_valid_with = |ids: &[usize], responses: &[usize]| {
+        let relax = |(id, operation): (usize, &Operation)| match operation.output() {
             _ if !ids.contains(&id) => None,
-            Some(output) if !answered.contains(&id) || least.optional.contains(&id) => {
+            Some(output) if !responses.contains(&id) || counterexample.optional.contains(&id) => {
                 let changes = model.effect(&operation.call, Some(output)) != Effect::Observe;
                 changes.then(|| Operation { reply: Reply::Unknown, ..operation.clone() })
             }
             _ => Some(operation.clone()),
         };
-        has_order(spec, &operations.iter().enumerate().filter_map(told).collect::<Vec<_>>(), order)
+        has_order(spec, &operations.iter().enumerate().filter_map(relax).collect::<Vec<_>>(), order)
     };
-    let (part, all) = (&least.operations, Vec::from_iter(0..operations.len()));
+    let (part, all) = (&counterexample.operations, Vec::from_iter(0..operations.len()));
     let found =
-        [is_explained(part, part), is_explained(part, &part[..part.len() - 1]), is_explained(&all, part)];
-    assert_eq!(found, [false, true, false], "seed {seed}: {least:?} of {operations:?}");
-    assert!(least.complete, "seed {seed}: the effort is enough for a small history");
+        [is_valid_with(part, part), is_valid_with(part, &part[..part.len() - 1]), is_valid_with(&all, part)];
+    assert_eq!(found, [false, true, false], "seed {seed}: {counterexample:?} of {operations:?}");
+    assert!(counterexample.complete, "seed {seed}: the effort is enough for a small history");
 }
 
 #[test]
@@ -170,7 +176,7 @@ fn registers_agree_with_the_oracle() {
 }
 
 #[test]
-fn registers_that_are_never_set_twice_alike_agree_with_the_oracle() {
+fn registers_with_unique_writes_agree_with_the_oracle() {
     agrees("register", &Register::default(), Spec::Register, &random::UNIQUE_REGISTER);
 }
 
@@ -187,7 +193,7 @@ fn maps_agree_with_the_oracle() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn entries_that_are_changed_blindly_agree_with_the_oracle() {
+fn entries_with_blind_writes_agree_with_the_oracle() {
     agrees("kv", &Kv::default(), Spec::Entry, &random::BLIND_KV);
 }
 
@@ -211,7 +217,7 @@ fn queues_agree_with_the_oracle() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn queues_without_items_alike_agree_with_the_oracle() {
+fn queues_with_unique_items_agree_with_the_oracle() {
     agrees("queue", &Queue, Spec::Queue, &random::UNIQUE_QUEUE);
 }
 
@@ -234,8 +240,8 @@ fn append_lists_agree_with_the_oracle() {
 
 #[test]
 fn a_write_of_the_value_already_held_is_not_a_read() {
-    // State 1; writes of 1 and 2 are under way; then 2 is read, then 1. The write of 1 must come last, so a
-    // checker that lets it happen at once, because it changes nothing now, finds no order.
+    // The state is 1, and writes of 1 and 2 are in flight. Then 2 is read, and then 1. The write of 1 must come last,
+    // so a checker that linearizes it at once, because it changes nothing yet, finds no order.
     let mut history = History::new();
     let first = history.invoke(0, Value::Nil, Call::Write(1.into()));
     history.returned(first, Value::Nil);

@@ -2,29 +2,29 @@ use quorate_check::{Operation, Reply, Value};
 
 use super::specs::Spec;
 
-/// What an order of operations must keep.
+/// The constraint that an order of operations must respect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// What was over before another began comes before it.
+    /// An operation precedes those that were invoked after it returned.
     RealTime,
-    /// What a process did before it did another comes before it.
+    /// Each process's operations keep their program order.
     Process,
 }
 
-/// Whether some order explains all objects together, by trying every one.
+/// Whether one order is legal for all objects together, by brute force.
 pub(crate) fn has_order(spec: Spec, operations: &[Operation], order: Order) -> bool {
     has_order_from(spec, &spec.initial(), operations, order)
 }
 
-/// The same of objects that begin in this state.
+/// [`has_order`] for objects that start in the state `initial`.
 pub(crate) fn has_order_from(spec: Spec, initial: &[Value], operations: &[Operation], order: Order) -> bool {
-    let alive: Vec<&Operation> =
+    let not_failed: Vec<&Operation> =
         operations.iter().filter(|operation| !matches!(operation.reply, Reply::Failed)).collect();
-    let mut keys: Vec<&Value> = alive.iter().map(|operation| &operation.key).collect();
+    let mut keys: Vec<&Value> = not_failed.iter().map(|operation| &operation.key).collect();
     keys.sort();
     keys.dedup();
     let states = vec![initial.to_vec(); keys.len()];
-    extend(spec, &alive, &keys, &states, 0, order)
+    extend(spec, &not_failed, &keys, &states, 0, order)
 }
 
 fn extend(
@@ -35,13 +35,13 @@ fn extend(
     done: u32,
     order: Order,
 ) -> bool {
-    let waits = |index: usize| done & 1 << index == 0 && operations[index].output().is_some();
-    if !(0..operations.len()).any(waits) {
+    let is_pending = |index: usize| done & 1 << index == 0 && operations[index].output().is_some();
+    if !(0..operations.len()).any(is_pending) {
         return true;
     }
     for (index, operation) in operations.iter().enumerate() {
         let comes_later = (0..operations.len()).any(|other| {
-            waits(other)
+            is_pending(other)
                 && other != index
                 && match order {
                     Order::RealTime => {
@@ -68,7 +68,7 @@ fn extend(
     false
 }
 
-/// Whether the items fit in any order, by trying every one.
+/// Whether any permutation of the items satisfies `fits`.
 pub(crate) fn any_order(items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
     fn from(at: usize, items: &mut [usize], fits: &dyn Fn(&[usize]) -> bool) -> bool {
         if at == items.len() {

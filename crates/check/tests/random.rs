@@ -1,18 +1,18 @@
 use quorate_check::{Call, History, Model, Operation, Reply, Value};
 use quorate_core::Rng;
 
-/// What histories of a model consist of.
+/// The generators for a model's random histories.
 pub(crate) struct Shape {
-    /// A call. The number is different for each call of a history.
+    /// Generates a call. The number is unique within a history.
     pub(crate) call: fn(&mut Rng, i64) -> Call,
-    /// What the call could be answered with, right or wrong.
-    pub(crate) answer: fn(&mut Rng, &Call) -> Value,
+    /// Generates a response to the call, which may be illegal.
+    pub(crate) response: fn(&mut Rng, &Call) -> Value,
     /// How many objects there are.
     pub(crate) objects: u64,
 }
 
-/// A history of up to eight operations. It is one that an object could have had, but some answers are then
-/// replaced, some ends are lost, and some moments are moved.
+/// Generates up to eight operations. It starts from a valid history, then replaces some responses, makes some outcomes
+/// unknown or failed, and varies the times.
 pub(crate) fn history<M>(model: &M, shape: &Shape, rng: &mut Rng) -> History
 where
     M: Model<Input = Call, Output = Value>,
@@ -20,27 +20,27 @@ where
     let count = 2 + rng.index(7);
     let processes = 1 + rng.range(0..4);
     let width = [20, 60, 200][rng.index(3)];
-    let spoil = [0, 100_000, 300_000][rng.index(3)];
-    let lose = [0, 200_000][rng.index(2)];
+    let corruption = [0, 100_000, 300_000][rng.index(3)];
+    let timeouts = [0, 200_000][rng.index(2)];
     let mut states = vec![model.initial(); shape.objects as usize];
     let mut operations: Vec<Operation> = Vec::new();
     for number in 0..count {
         let object = rng.range(0..shape.objects);
         let call = (shape.call)(rng, number as i64 + 1);
-        let moment = 1_000 + 50 * number as u64;
-        let invoked = moment - rng.range(0..width);
+        let time = 1_000 + 50 * number as u64;
+        let invoked = time - rng.range(0..width);
         let mut output = legal(model, &states[object as usize], shape, &call, rng);
         if let Some(output) = &output {
             let after = model.step(&states[object as usize], &call, Some(output));
-            states[object as usize] = after.expect("an answer that was found legal");
+            states[object as usize] = after.expect("the response is legal");
         }
-        if output.is_none() || rng.chance(spoil) {
-            output = Some((shape.answer)(rng, &call));
+        if output.is_none() || rng.chance(corruption) {
+            output = Some((shape.response)(rng, &call));
         }
         let reply = match output {
-            _ if rng.chance(lose) => Reply::Unknown,
+            _ if rng.chance(timeouts) => Reply::Unknown,
             _ if rng.chance(30_000) => Reply::Failed,
-            Some(output) => Reply::Returned { at: moment + rng.range(0..width), output },
+            Some(output) => Reply::Returned { at: time + rng.range(0..width), output },
             None => Reply::Unknown,
         };
         let key = Value::Int(object as i64);
@@ -54,9 +54,9 @@ where
     M: Model<Input = Call, Output = Value>,
 {
     for _ in 0..60 {
-        let answer = (shape.answer)(rng, call);
-        if model.step(state, call, Some(&answer)).is_some() {
-            return Some(answer);
+        let response = (shape.response)(rng, call);
+        if model.step(state, call, Some(&response)).is_some() {
+            return Some(response);
         }
     }
     None
@@ -80,19 +80,19 @@ fn few(rng: &mut Rng) -> Vec<i64> {
     (0..length).map(|_| rng.range(0..2) as i64).collect()
 }
 
-fn truth(rng: &mut Rng) -> Value {
+fn boolean(rng: &mut Rng) -> Value {
     Value::Bool(rng.chance(500_000))
 }
 
 pub(crate) const REGISTER: Shape = Shape {
     call: |rng, _| if rng.chance(500_000) { Call::Read } else { Call::Write(small(rng)) },
-    answer: |rng, call| if *call == Call::Read { small_or_nil(rng) } else { Value::Nil },
+    response: |rng, call| if *call == Call::Read { small_or_nil(rng) } else { Value::Nil },
     objects: 2,
 };
 
 pub(crate) const UNIQUE_REGISTER: Shape = Shape {
     call: |rng, number| if rng.chance(600_000) { Call::Read } else { Call::Write(number.into()) },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Read if rng.chance(150_000) => Value::Nil,
         Call::Read => Value::Int(1 + rng.range(0..8) as i64),
         _ => Value::Nil,
@@ -106,9 +106,9 @@ pub(crate) const CAS_REGISTER: Shape = Shape {
         1 => Call::Write(small(rng)),
         _ => Call::Cas { expected: small_or_nil(rng), new: small(rng) },
     },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Read => small_or_nil(rng),
-        Call::Cas { .. } => truth(rng),
+        Call::Cas { .. } => boolean(rng),
         _ => Value::Nil,
     },
     objects: 1,
@@ -124,10 +124,10 @@ pub(crate) const KV: Shape = Shape {
             _ => Call::Append(text(rng)),
         }
     },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Read if rng.chance(50_000) => Value::Nil,
         Call::Read => few(rng).iter().map(|bit| ["a", "b"][*bit as usize]).collect::<String>().into(),
-        Call::Cas { .. } => truth(rng),
+        Call::Cas { .. } => boolean(rng),
         _ => Value::Nil,
     },
     objects: 2,
@@ -139,7 +139,7 @@ pub(crate) const COUNTER: Shape = Shape {
         1 => Call::Increment(rng.range(0..3) as i64),
         _ => Call::Increment(rng.range(0..4) as i64 - 2),
     },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Read => Value::Int(rng.range(0..9) as i64 - 3),
         _ if rng.chance(200_000) => Value::Int(rng.range(0..9) as i64 - 3),
         _ => Value::Nil,
@@ -153,7 +153,7 @@ pub(crate) const QUEUE: Shape = Shape {
         1 => Call::Enqueue((number + 3).into()),
         _ => Call::Dequeue,
     },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Dequeue if rng.chance(200_000) => Value::Nil,
         Call::Dequeue => Value::Int(rng.range(0..12) as i64),
         _ => Value::Nil,
@@ -163,7 +163,7 @@ pub(crate) const QUEUE: Shape = Shape {
 
 pub(crate) const UNIQUE_QUEUE: Shape = Shape {
     call: |rng, number| if rng.chance(500_000) { Call::Enqueue(number.into()) } else { Call::Dequeue },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Dequeue if rng.chance(150_000) => Value::Nil,
         Call::Dequeue => Value::Int(1 + rng.range(0..8) as i64),
         _ => Value::Nil,
@@ -178,10 +178,10 @@ pub(crate) const SET: Shape = Shape {
         2 => Call::Remove(small(rng)),
         _ => Call::Add(small(rng)),
     },
-    answer: |rng, call| match call {
+    response: |rng, call| match call {
         Call::Read => subset(rng),
-        Call::Contains(_) if rng.chance(800_000) => truth(rng),
-        _ if rng.chance(300_000) => truth(rng),
+        Call::Contains(_) if rng.chance(800_000) => boolean(rng),
+        _ if rng.chance(300_000) => boolean(rng),
         _ => Value::Nil,
     },
     objects: 1,
@@ -189,7 +189,7 @@ pub(crate) const SET: Shape = Shape {
 
 pub(crate) const LOCK: Shape = Shape {
     call: |rng, _| if rng.chance(500_000) { Call::Acquire } else { Call::Release },
-    answer: |rng, _| if rng.chance(300_000) { Value::Bool(false) } else { Value::Bool(true) },
+    response: |rng, _| if rng.chance(300_000) { Value::Bool(false) } else { Value::Bool(true) },
     objects: 1,
 };
 
@@ -197,11 +197,11 @@ pub(crate) const APPEND_LIST: Shape = Shape {
     call: |rng, _| {
         if rng.chance(500_000) { Call::Read } else { Call::Append(Value::Int(rng.range(0..2) as i64)) }
     },
-    answer: |rng, call| if *call == Call::Read { Value::list(few(rng)) } else { Value::Nil },
+    response: |rng, call| if *call == Call::Read { Value::list(few(rng)) } else { Value::Nil },
     objects: 2,
 };
 
-/// One entry that is often overwritten, now and then with what is no text, and never compared.
+/// One entry that is often overwritten, sometimes with a value that is not text. It has no compare-and-set.
 pub(crate) const BLIND_KV: Shape = Shape {
     call: |rng, _| match rng.index(8) {
         0..3 => Call::Read,

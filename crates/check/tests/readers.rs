@@ -1,4 +1,4 @@
-//! Files as they are met, and files that nobody should have made.
+//! The log readers, on realistic files and on malformed ones.
 
 use proptest::prelude::*;
 use quorate_check::read::{FailedCas, Format, ModelName, ReadError, ReadErrorKind, parse};
@@ -11,12 +11,12 @@ fn history(text: &str, model: ModelName) -> Result<History, ReadError> {
 }
 
 fn error(text: &str, model: ModelName) -> (u32, u32, ReadErrorKind) {
-    let error = history(text, model).expect_err("a file that is wrong");
+    let error = history(text, model).expect_err("an invalid file");
     (error.line, error.column, error.kind)
 }
 
 #[test]
-fn the_format_is_told_from_the_file() {
+fn the_format_is_detected_from_the_file() {
     for (text, format) in [
         ("{:process 0, :type :invoke, :f :read, :value nil}", Format::Edn),
         ("\u{feff}\n [ {:process 0 :type :invoke :f :read}]", Format::Edn),
@@ -57,7 +57,7 @@ fn all_formats_give_the_same_history() {
 }
 
 #[test]
-fn pairs_are_keys_only_where_every_value_is_one() {
+fn pairs_hold_keys_only_if_every_value_is_a_pair() {
     let keyed = "{:process 0 :type :invoke :f :cas :value [7 [1 2]]}{:process 0 :type :ok :f :cas :value [7 [1 2]]}\
                  {:process 0 :type :invoke :f :read :value [8 nil]}{:process 0 :type :ok :f :read :value [8 1]}";
     let keyed = history(keyed, ModelName::CasRegister).unwrap();
@@ -73,15 +73,15 @@ fn pairs_are_keys_only_where_every_value_is_one() {
 }
 
 #[test]
-fn a_failed_cas_tells_of_a_mismatch_in_logs_alone() {
+fn a_failed_cas_means_a_mismatch_only_in_logs_by_default() {
     let log = "INFO  jepsen.util - 0 :invoke :write 1\nINFO  jepsen.util - 0 :ok :write 1\n\
                INFO  jepsen.util - 0 :invoke :cas [1 2]\nINFO  jepsen.util - 0 :fail :cas [1 2]\n";
     let edn = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}\
                {:process 0 :type :invoke :f :cas :value [1 2]}{:process 0 :type :fail :f :cas :value [1 2]}";
-    let holds = |text: &str, tells: Option<FailedCas>| {
+    let holds = |text: &str, meaning: Option<FailedCas>| {
         let recording = parse(text.as_bytes(), None).unwrap();
-        let recording = match tells {
-            Some(tells) => recording.failed_cas(tells),
+        let recording = match meaning {
+            Some(meaning) => recording.failed_cas(meaning),
             None => recording,
         };
         let history = recording.history(ModelName::CasRegister).unwrap().history;
@@ -94,7 +94,7 @@ fn a_failed_cas_tells_of_a_mismatch_in_logs_alone() {
 }
 
 #[test]
-fn an_operation_without_an_end_is_unknown() {
+fn an_operation_without_a_completion_is_unknown() {
     let text = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :invoke :f :write :value 2}\
                 {:process 0 :type :ok :f :write :value 2}{:process 5 :type :invoke :f :write :value 3}";
     let history = history(text, ModelName::Register).unwrap();
@@ -103,35 +103,37 @@ fn an_operation_without_an_end_is_unknown() {
     assert_eq!(replies, [true, false, true]);
 }
 
-fn read_of(spelt: &str, format: &str) -> Value {
+fn read_of(written: &str, format: &str) -> Value {
     let text = match format {
         "json" => format!(
             "{{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}}\n\
-             {{\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":{spelt}}}"
+             {{\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":{written}}}"
         ),
-        _ => format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {spelt}}}"),
+        _ => {
+            format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {written}}}")
+        }
     };
     let history = history(&text, ModelName::Register).expect("a read that was written above");
-    history.operations()[0].output().cloned().expect("an answer")
+    history.operations()[0].output().cloned().expect("a response")
 }
 
 #[test]
-fn numbers_are_equal_however_they_are_spelt() {
-    let alike = |format: &str, spelt: &[&str]| {
-        for other in spelt {
-            assert_eq!(read_of(spelt[0], format), read_of(other, format), "{} and {other}", spelt[0]);
+fn numbers_are_equal_however_they_are_written() {
+    let assert_equal = |format: &str, written: &[&str]| {
+        for other in written {
+            assert_eq!(read_of(written[0], format), read_of(other, format), "{} and {other}", written[0]);
         }
     };
     let long = "123456789012345678901234567890";
-    alike("edn", &[long, &format!("{long}N"), &format!("+{long}"), &format!("00{long}N")]);
-    alike("edn", &["-123456789012345678901234567890", "-0123456789012345678901234567890N"]);
-    alike("edn", &["7", "+7", "7N"]);
-    alike("edn", &["1.5", "1.50", "+01.5", "15e-1"]);
-    alike("json", &["1", "1.0", "10e-1", "1e0", "100E-2"]);
-    alike("json", &["-2000", "-2e3", "-2000.00"]);
-    alike("json", &["0.25", "25e-2", "0.250"]);
-    alike("json", &["0", "-0", "0.0", "-0.0", "0e9"]);
-    alike("json", &["123456789012345678901234567890", "123456789012345678901234567890.0"]);
+    assert_equal("edn", &[long, &format!("{long}N"), &format!("+{long}"), &format!("00{long}N")]);
+    assert_equal("edn", &["-123456789012345678901234567890", "-0123456789012345678901234567890N"]);
+    assert_equal("edn", &["7", "+7", "7N"]);
+    assert_equal("edn", &["1.5", "1.50", "+01.5", "15e-1"]);
+    assert_equal("json", &["1", "1.0", "10e-1", "1e0", "100E-2"]);
+    assert_equal("json", &["-2000", "-2e3", "-2000.00"]);
+    assert_equal("json", &["0.25", "25e-2", "0.250"]);
+    assert_equal("json", &["0", "-0", "0.0", "-0.0", "0e9"]);
+    assert_equal("json", &["123456789012345678901234567890", "123456789012345678901234567890.0"]);
     // In Clojure a floating-point number is never equal to an integer.
     assert_ne!(read_of("1.0", "edn"), read_of("1", "edn"));
     assert_ne!(read_of("1e99999999999999999999", "json"), read_of("1e9999999999999999999", "json"));
@@ -144,7 +146,7 @@ fn numbers_are_equal_however_they_are_spelt() {
 }
 
 #[test]
-fn a_write_that_timed_out_may_have_happened_whatever_its_type() {
+fn a_timed_out_write_is_unknown_even_if_logged_as_failed() {
     let log = "INFO  jepsen.util - 0 :invoke :write 3\nINFO  jepsen.util - 0 :fail :write :timed-out\n\
                INFO  jepsen.util - 1 :invoke :read nil\nINFO  jepsen.util - 1 :ok :read 3\n";
     let timed_out = history(log, ModelName::CasRegister).unwrap();
@@ -155,7 +157,7 @@ fn a_write_that_timed_out_may_have_happened_whatever_its_type() {
 }
 
 #[test]
-fn remarks_and_commas_between_events_are_passed_over() {
+fn comments_and_commas_between_events_are_skipped() {
     let json = "{\"process\":0,\"type\":\"invoke\",\"f\":\"read\"}";
     let log = "0\t:invoke\t:read\tnil";
     let edn = "{:process 0 :type :invoke :f :read}";
@@ -173,7 +175,7 @@ fn remarks_and_commas_between_events_are_passed_over() {
 }
 
 #[test]
-fn a_drain_dequeues_all_that_it_returns_in_its_order() {
+fn a_drain_dequeues_its_items_in_order() {
     let put = |item: i64| {
         format!(
             "{{:process 0 :type :invoke :f :enqueue :value {item}}}{{:process 0 :type :ok :f :enqueue :value {item}}}\n"
@@ -193,7 +195,7 @@ fn a_drain_dequeues_all_that_it_returns_in_its_order() {
     let drained = put(1) + drained;
     let recording = parse(drained.as_bytes(), None);
     assert_eq!(recording.unwrap().history(ModelName::Queue).unwrap().lines, [1, 2, 2, 4]);
-    // Nobody knows how much a drain took that did not come back.
+    // A drain that never returned may have removed any number of items.
     assert!(matches!(
         error(&(put(1) + "{:process 1 :type :invoke :f :drain}"), ModelName::Queue).2,
         ReadErrorKind::BadValue { .. }
@@ -234,7 +236,7 @@ fn errors_name_the_line_and_the_column() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn deep_nesting_is_an_error_and_no_overflow() {
+fn deep_nesting_is_an_error_and_does_not_overflow_the_stack() {
     for (open, format) in
         [("[", Format::Edn), ("{:a ", Format::Edn), ("#{", Format::Edn), ("[", Format::JsonLines)]
     {
@@ -260,7 +262,7 @@ const SEEDS: [&str; 5] = [
     "({:process 1 :type :invoke :f :enqueue :value 5}{:process 1 :type :info :f :enqueue :value nil})",
 ];
 
-/// Reads the bytes in every way there is; whatever they are, it must come back.
+/// Parses the bytes with every format, model and workload. No input may cause a panic or a hang.
 fn read_all(bytes: &[u8]) {
     for format in [None].into_iter().chain(Format::ALL.map(Some)) {
         let Ok(recording) = parse(bytes, format) else { continue };
@@ -275,7 +277,7 @@ fn read_all(bytes: &[u8]) {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn damaged_files_are_read_or_refused() {
+fn damaged_files_are_parsed_or_rejected() {
     for seed in 0..20_000 {
         let mut rng = Rng::from_seed(seed);
         let mut bytes = SEEDS[rng.index(SEEDS.len())].as_bytes().to_vec();
@@ -307,12 +309,12 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn arbitrary_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_are_parsed_or_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         read_all(&bytes);
     }
 
     #[test]
-    fn arbitrary_brackets_are_read_or_refused(text in "[\\[\\](){}#_^:\"\\\\a1 ;,\n-]{0,120}") {
+    fn arbitrary_brackets_are_parsed_or_rejected(text in "[\\[\\](){}#_^:\"\\\\a1 ;,\n-]{0,120}") {
         read_all(text.as_bytes());
     }
 }

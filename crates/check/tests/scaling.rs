@@ -52,15 +52,15 @@ impl<M: Model<Input = Call, Output = Value>> Model for Counted<M> {
     }
 }
 
-/// The counterexample and the calls that it took.
+/// The counterexample, and the number of model calls that minimization took.
 fn explain<M: Model<Input = Call, Output = Value>>(model: M, history: &History) -> (Minimal, usize) {
     let Verdict::Violated(violation) = linearizable(&model, history, &Budget::default()) else {
         panic!("the last response is wrong")
     };
     let counted = Counted(model, Cell::new(0));
-    let least = minimal(&counted, history, &violation, u64::MAX);
-    assert_eq!(least.operations.last(), Some(&(history.operations().len() - 1)));
-    (least, counted.1.get())
+    let counterexample = minimal(&counted, history, &violation, u64::MAX);
+    assert_eq!(counterexample.operations.last(), Some(&(history.operations().len() - 1)));
+    (counterexample, counted.1.get())
 }
 
 /// Overlapping operations on a queue, a set or a list, into which `put` puts items. The last response lacks an item.
@@ -69,7 +69,7 @@ fn lossy(count: usize, put: fn(Value) -> Call) -> History {
     let (mut rng, mut history, mut items) = (Rng::from_seed(1), History::new(), VecDeque::new());
     let mut invoked = 0;
     for number in 1..=count {
-        // Now and then, nothing is in flight.
+        // Add a quiescent point every 64 operations.
         invoked += if number % 64 == 0 { 50 } else { 10 };
         if number == count && !is_queue {
             items.remove(items.len() / 2);
@@ -99,8 +99,8 @@ fn a_register_takes_a_constant_number_of_calls_for_each_operation() {
     };
     let writes = (0..count).map(|number| operation(number, Call::Write(number.into()), Value::Nil));
     let history = writes.chain([operation(count, Call::Read, (count / 3).into())]).collect();
-    let (least, calls) = explain(Register::default(), &history);
-    assert!(least.complete && least.operations.len() == 3, "{least:?}");
+    let (counterexample, calls) = explain(Register::default(), &history);
+    assert!(counterexample.complete && counterexample.operations.len() == 3, "{counterexample:?}");
     assert!(calls < 12 * count as usize, "{calls}");
 }
 

@@ -1,4 +1,4 @@
-//! Anomalies of transactions: planted ones are found, and random small histories are held against an oracle.
+//! Transaction anomalies: injected ones are found, and small random histories are compared with an oracle.
 
 use quorate_check::txn::{
     Access, AnomalyKind, Isolation, Ordering, Report, Status, Transaction, Workload, list_append,
@@ -7,7 +7,8 @@ use quorate_check::txn::{
 use quorate_check::{Budget, Value};
 use quorate_core::Rng;
 
-/// A history of committed transactions, one after the other unless told apart later.
+/// A history of committed transactions that all overlap and commit in order. Tests adjust times and outcomes
+/// afterwards.
 pub(crate) fn history(transactions: &[Vec<Access>]) -> Vec<Transaction> {
     let one = |(id, accesses): (usize, &Vec<Access>)| Transaction {
         process: id as u64,
@@ -65,7 +66,7 @@ fn circular_information_flow_is_g1c() {
 }
 
 #[test]
-fn a_read_of_what_was_taken_back_is_g1a() {
+fn a_read_of_an_aborted_write_is_g1a() {
     let mut aborted = history(&[vec![a("x", 1)], vec![r("x", &[1])]]);
     aborted[0].status = Status::Aborted;
     assert_eq!(kinds(&list_append(&aborted, Ordering::Free)), [AnomalyKind::G1a]);
@@ -75,7 +76,7 @@ fn a_read_of_what_was_taken_back_is_g1a() {
 }
 
 #[test]
-fn a_list_may_go_on_without_what_was_taken_back() {
+fn an_aborted_append_may_vanish_from_later_reads() {
     let mut all =
         history(&[vec![a("x", 1)], vec![r("x", &[1])], vec![a("x", 2), a("x", 3)], vec![r("x", &[2, 3])]]);
     all[0].status = Status::Aborted;
@@ -115,7 +116,7 @@ fn two_updates_of_one_version_are_a_lost_update() {
 }
 
 #[test]
-fn what_can_not_be_at_all_has_names_of_its_own() {
+fn impossible_reads_have_their_own_anomaly_kinds() {
     assert_eq!(appends(&[vec![r("x", &[9])]]), [AnomalyKind::ThinAirRead]);
     assert_eq!(writes(&[vec![g("x", 9)]]), [AnomalyKind::ThinAirRead]);
     let split = [vec![a("x", 1)], vec![a("x", 2)], vec![r("x", &[1])], vec![r("x", &[2])]];
@@ -127,13 +128,13 @@ fn what_can_not_be_at_all_has_names_of_its_own() {
 }
 
 #[test]
-fn a_stale_read_breaks_only_what_speaks_of_time() {
+fn a_stale_read_violates_only_real_time_and_process_order() {
     let mut stale = history(&[vec![a("x", 1)], vec![r("x", &[])], vec![r("x", &[1])]]);
     stale[1].invoked = 200;
     stale[1].status = Status::Committed { at: 201 };
     assert_eq!(kinds(&list_append(&stale, Ordering::Free)), []);
     assert_eq!(kinds(&list_append(&stale, Ordering::RealTime)), [AnomalyKind::GSingle]);
-    // Even if nobody ever saw the item.
+    // The anomaly is found even if no read ever saw the item.
     stale.truncate(2);
     assert_eq!(kinds(&list_append(&stale, Ordering::RealTime)), [AnomalyKind::GSingle]);
     stale[1].process = 0;
@@ -141,7 +142,7 @@ fn a_stale_read_breaks_only_what_speaks_of_time() {
 }
 
 #[test]
-fn a_cycle_leads_back_to_where_it_began() {
+fn a_cycle_has_one_edge_per_transaction() {
     let writer = vec![a("x", 1), a("y", 1)];
     let report =
         list_append(&history(&[writer, vec![r("x", &[]), r("y", &[1])], vec![r("x", &[1])]]), Ordering::Free);
@@ -151,7 +152,7 @@ fn a_cycle_leads_back_to_where_it_began() {
     assert!(text.contains("-rw(\"x\")->") && text.contains("-wr(\"y\")->"), "{text}");
 }
 
-/// Whether some order of the transactions explains all reads, by trying every one.
+/// Whether some serial order produces all reads, by brute force.
 fn has_order(transactions: &[Transaction], registers: bool, real_time: bool) -> bool {
     fn extend(
         all: &[Transaction],
@@ -160,48 +161,52 @@ fn has_order(transactions: &[Transaction], registers: bool, real_time: bool) -> 
         done: u32,
         state: &[Vec<i64>; 2],
     ) -> bool {
-        let waits = |index: usize| done & 1 << index == 0;
-        let must = |index: usize| waits(index) && matches!(all[index].status, Status::Committed { .. });
-        if !(0..all.len()).any(must) {
+        let is_pending = |index: usize| done & 1 << index == 0;
+        let must_commit =
+            |index: usize| is_pending(index) && matches!(all[index].status, Status::Committed { .. });
+        if !(0..all.len()).any(must_commit) {
             return true;
         }
-        (0..all.len()).filter(|index| waits(*index) && all[*index].status != Status::Aborted).any(|index| {
-            let is_late = |other: usize| {
-                must(other)
-                    && matches!(all[other].status, Status::Committed { at } if at < all[index].invoked)
-            };
-            if real_time && (0..all.len()).any(|other| other != index && is_late(other)) {
-                return false;
-            }
-            let mut state = state.clone();
-            let committed = matches!(all[index].status, Status::Committed { .. });
-            let fits = all[index].accesses.iter().all(|access| match access {
-                Access::Read { key, value } => {
-                    let held = &state[usize::from(*key == Value::from("y"))];
-                    let expected = match (registers, held.last()) {
-                        (true, None) => Value::Nil,
-                        (true, Some(last)) => Value::Int(*last),
-                        (false, _) => Value::list(held.iter().copied()),
-                    };
-                    !committed || expected == *value
+        (0..all.len()).filter(|index| is_pending(*index) && all[*index].status != Status::Aborted).any(
+            |index| {
+                let precedes = |other: usize| {
+                    must_commit(other)
+                        && matches!(all[other].status, Status::Committed { at } if at < all[index].invoked)
+                };
+                if real_time && (0..all.len()).any(|other| other != index && precedes(other)) {
+                    return false;
                 }
-                Access::Append { key, value: Value::Int(value) }
-                | Access::Write { key, value: Value::Int(value) } => {
-                    state[usize::from(*key == Value::from("y"))].push(*value);
-                    true
-                }
-                _ => false,
-            });
-            fits && extend(all, registers, real_time, done | 1 << index, &state)
-        })
+                let mut state = state.clone();
+                let committed = matches!(all[index].status, Status::Committed { .. });
+                let fits = all[index].accesses.iter().all(|access| match access {
+                    Access::Read { key, value } => {
+                        let held = &state[usize::from(*key == Value::from("y"))];
+                        let expected = match (registers, held.last()) {
+                            (true, None) => Value::Nil,
+                            (true, Some(last)) => Value::Int(*last),
+                            (false, _) => Value::list(held.iter().copied()),
+                        };
+                        !committed || expected == *value
+                    }
+                    Access::Append { key, value: Value::Int(value) }
+                    | Access::Write { key, value: Value::Int(value) } => {
+                        state[usize::from(*key == Value::from("y"))].push(*value);
+                        true
+                    }
+                    _ => false,
+                });
+                fits && extend(all, registers, real_time, done | 1 << index, &state)
+            },
+        )
     }
     extend(transactions, registers, real_time, 0, &[Vec::new(), Vec::new()])
 }
 
-/// Up to six transactions on two objects. Each reads from where some order has come, or some way back.
+/// Generates up to six transactions on two objects. Each read returns the current state of a serial run, or a slightly
+/// stale one.
 pub(crate) fn random(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
     let mut states: [Vec<i64>; 2] = [Vec::new(), Vec::new()];
-    let mut taken_back: [Vec<i64>; 2] = [Vec::new(), Vec::new()];
+    let mut aborted_writes: [Vec<i64>; 2] = [Vec::new(), Vec::new()];
     let stale = [0, 150_000, 400_000][rng.index(3)];
     let mut fresh = 0;
     let mut all = Vec::new();
@@ -223,7 +228,7 @@ pub(crate) fn random(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
             } else {
                 fresh += 1;
                 let value = Value::Int(fresh);
-                let lists = if lost == 0 { &mut taken_back } else { &mut states };
+                let lists = if lost == 0 { &mut aborted_writes } else { &mut states };
                 lists[object].push(fresh);
                 accesses.push(if registers {
                     Access::Write { key, value }
@@ -241,7 +246,7 @@ pub(crate) fn random(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
         all.push(Transaction { process: id, accesses, invoked: moment - rng.range(0..50), status });
     }
     if !registers {
-        // Somebody looks at the end, so that the order of all versions is known.
+        // A final read reveals the order of all versions.
         let accesses = vec![r("x", &states[0]), r("y", &states[1])];
         all.push(Transaction {
             process: 99,
@@ -259,7 +264,7 @@ pub(crate) fn cases() -> u64 {
 
 #[test]
 fn list_append_agrees_with_the_oracle() {
-    let (mut held, mut broken) = (0, 0);
+    let (mut valid, mut invalid) = (0, 0);
     for seed in 0..cases() {
         let all = random(&mut Rng::from_seed(seed), false);
         for level in [Isolation::Serializable, Isolation::StrictSerializable] {
@@ -267,20 +272,23 @@ fn list_append_agrees_with_the_oracle() {
             let report = list_append(&all, level.ordering());
             let clean = report.anomalies.iter().all(|anomaly| !level.forbids(anomaly.kind));
             assert_eq!(clean, expected, "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
-            *(if expected { &mut held } else { &mut broken }) += 1;
+            *(if expected { &mut valid } else { &mut invalid }) += 1;
         }
     }
-    assert!(held * 10 > cases() && broken * 10 > cases(), "{held} hold, {broken} don't: no fair mixture");
+    assert!(
+        valid * 10 > cases() && invalid * 10 > cases(),
+        "unbalanced sample: {valid} valid, {invalid} invalid"
+    );
 }
 
 #[test]
-fn a_transaction_sees_what_it_does_only_afterwards() {
+fn a_transaction_sees_its_own_writes_in_program_order() {
     assert_eq!(appends(&[vec![r("x", &[1]), a("x", 1)]]), [AnomalyKind::Internal]);
     assert_eq!(writes(&[vec![g("x", 1), w("x", 1)]]), [AnomalyKind::Internal]);
     assert_eq!(appends(&[vec![r("x", &[]), a("x", 1)], vec![r("x", &[1])]]), []);
     let reversed = [vec![a("x", 2), a("x", 1)], vec![a("x", 3)], vec![r("x", &[1, 2, 3])]];
     assert_eq!(appends(&reversed), [AnomalyKind::IncompatibleOrder]);
-    let (mut held, mut broken) = (0, 0);
+    let (mut valid, mut invalid) = (0, 0);
     for seed in 0..cases() {
         let mut rng = Rng::from_seed(seed);
         let mut all = random(&mut rng, false);
@@ -292,20 +300,23 @@ fn a_transaction_sees_what_it_does_only_afterwards() {
         let report = list_append(&all, Ordering::Free);
         let clean = report.anomalies.iter().all(|anomaly| !Isolation::Serializable.forbids(anomaly.kind));
         assert_eq!(clean, expected, "seed {seed}: {report:#?}\n{all:#?}");
-        *(if expected { &mut held } else { &mut broken }) += 1;
+        *(if expected { &mut valid } else { &mut invalid }) += 1;
     }
-    assert!(held * 10 > cases() && broken * 10 > cases(), "{held} hold, {broken} don't: no fair mixture");
+    assert!(
+        valid * 10 > cases() && invalid * 10 > cases(),
+        "unbalanced sample: {valid} valid, {invalid} invalid"
+    );
 }
 
 #[test]
-fn rw_register_neither_accuses_what_has_an_order_nor_acquits_what_has_none() {
-    let (mut accused, mut proved) = (0, 0);
+fn rw_register_neither_refutes_valid_histories_nor_proves_invalid_ones() {
+    let (mut refuted, mut proved) = (0, 0);
     for seed in 0..cases() {
         let all = random(&mut Rng::from_seed(seed), true);
         for level in [Isolation::Serializable, Isolation::StrictSerializable] {
             let report = rw_register(&all, level.ordering());
             if report.anomalies.iter().any(|anomaly| level.forbids(anomaly.kind)) {
-                accused += 1;
+                refuted += 1;
                 let has = has_order(&all, true, level == Isolation::StrictSerializable);
                 assert!(!has, "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
             } else if report.proves(level) {
@@ -315,11 +326,11 @@ fn rw_register_neither_accuses_what_has_an_order_nor_acquits_what_has_none() {
             }
         }
     }
-    assert!(accused * 20 > cases(), "{accused} of {} were accused", cases());
+    assert!(refuted * 20 > cases(), "{refuted} of {} were refuted", cases());
     assert!(proved * 20 > cases(), "{proved} of {} were proved", cases());
 }
 
-/// The same with few values, so that some are written more than once.
+/// Like [`random`], but with few values, so that some are written more than once.
 fn repeated(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
     let mut all = random(rng, registers);
     for value in all.iter_mut().flat_map(|transaction| &mut transaction.accesses) {
@@ -336,23 +347,26 @@ fn repeated(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn values_that_are_written_twice_accuse_nobody_and_are_decided_by_a_search() {
+fn repeated_values_cause_no_false_anomaly_and_are_decided_by_a_search() {
     for registers in [false, true] {
         let workload = if registers { Workload::RwRegister } else { Workload::ListAppend };
-        let (mut held, mut broken) = (0, 0);
+        let (mut valid, mut invalid) = (0, 0);
         for seed in 0..cases() {
             let all = repeated(&mut Rng::from_seed(seed), registers);
             for level in [Isolation::Serializable, Isolation::StrictSerializable] {
                 let has = has_order(&all, registers, level == Isolation::StrictSerializable);
                 let report = workload.anomalies(&all, level.ordering());
-                let accused = report.anomalies.iter().any(|anomaly| level.forbids(anomaly.kind));
-                assert!(!(accused && has), "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
+                let refuted = report.anomalies.iter().any(|anomaly| level.forbids(anomaly.kind));
+                assert!(!(refuted && has), "{}, seed {seed}: {report:#?}\n{all:#?}", level.name());
                 let found = serial(&all, workload, level.ordering(), &Budget::default());
                 let found = found.expect("a budget for small histories");
                 assert_eq!(found.is_none(), has, "{}, seed {seed}: {found:#?}\n{all:#?}", level.name());
-                *(if has { &mut held } else { &mut broken }) += 1;
+                *(if has { &mut valid } else { &mut invalid }) += 1;
             }
         }
-        assert!(held * 20 > cases() && broken * 20 > cases(), "{held} hold, {broken} don't: no fair mixture");
+        assert!(
+            valid * 20 > cases() && invalid * 20 > cases(),
+            "unbalanced sample: {valid} valid, {invalid} invalid"
+        );
     }
 }

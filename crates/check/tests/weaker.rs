@@ -13,7 +13,7 @@ use quorate_core::Rng;
 
 use super::random;
 
-/// Each process' operations, one after the other; all processes run at once.
+/// Builds a history from each process's operations in program order. The processes run concurrently.
 pub(crate) fn history(processes: &[&[(&str, Call, i64)]]) -> History {
     let mut history = History::new();
     let longest = processes.iter().map(|steps| steps.len()).max().unwrap_or(0);
@@ -58,8 +58,8 @@ fn thousands_of_short_sessions_hide_no_stale_read() {
 }
 
 #[test]
-fn what_is_late_may_still_be_sequential() {
-    // The read comes after the write was over, which only linearizability forbids.
+fn a_stale_read_can_be_sequentially_consistent() {
+    // The read starts after the write returned, which only linearizability forbids.
     let late = history(&[&[w("x", 1)], &[r("y", 0), r("x", 0)]]);
     assert!(linearizable(&Register::default(), &late, &Budget::default()).is_violated());
     assert!(sequential(&Register::default(), &late, &Budget::default()).holds());
@@ -73,25 +73,25 @@ fn what_is_late_may_still_be_sequential() {
 fn each_bad_pattern_is_named() {
     let thin = history(&[&[r("x", 9)]]);
     assert_eq!(bad(&thin, Causality::Weak), Some(BadPatternKind::ThinAirRead));
-    let circle = history(&[&[r("x", 1), w("y", 1)], &[r("y", 1), w("x", 1)]]);
-    assert_eq!(bad(&circle, Causality::Weak), Some(BadPatternKind::CyclicCO));
+    let cyclic = history(&[&[r("x", 1), w("y", 1)], &[r("y", 1), w("x", 1)]]);
+    assert_eq!(bad(&cyclic, Causality::Weak), Some(BadPatternKind::CyclicCO));
     let missed = history(&[&[w("x", 1), w("y", 1)], &[r("y", 1), r("x", 0)]]);
     assert_eq!(bad(&missed, Causality::Weak), Some(BadPatternKind::WriteCOInitRead));
     let old = history(&[&[w("x", 1), w("x", 2), w("y", 1)], &[r("y", 1), r("x", 1)]]);
     assert_eq!(bad(&old, Causality::Weak), Some(BadPatternKind::WriteCORead));
-    // Two readers see two writes in opposite orders: fine for memory, where each has an order of its own.
+    // Two readers see two writes in opposite orders. Causal memory allows that, because each process has its own order.
     let split = history(&[&[w("x", 1)], &[w("x", 2)], &[r("x", 1), r("x", 2)], &[r("x", 2), r("x", 1)]]);
     assert_eq!(bad(&split, Causality::Weak), None);
     assert_eq!(bad(&split, Causality::Convergent), Some(BadPatternKind::CyclicCF));
     assert_eq!(bad(&split, Causality::Memory), None);
-    // One reader sees them in both orders: fine for weak causality only.
+    // One reader sees the writes in both orders. Only weak causal consistency allows that.
     let back = history(&[&[w("x", 1)], &[w("x", 2)], &[r("x", 1), r("x", 2), r("x", 1)]]);
     assert_eq!(bad(&back, Causality::Weak), None);
     assert_eq!(bad(&back, Causality::Memory), Some(BadPatternKind::CyclicHB));
 }
 
 #[test]
-fn what_is_sequential_is_causal() {
+fn sequential_consistency_implies_causal_consistency() {
     let mut seen = 0;
     for seed in 0..3_000 {
         let mut rng = Rng::from_seed(seed);
@@ -107,16 +107,19 @@ fn what_is_sequential_is_causal() {
 }
 
 #[test]
-fn a_value_that_is_written_twice_is_refused() {
+fn a_value_that_is_written_twice_is_rejected() {
     assert!(causal(&history(&[&[w("x", 1), w("x", 1)]]), Causality::Weak).is_err());
     assert!(causal(&history(&[&[("x", Call::Dequeue, 0)]]), Causality::Weak).is_err());
 }
 
 #[test]
-fn the_pair_that_breaks_a_session_guarantee_is_told() {
+fn the_pair_that_violates_a_session_guarantee_is_reported() {
     let found = |processes: &[&[(&str, Call, i64)]], order| {
-        let breaches = sessions(&history(processes), order).expect("differentiated");
-        breaches.into_iter().map(|breach| (breach.guarantee, breach.first, breach.second)).collect::<Vec<_>>()
+        let violations = sessions(&history(processes), order).expect("differentiated");
+        violations
+            .into_iter()
+            .map(|violation| (violation.guarantee, violation.first, violation.second))
+            .collect::<Vec<_>>()
     };
     let by_value = |steps: &[(&str, Call, i64)]| found(&[steps], VersionOrder::Values);
     assert_eq!(by_value(&[w("x", 5), r("x", 3)]), [(Guarantee::ReadYourWrites, 0, 1)]);
@@ -124,26 +127,29 @@ fn the_pair_that_breaks_a_session_guarantee_is_told() {
     assert_eq!(by_value(&[w("x", 5), w("x", 3)]), [(Guarantee::MonotonicWrites, 0, 1)]);
     assert_eq!(by_value(&[r("x", 5), w("x", 3)]), [(Guarantee::WritesFollowReads, 0, 1)]);
     assert_eq!(by_value(&[w("x", 5), r("y", 3), r("x", 7), w("x", 8), r("x", 9)]), []);
-    // The writer's session tells that 2 comes before 1.
+    // The writer's program order puts 2 before 1.
     let reader: &[_] = &[r("x", 1), r("x", 2)];
-    let breaches = found(&[&[w("x", 2), w("x", 1)], reader], VersionOrder::Sessions);
-    assert_eq!(breaches.len(), 1);
-    assert_eq!(breaches[0].0, Guarantee::MonotonicReads);
+    let violations = found(&[&[w("x", 2), w("x", 1)], reader], VersionOrder::Sessions);
+    assert_eq!(violations.len(), 1);
+    assert_eq!(violations[0].0, Guarantee::MonotonicReads);
     assert_eq!(found(&[&[w("x", 2)], &[w("x", 1)], reader], VersionOrder::Sessions), []);
     let missed = found(&[&[w("x", 1), r("x", 0)]], VersionOrder::Sessions);
     assert_eq!(missed, [(Guarantee::ReadYourWrites, 0, 1)]);
 }
 
 #[test]
-fn a_read_of_what_nobody_wrote_breaks_a_session() {
+fn a_thin_air_read_is_a_session_violation() {
     let found = |history: &History, order| {
-        let breaches = sessions(history, order).expect("differentiated");
-        breaches.into_iter().map(|breach| (breach.guarantee, breach.first, breach.second)).collect::<Vec<_>>()
+        let violations = sessions(history, order).expect("differentiated");
+        violations
+            .into_iter()
+            .map(|violation| (violation.guarantee, violation.first, violation.second))
+            .collect::<Vec<_>>()
     };
     let thin = history(&[&[r("x", 7)], &[w("y", 7)]]);
     assert_eq!(found(&thin, VersionOrder::Sessions), [(Guarantee::NoThinAir, 0, 0)]);
     assert_eq!(found(&thin, VersionOrder::Values), [], "the system gave the values");
-    // An unknown write may have been seen, one that failed can't, and what other calls leave is not known.
+    // An unknown write may be read, but a failed one may not. The effect of other calls is not known.
     let seen = |call: Call, is_failed: bool| {
         let mut history = History::new();
         let other = history.invoke(1, Value::Nil, call);
@@ -162,7 +168,7 @@ fn a_read_of_what_nobody_wrote_breaks_a_session() {
 }
 
 #[test]
-fn replicas_that_differ_and_items_that_are_lost_are_told() {
+fn divergent_replicas_and_lost_items_are_reported() {
     let holds = |x: i64| BTreeMap::from([(Value::from("x"), Value::from(x))]);
     assert_eq!(converged([(1, holds(1)), (2, holds(1)), (3, holds(1))]), Ok(()));
     let divergence = converged([(1, holds(1)), (2, BTreeMap::new())]).unwrap_err();
@@ -184,7 +190,7 @@ fn replicas_that_differ_and_items_that_are_lost_are_told() {
 }
 
 #[test]
-fn what_is_left_of_a_history_that_is_not_sequential_is_not_either() {
+fn a_sequential_consistency_counterexample_is_itself_invalid() {
     let model = Register::default();
     let is_violated = |history: &History| sequential(&model, history, &Budget::default()).is_violated();
     let mut violated = 0;
@@ -193,25 +199,26 @@ fn what_is_left_of_a_history_that_is_not_sequential_is_not_either() {
         let history = random::history(&model, shape, &mut Rng::from_seed(seed));
         let Verdict::Violated(found) = sequential(&model, &history, &Budget::default()) else { continue };
         violated += 1;
-        let least = minimal_sequential(&model, &history, &found, 1_000_000);
-        assert!(least.complete, "seed {seed}: {least:?}");
-        let matters = |id: &usize| least.operations.contains(id) && !least.optional.contains(id);
-        let told = |(id, operation): (usize, &Operation)| match operation.reply {
+        let counterexample = minimal_sequential(&model, &history, &found, 1_000_000);
+        assert!(counterexample.complete, "seed {seed}: {counterexample:?}");
+        let matters =
+            |id: &usize| counterexample.operations.contains(id) && !counterexample.optional.contains(id);
+        let relax = |(id, operation): (usize, &Operation)| match operation.reply {
             Reply::Returned { .. } if !matters(&id) => {
                 Operation { reply: Reply::Unknown, ..operation.clone() }
             }
             _ => operation.clone(),
         };
-        let whole: Vec<Operation> = history.operations().iter().enumerate().map(told).collect();
-        let part: History = least.operations.iter().map(|id| whole[*id].clone()).collect();
+        let whole: Vec<Operation> = history.operations().iter().enumerate().map(relax).collect();
+        let part: History = counterexample.operations.iter().map(|id| whole[*id].clone()).collect();
         let is_wrong = is_violated(&part) && is_violated(&whole.into_iter().collect());
-        assert!(is_wrong, "seed {seed}: {least:?} of {history:?}");
+        assert!(is_wrong, "seed {seed}: {counterexample:?} of {history:?}");
     }
     assert!(violated > 500, "{violated}");
 }
 
 #[test]
-fn what_is_linearizable_is_found_to_be_sequential_at_once() {
+fn a_linearizable_history_is_proved_sequential_within_a_small_budget() {
     let (mut history, mut rng) = (History::new(), Rng::from_seed(1));
     let mut held = vec![Value::Nil; 10];
     for number in 0..2_000i64 {

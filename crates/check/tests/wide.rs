@@ -1,4 +1,5 @@
-//! Histories that are long, wide, full of crashes, or wrong in one place: what must not end in "unknown".
+//! Histories that must get a verdict although they are long, highly concurrent, full of timeouts, or wrong in one
+//! place.
 
 use quorate_check::{
     AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Register, Reply, Set, Value,
@@ -9,8 +10,8 @@ use quorate_core::Rng;
 use super::oracle::{Order, has_order_from};
 use super::specs::Spec;
 
-/// Operations that happen at moments 1000 apart and last up to `width` around these; some never return.
-fn made(
+/// Generates operations that take effect 1,000 ticks apart and extend up to `width` to either side. Some never return.
+fn generate(
     spec: Spec,
     (count, width, lost): (usize, u64, u32),
     rng: &mut Rng,
@@ -20,7 +21,7 @@ fn made(
     let mut operations = Vec::new();
     for number in 0..count {
         let call = call(rng, number as i64);
-        let moment = 1_000 * (number as u64 + width / 1_000 + 1);
+        let time = 1_000 * (number as u64 + width / 1_000 + 1);
         let output = match &call {
             Call::Read if matches!(spec, Spec::Register | Spec::Entry | Spec::Counter) => state[0].clone(),
             Call::Read if spec == Spec::List => Value::list(state.iter().cloned()),
@@ -29,50 +30,50 @@ fn made(
             Call::Cas { expected, .. } => Value::Bool(*expected == state[0]),
             _ => Value::Nil,
         };
-        let is_lost = rng.chance(lost);
-        // Of what got lost half never happened.
-        if !is_lost || rng.chance(500_000) {
-            state = spec.step(&state, &call, Some(&output)).expect("the answer is its own");
+        let times_out = rng.chance(lost);
+        // Half of the operations that time out never take effect.
+        if !times_out || rng.chance(500_000) {
+            state = spec.step(&state, &call, Some(&output)).expect("the response came from this state");
         }
-        let (invoked, at) = (moment - rng.range(0..width + 1), moment + rng.range(0..width + 1));
-        let reply = if is_lost { Reply::Unknown } else { Reply::Returned { at, output } };
+        let (invoked, at) = (time - rng.range(0..width + 1), time + rng.range(0..width + 1));
+        let reply = if times_out { Reply::Unknown } else { Reply::Returned { at, output } };
         operations.push(Operation { process: number as u64, key: Value::Nil, call, invoked, reply });
     }
     operations
 }
 
-/// The verdict of the history, and that of it with one more read, after all else, of `wrong`.
-fn verdicts<M>(model: &M, operations: Vec<Operation>, wrong: Call, answer: Value) -> (Verdict, Verdict)
+/// The verdicts for the history, and for a copy that ends in the call `wrong` with `response`.
+fn verdicts<M>(model: &M, operations: Vec<Operation>, wrong: Call, response: Value) -> (Verdict, Verdict)
 where
     M: Model<Input = Call, Output = Value>,
 {
     let good: History = operations.iter().cloned().collect();
     let mut bad = good.clone();
     let last = bad.invoke(1 << 40, Value::Nil, wrong);
-    bad.returned(last, answer);
+    bad.returned(last, response);
     let budget = Budget { configurations: 1_000_000, ..Budget::default() };
     (linearizable(model, &good, &budget), linearizable(model, &bad, &budget))
 }
 
-fn decides<M>(model: &M, operations: Vec<Operation>, wrong: Call, answer: Value)
+fn decides<M>(model: &M, operations: Vec<Operation>, wrong: Call, response: Value)
 where
     M: Model<Input = Call, Output = Value>,
 {
-    let (good, bad) = verdicts(model, operations, wrong, answer);
+    let (good, bad) = verdicts(model, operations, wrong, response);
     assert!(good.holds(), "{good:?}");
     assert!(bad.is_violated(), "{bad:?}");
 }
 
 #[test]
-fn more_than_sixty_four_open_operations_are_no_trouble() {
+fn more_than_sixty_four_concurrent_operations_are_decided() {
     for seed in 0..20 {
         let mut rng = Rng::from_seed(seed);
         // Each overlaps about a hundred others.
-        let operations = made(Spec::Register, (300, 50_000, 0), &mut rng, |rng, number| {
+        let operations = generate(Spec::Register, (300, 50_000, 0), &mut rng, |rng, number| {
             if rng.chance(950_000) { Call::Read } else { Call::Write((number % 40).into()) }
         });
         decides(&Register::default(), operations, Call::Read, 1_000.into());
-        let operations = made(Spec::Counter, (200, 40_000, 400_000), &mut rng, |rng, _| {
+        let operations = generate(Spec::Counter, (200, 40_000, 400_000), &mut rng, |rng, _| {
             if rng.chance(300_000) { Call::Read } else { Call::Increment(1) }
         });
         decides(&Counter, operations, Call::Read, 1_000.into());
@@ -80,7 +81,7 @@ fn more_than_sixty_four_open_operations_are_no_trouble() {
 }
 
 #[test]
-fn a_long_history_of_one_process_takes_little_room() {
+fn a_long_history_of_one_process_takes_little_memory() {
     let count = 10_000i64;
     let budget = Budget { bytes: 1 << 26, ..Budget::default() };
     let run = |calls: Vec<(Call, Value)>| {
@@ -110,20 +111,21 @@ fn a_long_history_of_one_process_takes_little_room() {
 }
 
 #[test]
-fn what_came_from_nowhere_is_refuted_without_trying_all_orders() {
+fn thin_air_reads_are_refuted_without_trying_all_orders() {
     for seed in 0..5 {
         let mut rng = Rng::from_seed(seed);
-        let operations = made(Spec::Queue, (1_000, 10_000, 0), &mut rng, |rng, number| {
+        let operations = generate(Spec::Queue, (1_000, 10_000, 0), &mut rng, |rng, number| {
             if rng.chance(500_000) { Call::Dequeue } else { Call::Enqueue(number.into()) }
         });
         decides(&Queue, operations, Call::Dequeue, 5_000.into());
-        let operations = made(Spec::Counter, (400, 5_000, 80_000), &mut rng, |rng, _| match rng.index(3) {
-            0 => Call::Read,
-            1 => Call::Increment(rng.range(0..4) as i64),
-            _ => Call::Increment(-1),
-        });
+        let operations =
+            generate(Spec::Counter, (400, 5_000, 80_000), &mut rng, |rng, _| match rng.index(3) {
+                0 => Call::Read,
+                1 => Call::Increment(rng.range(0..4) as i64),
+                _ => Call::Increment(-1),
+            });
         decides(&Counter, operations, Call::Read, 1_000_000.into());
-        let operations = made(Spec::Register, (600, 5_000, 50_000), &mut rng, |rng, number| {
+        let operations = generate(Spec::Register, (600, 5_000, 50_000), &mut rng, |rng, number| {
             let value = rng.range(0..5) as i64;
             match rng.index(3) {
                 0 => Call::Read,
@@ -132,13 +134,14 @@ fn what_came_from_nowhere_is_refuted_without_trying_all_orders() {
             }
         });
         decides(&Register::default(), operations, Call::Read, 99_999.into());
-        let operations = made(Spec::Set, (300, 5_000, 50_000), &mut rng, |rng, number| match rng.index(3) {
-            0 => Call::Read,
-            1 => Call::Remove((number - 7).into()),
-            _ => Call::Add(number.into()),
-        });
+        let operations =
+            generate(Spec::Set, (300, 5_000, 50_000), &mut rng, |rng, number| match rng.index(3) {
+                0 => Call::Read,
+                1 => Call::Remove((number - 7).into()),
+                _ => Call::Add(number.into()),
+            });
         decides(&Set, operations, Call::Contains(Value::Int(99_999)), true.into());
-        let operations = made(Spec::List, (300, 5_000, 50_000), &mut rng, |rng, number| {
+        let operations = generate(Spec::List, (300, 5_000, 50_000), &mut rng, |rng, number| {
             if rng.chance(300_000) { Call::Read } else { Call::Append(number.into()) }
         });
         decides(&AppendList, operations, Call::Read, Value::list([99_999i64]));
@@ -146,7 +149,7 @@ fn what_came_from_nowhere_is_refuted_without_trying_all_orders() {
 }
 
 #[test]
-fn what_is_no_text_may_be_appended_to_an_absent_entry() {
+fn a_non_text_value_may_be_appended_to_an_absent_entry() {
     let mut history = History::new();
     let append = history.invoke(1, Value::Nil, Call::Append(5.into()));
     history.returned(append, Value::Nil);
@@ -160,18 +163,18 @@ fn what_is_no_text_may_be_appended_to_an_absent_entry() {
 }
 
 #[test]
-fn many_crashes_before_a_stale_read_do_not_multiply() {
+fn a_stale_read_after_many_unknown_writes_is_refuted_within_the_budget() {
     for seed in 0..5 {
         let mut rng = Rng::from_seed(seed);
         // Two dozen writes of different values that may or may not have happened at any time since.
-        let operations = made(Spec::Register, (800, 2_500, 30_000), &mut rng, |rng, number| {
+        let operations = generate(Spec::Register, (800, 2_500, 30_000), &mut rng, |rng, number| {
             if rng.chance(400_000) { Call::Read } else { Call::Write(number.into()) }
         });
         let stale = operations.iter().find_map(|operation| match (&operation.call, &operation.reply) {
             (Call::Write(value), Reply::Returned { .. }) => Some(value.clone()),
             _ => None,
         });
-        // A compare-and-set keeps the search from being decided by zones.
+        // A compare-and-set keeps the zone algorithm from deciding the history.
         let mut operations = operations;
         let mut again = operations[0].clone();
         again.call = Call::Cas { expected: (-1).into(), new: (-2).into() };
@@ -184,38 +187,40 @@ fn many_crashes_before_a_stale_read_do_not_multiply() {
 }
 
 #[test]
-fn queues_of_items_alike_are_searched_by_the_order_of_takings() {
+fn queues_with_repeated_items_are_searched_in_dequeue_order() {
     for seed in 0..5 {
         let mut rng = Rng::from_seed(seed);
-        let operations = made(Spec::Queue, (1_000, 2_000, 0), &mut rng, |rng, number| match rng.index(4) {
-            0 | 1 => Call::Dequeue,
-            2 => Call::Enqueue(Value::Int(rng.range(0..3) as i64)),
-            _ => Call::Enqueue((number + 10).into()),
-        });
+        let operations =
+            generate(Spec::Queue, (1_000, 2_000, 0), &mut rng, |rng, number| match rng.index(4) {
+                0 | 1 => Call::Dequeue,
+                2 => Call::Enqueue(Value::Int(rng.range(0..3) as i64)),
+                _ => Call::Enqueue((number + 10).into()),
+            });
         decides(&Queue, operations, Call::Dequeue, 5_000.into());
     }
 }
 
 #[test]
-fn puts_among_appends_do_not_blind_the_search() {
+fn writes_among_appends_do_not_defeat_lookahead() {
     for seed in 0..5 {
         let mut rng = Rng::from_seed(seed);
-        let operations = made(Spec::Entry, (600, 4_000, 0), &mut rng, |rng, number| match rng.index(20) {
-            0..9 => Call::Read,
-            9..12 => Call::Write(format!("p{number} ").into()),
-            _ => Call::Append(format!("x{number} ").into()),
-        });
+        let operations =
+            generate(Spec::Entry, (600, 4_000, 0), &mut rng, |rng, number| match rng.index(20) {
+                0..9 => Call::Read,
+                9..12 => Call::Write(format!("p{number} ").into()),
+                _ => Call::Append(format!("x{number} ").into()),
+            });
         decides(&Kv::default(), operations, Call::Read, "never written ".into());
     }
 }
 
 #[test]
-fn of_a_long_history_only_what_follows_a_quiet_moment_is_told() {
+fn a_counterexample_of_a_long_history_starts_at_a_quiescent_point() {
     let mut seen = 0;
     for seed in 0..300 {
         let mut rng = Rng::from_seed(seed);
-        // A hundred operations in twos, so that the last two leave up to two values; then a few at once. In some runs a
-        // write never ends, and may come at last.
+        // A hundred writes in concurrent pairs, so that the last pair leaves two possible values. A few concurrent
+        // operations follow. In some runs, one write never returns and can take effect last.
         let mut operations = Vec::new();
         let lost = (seed % 3 == 0).then(|| Operation {
             process: 20,
@@ -261,16 +266,19 @@ fn of_a_long_history_only_what_follows_a_quiet_moment_is_told() {
         assert_eq!(verdict.holds(), last.iter().any(from), "seed {seed}: {tail:#?}");
         let Verdict::Violated(violation) = verdict else { continue };
         seen += 1;
-        let least = minimal(&Register::default(), &history, &violation, 1_000_000);
-        let start = least.start.clone().expect("nothing was under way before the last few");
-        // Among the last few there may be a quiet moment too.
-        assert!(least.operations.iter().all(|id| *id >= 100) && least.complete, "seed {seed}: {least:?}");
-        let part: Vec<Operation> = least
+        let counterexample = minimal(&Register::default(), &history, &violation, 1_000_000);
+        let start = counterexample.start.clone().expect("nothing was in flight before the last few");
+        // The last few operations may contain a quiescent point too.
+        assert!(
+            counterexample.operations.iter().all(|id| *id >= 100) && counterexample.complete,
+            "seed {seed}: {counterexample:?}"
+        );
+        let part: Vec<Operation> = counterexample
             .operations
             .iter()
             .map(|id| {
                 let mut operation = history.operations()[*id].clone();
-                if least.optional.contains(id) {
+                if counterexample.optional.contains(id) {
                     operation.reply = Reply::Unknown;
                 }
                 operation
@@ -279,7 +287,7 @@ fn of_a_long_history_only_what_follows_a_quiet_moment_is_told() {
         for held in &start.held {
             let held = Value::Int(held.parse().expect("a register of integers"));
             let has = has_order_from(Spec::Register, &[held], &part, Order::RealTime);
-            assert!(!has, "seed {seed}: {least:?}");
+            assert!(!has, "seed {seed}: {counterexample:?}");
         }
     }
     assert!(seen > 50, "{seen}");

@@ -97,19 +97,29 @@ impl<M: Model<Input = Call, Output = Value>> Model for Metered<'_, M> {
 /// The counterexample, and the work for each unit of the history's size.
 fn explain<M: Model<Input = Call, Output = Value>>(model: &M, history: &History) -> (Option<Minimal>, usize) {
     let metered = Metered(model, Cell::new(0));
-    let least = match linearizable(&metered, history, &Budget::default()) {
+    let counterexample = match linearizable(&metered, history, &Budget::default()) {
         Verdict::Violated(violation) => Some(minimal(&metered, history, &violation, u64::MAX)),
         Verdict::Holds(_) => None,
         Verdict::Unknown(_) => panic!("undecided"),
     };
-    (least, metered.1.get() / history.operations().iter().map(|one| size(one.output())).sum::<usize>())
+    (
+        counterexample,
+        metered.1.get() / history.operations().iter().map(|one| size(one.output())).sum::<usize>(),
+    )
 }
 
 /// Whether the history is still invalid if only the counterexample's responses are known.
-fn is_real<M: Model<Input = Call, Output = Value>>(model: &M, history: &History, least: &Minimal) -> bool {
+fn is_real<M: Model<Input = Call, Output = Value>>(
+    model: &M,
+    history: &History,
+    counterexample: &Minimal,
+) -> bool {
     let operations = history.operations();
-    let needed: Vec<_> =
-        least.operations.iter().filter(|id| least.optional.binary_search(id).is_err()).collect();
+    let needed: Vec<_> = counterexample
+        .operations
+        .iter()
+        .filter(|id| counterexample.optional.binary_search(id).is_err())
+        .collect();
     let item = |one: &Operation| match &one.call {
         Call::Enqueue(item) => Some(item.clone()),
         _ => one.output().cloned(),
@@ -117,7 +127,7 @@ fn is_real<M: Model<Input = Call, Output = Value>>(model: &M, history: &History,
     let relaxed = operations.iter().enumerate().filter_map(|(id, one)| match one.call {
         // A dequeue without its response could take any item, so a queue's other items are left out instead.
         Call::Enqueue(_) | Call::Dequeue => {
-            let is_involved = least.operations.iter().any(|id| item(&operations[*id]) == item(one));
+            let is_involved = counterexample.operations.iter().any(|id| item(&operations[*id]) == item(one));
             (is_involved || item(one).is_none()).then(|| one.clone())
         }
         _ if needed.contains(&&id) => Some(one.clone()),
@@ -131,25 +141,34 @@ fn scales<M: Model<Input = Call, Output = Value>>(model: &M, object: Object, fau
         let faulty = Faulty { object, fault, timeouts, reads };
         for count in [1_000, 10_000] {
             let history = faulty.run(2, count);
-            let (least, work) = explain(model, &history);
+            let (counterexample, work) = explain(model, &history);
             // A stale count is minimized without dropping increments, so each of its attempts is a full pass.
             let limit =
                 if (object, fault) == (Object::Counter, Fault::Stale) { 4 * WORK_MAX } else { WORK_MAX };
             assert!(work <= limit, "{faulty:?}, {count} operations: {work}");
-            let Some(mut least) = least else {
+            let Some(mut counterexample) = counterexample else {
                 // An operation that timed out can have taken the item or released the lock.
                 let is_excused = matches!((object, fault), (Object::Queue, Fault::Lost) | (Object::Lock, _));
                 assert!(is_excused && timeouts > 0, "{faulty:?}, {count} operations: no violation");
                 continue;
             };
-            least.optional.sort_unstable();
-            assert!(least.start.is_some() || is_real(model, &history, &least), "{faulty:?}: {least:?}");
-            let shown = least.lines(|id| id.to_string()).len();
+            counterexample.optional.sort_unstable();
+            assert!(
+                counterexample.start.is_some() || is_real(model, &history, &counterexample),
+                "{faulty:?}: {counterexample:?}"
+            );
+            let shown = counterexample.lines(|id| id.to_string()).len();
             match object {
-                // A count depends on all increments, and the state of a lock on all turns since a quiescent point.
+                // A count depends on all increments, and the state of a lock on all its operations since a quiescent
+                // point.
                 Object::Counter => assert!(shown <= 12, "{faulty:?}: {shown} lines"),
-                Object::Lock => assert!(least.operations.len() <= 64, "{faulty:?}: {least:?}"),
-                _ => assert!(least.complete && least.operations.len() <= 16, "{faulty:?}: {least:?}"),
+                Object::Lock => {
+                    assert!(counterexample.operations.len() <= 64, "{faulty:?}: {counterexample:?}")
+                }
+                _ => assert!(
+                    counterexample.complete && counterexample.operations.len() <= 16,
+                    "{faulty:?}: {counterexample:?}"
+                ),
             }
         }
     }

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::super::history::{History, Reply};
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::models::Call;
 use super::super::value::Value;
 use super::CausalError;
@@ -9,7 +9,7 @@ use super::CausalError;
 pub(super) struct Access {
     pub(super) id: usize,
     pub(super) process: usize,
-    /// The place among the operations of its process, from 1.
+    /// The position in its process's program order, from 1.
     pub(super) place: u32,
     pub(super) object: usize,
     pub(super) is_write: bool,
@@ -19,12 +19,12 @@ pub(super) struct Access {
 }
 
 pub(super) struct Accesses {
-    /// By process, in the order of each.
+    /// All accesses, grouped by process and in program order.
     pub(super) list: Vec<Access>,
     pub(super) processes: Vec<std::ops::Range<usize>>,
-    /// For each object and process the writes, in order.
+    /// The writes of each (object, process) pair, in program order.
     pub(super) writes: BTreeMap<(usize, usize), Vec<usize>>,
-    /// From what a process did to the unknown writes that it asked for next.
+    /// Edges to each unknown write from the preceding operation of its process.
     pub(super) before_unknown: Edges,
 }
 
@@ -34,12 +34,12 @@ impl Accesses {
     pub(super) fn gather(history: &History) -> Result<Self, CausalError> {
         let operations = history.operations();
         let mut order: Vec<usize> = (0..operations.len()).collect();
-        // An unknown write may come later than what its process did next, so it is a process of its own; but what
-        // that did before, it did before the write.
+        // An unknown write may take effect after its process's later operations, so it forms a process of its own. It
+        // still follows that process's earlier operations.
         let is_unknown = |id: usize| matches!(operations[id].reply, Reply::Unknown);
         order.sort_by_key(|id| (is_unknown(*id), operations[*id].process, operations[*id].invoked, *id));
-        let mut objects: QuickMap<&Value, usize> = QuickMap::default();
-        let mut written: QuickMap<(usize, &Value), usize> = QuickMap::default();
+        let mut objects: FastMap<&Value, usize> = FastMap::default();
+        let mut written: FastMap<(usize, &Value), usize> = FastMap::default();
         let mut reads: Vec<(usize, &Value)> = Vec::new();
         let mut this = Self {
             list: Vec::new(),
@@ -47,7 +47,7 @@ impl Accesses {
             writes: BTreeMap::new(),
             before_unknown: Vec::new(),
         };
-        let mut own: QuickMap<u64, std::ops::Range<usize>> = QuickMap::default();
+        let mut own: FastMap<u64, std::ops::Range<usize>> = FastMap::default();
         let mut last = None;
         for id in order {
             let operation = &operations[id];
@@ -58,16 +58,16 @@ impl Accesses {
                 _ => return Err(CausalError::NotReadOrWrite(id)),
             };
             let at = this.list.len();
-            let is_alone = is_unknown(id);
-            if is_alone || last != Some(operation.process) {
+            let is_own_process = is_unknown(id);
+            if is_own_process || last != Some(operation.process) {
                 this.processes.push(at..at);
             }
             last = Some(operation.process);
-            if is_alone {
+            if is_own_process {
                 let own = own.get(&operation.process).cloned().unwrap_or_default();
-                let asked = (operation.invoked, id);
+                let invocation = (operation.invoked, id);
                 let earlier = this.list[own.clone()]
-                    .partition_point(|access| (operations[access.id].invoked, access.id) < asked);
+                    .partition_point(|access| (operations[access.id].invoked, access.id) < invocation);
                 this.before_unknown.extend(earlier.checked_sub(1).map(|last| (own.start + last, at)));
             } else {
                 own.entry(operation.process).or_insert(at..at).end = at + 1;
@@ -100,7 +100,7 @@ impl Accesses {
         Ok(this)
     }
 
-    pub(super) fn read_from(&self) -> Edges {
+    pub(super) fn reads_from(&self) -> Edges {
         let reads = self.list.iter().enumerate();
         reads.filter_map(|(at, access)| Some((access.source?, at))).collect()
     }

@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use crate::causal::{CausalError, Causality, causal_within};
-use crate::linear::minimal_spelt;
+use crate::linear::minimal_with_format;
 use crate::read::Recorded;
 use crate::session::{SessionError, VersionOrder, sessions};
 use crate::txn::Finding;
@@ -11,10 +11,10 @@ use crate::{
 };
 
 use super::options::Options;
-use super::outcome::{Anomaly, Input, NOTHING_SUCCEEDED, Outcome, Refusal};
-use super::{Progress, TOLD_MAX, renamed};
+use super::outcome::{Anomaly, CheckError, Input, NOTHING_SUCCEEDED, Outcome};
+use super::{PRINTED_MAX, Progress, initial_to_nil};
 
-/// A check of single operations.
+/// A check of a non-transactional history.
 pub(super) struct Check<'a> {
     options: &'a Options,
     recorded: &'a Recorded,
@@ -33,18 +33,21 @@ impl<'a> Check<'a> {
         Self { options, recorded, input, progress }
     }
 
-    pub(super) fn run<M: Model<Input = Call, Output = Value>>(&self, model: &M) -> Result<Outcome, Refusal> {
+    pub(super) fn run<M: Model<Input = Call, Output = Value>>(
+        &self,
+        model: &M,
+    ) -> Result<Outcome, CheckError> {
         (self.progress)(self.outcome(Finding::Unknown));
         let (history, budget) = (&self.recorded.history, self.options.budget());
         let verdict = match self.options.property() {
             "linearizable" => linearizable(model, history, &budget),
             "sequential" => sequential(model, history, &budget),
-            _ => return self.weaker(&from_nil(model, history)),
+            _ => return self.check_weaker(&with_nil_initial(model, history)),
         };
         Ok(match verdict {
             Verdict::Holds(witness) => {
                 let order: Vec<usize> = witness.orders.into_iter().flat_map(|(_, order)| order).collect();
-                self.paint(self.passed(), None, &order)
+                self.draw(self.passed(), None, &order)
             }
             Verdict::Violated(violation) => self.explain(model, &violation),
             Verdict::Unknown(Exhausted { key, configurations }) => {
@@ -54,7 +57,7 @@ impl<'a> Check<'a> {
                     (format!("{configurations} search states"), "--budget")
                 };
                 let reason = format!("the budget of {limit} ran out{}; try a larger {flag}", at_key(&key));
-                self.paint(self.outcome(Finding::Unknown).unknown(reason), None, &[])
+                self.draw(self.outcome(Finding::Unknown).unknown(reason), None, &[])
             }
         })
     }
@@ -73,16 +76,20 @@ impl<'a> Check<'a> {
 
     fn explain<M: Model<Input = Call, Output = Value>>(&self, model: &M, violation: &Violation) -> Outcome {
         let (recorded, history) = (self.recorded, &self.recorded.history);
-        let outcome = |least: &Minimal| {
-            // What has no place among the others is the last.
-            let blocked = least.operations.last().copied().unwrap_or(violation.blocked);
+        let outcome = |counterexample: &Minimal| {
+            // A counterexample lists the operation that cannot be ordered last.
+            let blocked = counterexample.operations.last().copied().unwrap_or(violation.blocked);
             let violation = &Violation { blocked, ..violation.clone() };
-            let anomaly = self.anomaly("no-order", &least.operations, tell(recorded, violation, least));
-            Outcome { anomalies: vec![anomaly], ..self.outcome(Finding::Violated) }.drawn(
+            let anomaly = self.anomaly(
+                "no-order",
+                &counterexample.operations,
+                explanation_lines(recorded, violation, counterexample),
+            );
+            Outcome { anomalies: vec![anomaly], ..self.outcome(Finding::Violated) }.with_diagram(
                 self.options,
                 |title| {
                     let words: History<_, _> = history.operations().iter().map(Operation::in_words).collect();
-                    picture::minimal(title, &words, violation, least)
+                    picture::minimal(title, &words, violation, counterexample)
                 },
             )
         };
@@ -91,7 +98,7 @@ impl<'a> Check<'a> {
         }
         outcome(&if self.options.property() == "linearizable" {
             let budget = Budget { configurations: EFFORT, ..self.options.budget() };
-            minimal_spelt(model, history, violation, &budget, |state, _| model.spell(state))
+            minimal_with_format(model, history, violation, &budget, |state, _| model.spell(state))
         } else {
             minimal_sequential(model, history, violation, EFFORT / 10)
         })
@@ -103,23 +110,23 @@ impl<'a> Check<'a> {
     }
 
     /// Checks causal consistency or session guarantees.
-    fn weaker(&self, history: &History) -> Result<Outcome, Refusal> {
-        let broken = self.broken(history)?;
-        let Some((_, _, shown)) = broken.first() else { return Ok(self.paint(self.passed(), None, &[])) };
+    fn check_weaker(&self, history: &History) -> Result<Outcome, CheckError> {
+        let violations = self.violations(history)?;
+        let Some((_, _, shown)) = violations.first() else { return Ok(self.draw(self.passed(), None, &[])) };
         let mut outcome = self.outcome(Finding::Violated);
-        for (kind, heading, ids) in broken.iter().take(TOLD_MAX) {
+        for (kind, heading, ids) in violations.iter().take(PRINTED_MAX) {
             let operations = ids.iter().map(|id| format!("  {}", describe(self.recorded, *id)));
             let explanation = [format!("{heading}:")].into_iter().chain(operations).collect();
             outcome.anomalies.push(self.anomaly(kind, ids, explanation));
         }
-        if let Some(last) = outcome.anomalies.last_mut().filter(|_| broken.len() > TOLD_MAX) {
-            last.explanation.push(format!("and {} more", broken.len() - TOLD_MAX));
+        if let Some(last) = outcome.anomalies.last_mut().filter(|_| violations.len() > PRINTED_MAX) {
+            last.explanation.push(format!("and {} more", violations.len() - PRINTED_MAX));
         }
-        Ok(self.paint(outcome, Some((&broken[0].1, shown)), &[]))
+        Ok(self.draw(outcome, Some((&violations[0].1, shown)), &[]))
     }
 
     /// The name, description and operations of each violation of a weaker model.
-    fn broken(&self, history: &History) -> Result<Vec<(String, String, Vec<usize>)>, String> {
+    fn violations(&self, history: &History) -> Result<Vec<(String, String, Vec<usize>)>, String> {
         let (property, recorded) = (self.options.property(), self.recorded);
         let causality = match property {
             "causal" => Some(Causality::Weak),
@@ -145,30 +152,33 @@ impl<'a> Check<'a> {
             let found =
                 causal_within(history, causality, self.options.budget().bytes).map_err(
                     |error| match error {
-                        CausalError::NotDifferentiated(first, second) => alike(recorded, first, second),
+                        CausalError::NotDifferentiated(first, second) => {
+                            duplicate_write_error(recorded, first, second)
+                        }
                         error => format!("{error}, or a larger --memory-limit"),
                     },
                 )?;
-            let told = found.map(|bad| {
+            let described = found.map(|bad| {
                 (bad.kind.to_string(), format!("{} ({})", bad.kind, bad.kind.meaning()), bad.operations)
             });
-            return Ok(told.into_iter().collect());
+            return Ok(described.into_iter().collect());
         }
-        let found = sessions(history, VersionOrder::Sessions)
-            .map_err(|SessionError::NotDifferentiated(first, second)| alike(recorded, first, second))?;
-        let told = found.into_iter().map(|breach| {
-            let seen = breach.seen.map(|(first, second)| [first, second]).into_iter().flatten();
-            let mut told: Vec<usize> = [breach.first, breach.second].into_iter().chain(seen).collect();
-            // A read may be wrong by itself.
-            told.dedup();
-            (breach.guarantee.to_string(), breach.guarantee.to_string(), told)
+        let found = sessions(history, VersionOrder::Sessions).map_err(
+            |SessionError::NotDifferentiated(first, second)| duplicate_write_error(recorded, first, second),
+        )?;
+        let described = found.into_iter().map(|violation| {
+            let seen = violation.seen.map(|(first, second)| [first, second]).into_iter().flatten();
+            let mut ids: Vec<usize> = [violation.first, violation.second].into_iter().chain(seen).collect();
+            // A thin-air read is both `first` and `second`.
+            ids.dedup();
+            (violation.guarantee.to_string(), violation.guarantee.to_string(), ids)
         });
-        Ok(told.collect())
+        Ok(described.collect())
     }
 
     /// Draws a violation's operations and blames the last, or else draws the whole history in `order`.
-    fn paint(&self, outcome: Outcome, violation: Option<(&str, &[usize])>, order: &[usize]) -> Outcome {
-        outcome.drawn(self.options, |title| {
+    fn draw(&self, outcome: Outcome, violation: Option<(&str, &[usize])>, order: &[usize]) -> Outcome {
+        outcome.with_diagram(self.options, |title| {
             let operations = self.recorded.history.operations();
             let (title, shown, blocked) = match violation {
                 Some((kind, ids)) => (format!("{title}: {kind}"), ids.to_vec(), ids.last().copied()),
@@ -182,24 +192,24 @@ impl<'a> Check<'a> {
 }
 
 /// Rewrites initial values to nil, as the causal and session checkers require.
-fn from_nil<M: Model<Input = Call, Output = Value>>(model: &M, history: &History) -> History {
+fn with_nil_initial<M: Model<Input = Call, Output = Value>>(model: &M, history: &History) -> History {
     let state = model.initial();
     let is_initial = |value: &Value| model.step(&state, &Call::Read, Some(value)).is_some();
-    let told_anew = |operation: &Operation| {
+    let rewrite = |operation: &Operation| {
         let mut operation = operation.clone();
         match (&mut operation.call, &mut operation.reply) {
             (Call::Read, Reply::Returned { output: value, .. }) | (Call::Write(value), _) => {
-                *value = renamed(value, is_initial);
+                *value = initial_to_nil(value, is_initial);
             }
             _ => {}
         }
         operation
     };
-    history.operations().iter().map(told_anew).collect()
+    history.operations().iter().map(rewrite).collect()
 }
 
 /// The error for writes whose values are not unique.
-fn alike(recorded: &Recorded, first: usize, second: usize) -> String {
+fn duplicate_write_error(recorded: &Recorded, first: usize, second: usize) -> String {
     let (first, second) = (line(recorded, first), line(recorded, second));
     if first == second {
         return format!("line {first} writes the initial value; this check requires unique values per key");
@@ -211,14 +221,15 @@ fn at_key(key: &Value) -> String {
     if *key == Value::Nil { String::new() } else { format!(" at key {key}") }
 }
 
-fn tell(recorded: &Recorded, violation: &Violation, least: &Minimal) -> Vec<String> {
+fn explanation_lines(recorded: &Recorded, violation: &Violation, counterexample: &Minimal) -> Vec<String> {
     let indented = |line: String| format!("  {line}");
     let mut lines = vec![format!("this operation{} cannot be ordered:", at_key(&violation.key))];
     lines.push(indented(describe(recorded, violation.blocked)));
     lines.extend(difference(recorded, violation.blocked).map(indented));
-    lines.extend(least.contrast(&recorded.history).into_iter().map(indented));
-    lines.push(if least.complete { "minimal counterexample:" } else { "counterexample:" }.to_owned());
-    lines.extend(least.lines(|id| describe(recorded, id)).into_iter().map(indented));
+    lines.extend(counterexample.contrast(&recorded.history).into_iter().map(indented));
+    lines
+        .push(if counterexample.complete { "minimal counterexample:" } else { "counterexample:" }.to_owned());
+    lines.extend(counterexample.lines(|id| describe(recorded, id)).into_iter().map(indented));
     lines
 }
 
@@ -235,22 +246,22 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
         Call::Add(item) | Call::Append(item) => Some((*id, item)),
         _ => None,
     });
-    let mut lacking: Vec<_> = added
+    let mut missing: Vec<_> = added
         .clone()
         .filter(|(id, _)| operations[*id].returned().is_some_and(|at| at < read.invoked))
         .collect();
-    let (mut strange, mut at_least) = (Vec::new(), "");
+    let (mut unexpected, mut at_least) = (Vec::new(), "");
     match read.output().filter(|_| read.call == Call::Read)? {
         Value::Text(text) => {
-            // What was appended before a write was over may rightly be gone.
+            // A write may have overwritten any append that was invoked before the write returned.
             let resets = same.iter().filter(|(_, other)| {
                 matches!(other.call, Call::Write(_) | Call::Cas { .. })
                     && Some(other.invoked) <= read.returned()
             });
             let reset = resets.map(|(_, write)| write.returned().unwrap_or(u64::MAX)).max();
-            // Pieces mostly follow each other, so the search starts near the last one.
+            // Pieces usually appear in append order, so the search starts near the last match.
             let (mut from, mut misses) = (0usize, 0);
-            lacking.retain(|(id, piece)| {
+            missing.retain(|(id, piece)| {
                 let Value::Text(piece) = piece else { return false };
                 misses < MISSES_MAX && Some(operations[*id].invoked) > reset && {
                     let near = (from.saturating_sub(NEAR_BYTES + NEAR_PIECES * piece.len())..=from)
@@ -265,26 +276,30 @@ fn difference(recorded: &Recorded, id: usize) -> Option<String> {
             at_least = if misses < MISSES_MAX { "" } else { "at least " };
         }
         list => {
-            let mut told: BTreeSet<&Value> = list.items()?.iter().collect();
-            strange.extend(told.difference(&added.map(|(_, item)| item).collect()).map(ToString::to_string));
-            told.extend(same.iter().filter_map(|(_, other)| {
+            let mut accounted: BTreeSet<&Value> = list.items()?.iter().collect();
+            unexpected.extend(
+                accounted.difference(&added.map(|(_, item)| item).collect()).map(ToString::to_string),
+            );
+            accounted.extend(same.iter().filter_map(|(_, other)| {
                 if let Call::Remove(item) = &other.call { Some(item) } else { None }
             }));
-            lacking.retain(|(_, item)| told.insert(item));
+            missing.retain(|(_, item)| accounted.insert(item));
         }
     }
-    let lacking: Vec<_> =
-        lacking.iter().map(|(id, item)| format!("{item} (line {})", line(recorded, *id))).collect();
+    let missing: Vec<_> =
+        missing.iter().map(|(id, item)| format!("{item} (line {})", line(recorded, *id))).collect();
     let listed = |items: &[String]| {
         let more = items.len().saturating_sub(DIFFERENT_MAX);
         let more = if more > 0 { format!(" and {at_least}{more} more") } else { String::new() };
         picture::cut_middle(&items[..items.len().min(DIFFERENT_MAX)].join(", "), LINE_MAX) + &more
     };
-    match (lacking.is_empty(), strange.is_empty()) {
+    match (missing.is_empty(), unexpected.is_empty()) {
         (true, true) => None,
-        (false, true) => Some(format!("missing: {}", listed(&lacking))),
-        (true, false) => Some(format!("never added: {}", listed(&strange))),
-        (false, false) => Some(format!("missing: {}; never added: {}", listed(&lacking), listed(&strange))),
+        (false, true) => Some(format!("missing: {}", listed(&missing))),
+        (true, false) => Some(format!("never added: {}", listed(&unexpected))),
+        (false, false) => {
+            Some(format!("missing: {}; never added: {}", listed(&missing), listed(&unexpected)))
+        }
     }
 }
 
@@ -296,24 +311,24 @@ fn describe(recorded: &Recorded, id: usize) -> String {
     let operation = recorded.history.operations()[id].in_words();
     let name = recorded.names.iter().find(|(process, _)| *process == operation.process);
     let process = name.map_or_else(|| operation.process.to_string(), |(_, name)| name.clone());
-    let answer = match operation.output() {
+    let response = match operation.output() {
         Some(output) => format!("-> {output}"),
         None => "-> unknown".to_owned(),
     };
     let line = line(recorded, id);
     picture::cut_middle(
-        &format!("line {line:<5} process {process:<4} {} {answer}", operation.asked()),
+        &format!("line {line:<5} process {process:<4} {} {response}", operation.asked()),
         LINE_MAX,
     )
 }
 
-/// Events that may be walked over to find a small part of a history that is violated: some seconds.
+/// The number of events that minimization may visit. This takes a few seconds.
 const EFFORT: u64 = 30_000_000;
 /// A longer line is cut to 80 characters on each side of an ellipsis.
 const LINE_MAX: usize = 161;
 /// The maximum number of differing items to print.
 const DIFFERENT_MAX: usize = 8;
-/// How far before its predecessor an appended piece is expected at most: so many bytes, and so many times its length.
+/// How far before the previous match to look for an appended piece: `NEAR_BYTES` plus `NEAR_PIECES` times its length.
 const NEAR_BYTES: usize = 256;
 const NEAR_PIECES: usize = 16;
 /// The maximum number of missing pieces to look for. Each takes a pass over the whole string.

@@ -18,7 +18,7 @@ pub(super) struct Options {
     pub(super) file: PathBuf,
     /// The object that the history operates on; list-append and rw-register are for transactions
     #[arg(long = "model", value_name = "MODEL", value_parser = one_of(models()))]
-    pub(super) what: What,
+    pub(super) target: Target,
     /// The file's format [default: detected]
     #[arg(long, value_parser = one_of(Format::ALL.map(|format| (format.name(), format))))]
     pub(super) format: Option<Format>,
@@ -61,7 +61,7 @@ pub(super) struct Options {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum What {
+pub(super) enum Target {
     Model(ModelName),
     Transactions(Workload),
 }
@@ -73,9 +73,9 @@ impl Options {
 
     /// The name of the consistency model or isolation level.
     pub(super) fn property(&self) -> &str {
-        self.consistency.as_deref().unwrap_or(match self.what {
-            What::Model(_) => "linearizable",
-            What::Transactions(_) => "strict-serializable",
+        self.consistency.as_deref().unwrap_or(match self.target {
+            Target::Model(_) => "linearizable",
+            Target::Transactions(_) => "strict-serializable",
         })
     }
 }
@@ -107,10 +107,10 @@ fn quantity(text: &str, units: impl IntoIterator<Item = (impl AsRef<str>, f64)>)
     number.trim().parse().ok().filter(|number| *number > 0.0).map(|number: f64| number * factor)
 }
 
-fn models() -> impl Iterator<Item = (&'static str, What)> {
-    ModelName::ALL.into_iter().map(|model| (model.name(), What::Model(model))).chain([
-        ("list-append", What::Transactions(Workload::ListAppend)),
-        ("rw-register", What::Transactions(Workload::RwRegister)),
+fn models() -> impl Iterator<Item = (&'static str, Target)> {
+    ModelName::ALL.into_iter().map(|model| (model.name(), Target::Model(model))).chain([
+        ("list-append", Target::Transactions(Workload::ListAppend)),
+        ("rw-register", Target::Transactions(Workload::RwRegister)),
     ])
 }
 

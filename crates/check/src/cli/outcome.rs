@@ -44,7 +44,7 @@ pub(super) struct Anomaly {
 }
 
 /// Why a file could not be checked.
-pub(super) enum Refusal {
+pub(super) enum CheckError {
     Unreadable(ReadError),
     Other(String),
 }
@@ -60,14 +60,14 @@ impl Outcome {
     }
 
     /// Adds a diagram, if one is wanted. `svg` gets its title.
-    pub(super) fn drawn(self, options: &Options, svg: impl FnOnce(&str) -> String) -> Self {
+    pub(super) fn with_diagram(self, options: &Options, svg: impl FnOnce(&str) -> String) -> Self {
         let title = format!("{}: {}", options.file.display(), self.verdict("not"));
         Self { picture: options.picture.is_some().then(|| svg(&title)), ..self }
     }
 
     /// Prints the outcome, writes its diagram and returns the exit status. A closed pipe is ignored, because the status
     /// still carries the verdict.
-    pub(super) fn deliver(&self, options: &Options) -> ExitCode {
+    pub(super) fn emit(&self, options: &Options) -> ExitCode {
         let picture = options.picture.as_ref().zip(self.picture.as_ref()).and_then(|(path, svg)| {
             let failed = |error| warn(&format!("cannot write diagram {}: {error}", path.display()));
             std::fs::write(path, svg).map_err(failed).ok().map(|()| path.display().to_string())
@@ -146,8 +146,8 @@ impl Outcome {
     }
 }
 
-impl Refusal {
-    pub(super) fn deliver(&self, options: &Options) -> ExitCode {
+impl CheckError {
+    pub(super) fn emit(&self, options: &Options) -> ExitCode {
         let file = options.file.display().to_string();
         let (reason, line) = match self {
             Self::Unreadable(error) => (error.to_string(), Some(error.line)),
@@ -164,13 +164,13 @@ impl Refusal {
     }
 }
 
-impl From<ReadError> for Refusal {
+impl From<ReadError> for CheckError {
     fn from(error: ReadError) -> Self {
         Self::Unreadable(error)
     }
 }
 
-impl From<String> for Refusal {
+impl From<String> for CheckError {
     fn from(reason: String) -> Self {
         Self::Other(reason)
     }

@@ -4,9 +4,9 @@ use crate::read::{ModelName, Recording, Transactions};
 use crate::txn::{self, Access, Checked, Finding, Isolation, Transaction, Workload};
 use crate::{Value, picture};
 
-use super::options::{Options, What};
-use super::outcome::{Anomaly, Input, NOTHING_SUCCEEDED, Outcome, Refusal};
-use super::{Progress, TOLD_MAX, renamed};
+use super::options::{Options, Target};
+use super::outcome::{Anomaly, CheckError, Input, NOTHING_SUCCEEDED, Outcome};
+use super::{PRINTED_MAX, Progress, initial_to_nil};
 
 pub(super) fn check(
     options: &Options,
@@ -14,7 +14,7 @@ pub(super) fn check(
     workload: Workload,
     initial: &Value,
     progress: Progress<'_>,
-) -> Result<Outcome, Refusal> {
+) -> Result<Outcome, CheckError> {
     let level = options.consistency.as_deref().unwrap_or("strict-serializable");
     let level = Isolation::named(level).ok_or_else(|| {
         let names = Isolation::ALL.map(Isolation::name).join(", ");
@@ -23,13 +23,13 @@ pub(super) fn check(
     let read = recording.transactions(workload)?;
     let input = Input { counts: recording.counts(), size: read.transactions.len(), has_transactions: true };
     progress(Outcome::new(Finding::Unknown, level.name(), Some(input)));
-    let mut transactions = from_nil(&read.transactions, initial);
-    if matches!(options.what, What::Model(ModelName::Kv)) {
-        read_empty_as(&mut transactions, &renamed(&Value::Nil, |value| value == initial));
+    let mut transactions = with_nil_initial(&read.transactions, initial);
+    if matches!(options.target, Target::Model(ModelName::Kv)) {
+        read_empty_as(&mut transactions, &initial_to_nil(&Value::Nil, |value| value == initial));
     }
     let outcome = |checked: &Checked| {
         let anomalies =
-            checked.report.anomalies.iter().map(|anomaly| explained(anomaly, level, &read)).collect();
+            checked.report.anomalies.iter().map(|anomaly| explain(anomaly, level, &read)).collect();
         let outcome = Outcome { anomalies, ..Outcome::new(checked.finding, level.name(), Some(input)) };
         let outcome = match (checked.finding, checked.report.repeated.first()) {
             (Finding::Violated, _) => outcome,
@@ -44,14 +44,14 @@ pub(super) fn check(
         };
         let forbidden = checked.report.anomalies.iter().find(|anomaly| level.forbids(anomaly.kind));
         let shown = forbidden.or(checked.report.anomalies.first());
-        outcome.drawn(options, |title| picture::cycle(title, shown, &read.transactions))
+        outcome.with_diagram(options, |title| picture::cycle(title, shown, &read.transactions))
     };
     let checked = Checked::by_graph(&transactions, workload, level);
     progress(outcome(&checked));
     Ok(outcome(&checked.by_search(&transactions, workload, level, &options.budget())))
 }
 
-/// What the file lacks to show that `level` holds.
+/// Explains what the file lacks to prove `level`, if anything.
 fn unverifiable(recording: &Recording<'_>, level: Isolation) -> Option<&'static str> {
     match level {
         Isolation::StrictSerializable if !recording.has_invocations() => {
@@ -66,31 +66,31 @@ fn unverifiable(recording: &Recording<'_>, level: Isolation) -> Option<&'static 
     }
 }
 
-fn explained(anomaly: &txn::Anomaly, level: Isolation, read: &Transactions) -> Anomaly {
+fn explain(anomaly: &txn::Anomaly, level: Isolation, read: &Transactions) -> Anomaly {
     let is_allowed = !level.forbids(anomaly.kind);
     let mut explanation = vec![format!("{anomaly}{}", if is_allowed { " (allowed)" } else { "" })];
-    // What has no place among the others is the last.
-    let untold = anomaly.transactions.len().saturating_sub(TOLD_MAX);
-    if untold > 0 {
-        explanation.push(format!("  ({untold} earlier omitted)"));
+    // The transaction that cannot be ordered is last, so omit from the front.
+    let omitted = anomaly.transactions.len().saturating_sub(PRINTED_MAX);
+    if omitted > 0 {
+        explanation.push(format!("  ({omitted} earlier omitted)"));
     }
-    for id in &anomaly.transactions[untold..] {
+    for id in &anomaly.transactions[omitted..] {
         let accesses: Vec<String> = read.transactions[*id].accesses.iter().map(ToString::to_string).collect();
         explanation.push(format!("  T{id} on line {}: {}", read.lines[*id], accesses.join(", ")));
     }
-    for (id, proof) in anomaly.proofs.iter().take(TOLD_MAX) {
+    for (id, proof) in anomaly.proofs.iter().take(PRINTED_MAX) {
         explanation.push(format!("  T{id} on line {} {proof}", read.lines[*id]));
     }
     let lines = anomaly.transactions.iter().map(|id| read.lines[*id]).collect();
     Anomaly { kind: anomaly.kind.to_string(), is_allowed, lines, explanation }
 }
 
-/// The transactions as if every register had held nil at first.
-fn from_nil(transactions: &[Transaction], initial: &Value) -> Vec<Transaction> {
+/// Rewrites the initial value to nil, as the transaction checkers require.
+fn with_nil_initial(transactions: &[Transaction], initial: &Value) -> Vec<Transaction> {
     let mut transactions = transactions.to_vec();
     for access in transactions.iter_mut().flat_map(|transaction| &mut transaction.accesses) {
         if let Access::Read { value, .. } | Access::Write { value, .. } = access {
-            *value = renamed(value, |value| value == initial);
+            *value = initial_to_nil(value, |value| value == initial);
         }
     }
     transactions

@@ -4,14 +4,14 @@ use super::super::history::{Operation, Reply};
 use super::super::model::{Model, Span};
 use super::super::roles::Role;
 use super::prepare::Item;
-use super::sources::{NOBODY, OPEN, Sources, Time};
+use super::sources::{NONE, OPEN, Sources, Time};
 
 /// A chain of writes and their reads that no other write can interrupt. Only its earliest response and latest
 /// invocation matter for ordering blocks (Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997, section
 /// 4).
 #[derive(Clone, Copy, Debug)]
 struct Block {
-    /// Its place in the sequence of all.
+    /// The block's range in `Blocks::sequence`.
     from: u32,
     to: u32,
     finish: (u64, u32),
@@ -36,11 +36,11 @@ pub(super) fn decide<M: Model>(
     items.sort_by_key(|item| (history[item.id].invoked, item.id));
     let spans: Vec<Span<'_, M::Input, M::Output>> = items.iter().map(|item| span(history, *item)).collect();
     let roles = model.roles(&spans)?;
-    // Moment zero belongs to the initial state, and the last one to what never ended.
-    let moment = |moment: u64| moment.checked_add(1).filter(|moment| *moment != OPEN);
+    // Time 0 is reserved for the initial state, and `OPEN` for operations that never returned.
+    let shift_time = |time: u64| time.checked_add(1).filter(|time| *time != OPEN);
     let time = |span: &Span<'_, M::Input, M::Output>| {
-        let end = if span.output.is_some() { moment(span.returned)? } else { OPEN };
-        Some(Time { begin: moment(span.invoked)?, end })
+        let end = if span.output.is_some() { shift_time(span.returned)? } else { OPEN };
+        Some(Time { begin: shift_time(span.invoked)?, end })
     };
     let times: Vec<Time> = spans.iter().map(time).collect::<Option<_>>()?;
     let ids = |ops: Vec<u32>| ops.into_iter().map(|op| items[op as usize].id).collect();
@@ -52,7 +52,7 @@ pub(super) fn decide<M: Model>(
         Ok(blocks) => blocks,
         Err(core) => return roles.certain.then(|| Err(ids(sources.with_support(core)))),
     };
-    if !sources.unclear.is_empty() {
+    if !sources.ambiguous.is_empty() {
         if !sources.guess(&times) {
             return None;
         }
@@ -61,12 +61,12 @@ pub(super) fn decide<M: Model>(
         blocks = loop {
             match Blocks::new(&times, &sources) {
                 Ok(blocks) => break blocks,
-                Err(clash) => {
+                Err(conflict) => {
                     tries = tries.checked_sub(1)?;
                     if sources.effort > effort_max {
                         return None;
                     }
-                    if !sources.guess_again(&times, clash, &mut rng) {
+                    if !sources.guess_again(&times, conflict, &mut rng) {
                         return None;
                     }
                 }
@@ -74,8 +74,8 @@ pub(super) fn decide<M: Model>(
         };
     }
     let order = blocks.arrange();
-    let order = with_avoiders(&times, &roles.each, order)?;
-    // A model may claim too much, and a guess may be wrong in ways that no block shows.
+    let order = with_negative_reads(&times, &roles.each, order)?;
+    // Replay the order: the model's roles may be wrong, and so may a guess that causes no conflict between blocks.
     let mut state = model.initial();
     for op in &order {
         let span = &spans[*op as usize];
@@ -96,31 +96,31 @@ fn span<I, O>(history: &[Operation<I, O>], item: Item) -> Span<'_, I, O> {
 }
 
 impl Blocks {
-    /// The blocks, each in its order. `Err` names operations that contradict one another.
+    /// Builds the blocks, each internally ordered. `Err` holds conflicting operations.
     fn new(times: &[Time], sources: &Sources) -> Result<Self, Vec<u32>> {
         let readers = Readers::new(sources);
         let mut this = Self { all: Vec::new(), sequence: Vec::with_capacity(times.len()) };
         let mut placed = 0;
-        let real = sources.versions.iter().filter(|version| version.is_real).count();
+        let effective = sources.versions.iter().filter(|version| version.took_effect).count();
         for (number, version) in sources.versions.iter().enumerate() {
-            if version.is_real && version.parent == NOBODY {
-                placed += this.follow(times, sources, &readers, number as u32)?;
+            if version.took_effect && version.parent == NONE {
+                placed += this.add_block(times, sources, &readers, number as u32)?;
             }
         }
-        if placed < real {
-            return Err(sources.tangled());
+        if placed < effective {
+            return Err(sources.chain_conflict());
         }
         match this.conflict() {
             Some((a, b)) => {
                 let core = [a.finish.1, a.start.1, b.finish.1, b.start.1];
-                Err(core.into_iter().filter(|op| *op != NOBODY).collect())
+                Err(core.into_iter().filter(|op| *op != NONE).collect())
             }
             None => Ok(this),
         }
     }
 
-    /// Adds the block that begins with a version; how many versions it has.
-    fn follow(
+    /// Adds the block that starts at version `first`. Returns its number of versions.
+    fn add_block(
         &mut self,
         times: &[Time],
         sources: &Sources,
@@ -128,15 +128,15 @@ impl Blocks {
         first: u32,
     ) -> Result<usize, Vec<u32>> {
         let from = self.sequence.len() as u32;
-        let (mut finish, mut start) = ((u64::MAX, NOBODY), (0, NOBODY));
-        if sources.versions[first as usize].maker == NOBODY {
-            finish = (0, NOBODY);
+        let (mut finish, mut start) = ((u64::MAX, NONE), (0, NONE));
+        if sources.versions[first as usize].writer == NONE {
+            finish = (0, NONE);
         }
         let (mut next, mut count) = (first, 0);
-        while next != NOBODY {
+        while next != NONE {
             let version = &sources.versions[next as usize];
-            let maker = (version.maker != NOBODY).then_some(version.maker);
-            for group in [maker.as_slice(), readers.of(next)] {
+            let writer = (version.writer != NONE).then_some(version.writer);
+            for group in [writer.as_slice(), readers.of(next)] {
                 // The order must respect real time.
                 let before = start;
                 for op in group {
@@ -158,7 +158,7 @@ impl Blocks {
         Ok(count)
     }
 
-    /// Two blocks of which neither can come first.
+    /// Finds two blocks that cannot be ordered either way.
     fn conflict(&self) -> Option<(Block, Block)> {
         let mut forward: Vec<Block> = self.all.iter().copied().filter(|block| block.is_forward()).collect();
         forward.sort_unstable_by_key(|block| (block.finish.0, block.start.0));
@@ -172,8 +172,8 @@ impl Blocks {
         })
     }
 
-    /// The order of all operations. Forward blocks follow one another as they lie; another block comes after those
-    /// that end before its operations have all begun.
+    /// Orders all operations. Forward blocks are in time order. Any other block follows the forward blocks whose
+    /// earliest response precedes its latest invocation.
     fn arrange(&self) -> Vec<u32> {
         let mut forward: Vec<u64> =
             self.all.iter().filter(|block| block.is_forward()).map(|block| block.finish.0).collect();
@@ -200,13 +200,14 @@ impl Blocks {
 }
 
 impl Block {
-    /// Whether it must have lasted from `finish` to `start`. Any other can happen at one moment.
+    /// Whether this is a forward zone, which must span `finish` to `start`. Any other block can be linearized at one
+    /// instant.
     fn is_forward(&self) -> bool {
         self.finish.0 < self.start.0
     }
 }
 
-/// Who saw each version and made no other of it.
+/// For each version, the operations that read it without writing a new one.
 struct Readers {
     starts: Vec<u32>,
     ops: Vec<u32>,
@@ -217,7 +218,7 @@ impl Readers {
         let reads = || {
             let pairs = sources.seen.iter().zip(&sources.made).enumerate();
             pairs
-                .filter(|(_, (seen, made))| **seen != NOBODY && **made == NOBODY)
+                .filter(|(_, (seen, made))| **seen != NONE && **made == NONE)
                 .map(|(op, (seen, _))| (op, *seen))
         };
         let mut starts = vec![0; sources.versions.len() + 1];
@@ -239,9 +240,10 @@ impl Readers {
     }
 }
 
-/// Puts those who saw that something was not so where it was not, each as early as it can be.
-fn with_avoiders(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<u32>> {
-    let mut avoiders: Vec<(u64, u32, u32)> = roles
+/// Inserts each negative read ([`Role::Avoids`]) at the earliest position where the state is not the one that it
+/// excludes.
+fn with_negative_reads(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<u32>> {
+    let mut negative_reads: Vec<(u64, u32, u32)> = roles
         .iter()
         .enumerate()
         .filter_map(|(op, role)| match role {
@@ -249,31 +251,31 @@ fn with_avoiders(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<
             _ => None,
         })
         .collect();
-    if avoiders.is_empty() {
+    if negative_reads.is_empty() {
         return Some(order);
     }
-    avoiders.sort_unstable();
-    // The state after each place, the first end from it on, and the last beginning up to it.
-    let mut held = vec![0; order.len() + 1];
+    negative_reads.sort_unstable();
+    // For each position: the state there, the earliest response from there on, and the latest invocation up to there.
+    let mut states = vec![0; order.len() + 1];
     let mut ends = vec![u64::MAX; order.len() + 1];
     let mut begins = vec![0; order.len()];
     for (place, op) in order.iter().enumerate() {
-        held[place + 1] =
-            if let Role::Makes { state, .. } = roles[*op as usize] { state } else { held[place] };
+        states[place + 1] =
+            if let Role::Makes { state, .. } = roles[*op as usize] { state } else { states[place] };
         begins[place] = times[*op as usize].begin.max(place.checked_sub(1).map_or(0, |last| begins[last]));
     }
     for (place, op) in order.iter().enumerate().rev() {
         ends[place] = times[*op as usize].end.min(ends[place + 1]);
     }
-    let mut gaps: Vec<(u64, usize, u32)> = Vec::with_capacity(avoiders.len());
-    let mut latest: Vec<usize> = Vec::with_capacity(avoiders.len());
-    for (end, op, avoided) in avoiders {
+    let mut gaps: Vec<(u64, usize, u32)> = Vec::with_capacity(negative_reads.len());
+    let mut latest: Vec<usize> = Vec::with_capacity(negative_reads.len());
+    for (end, op, avoided) in negative_reads {
         let begin = times[op as usize].begin;
-        let over = gaps.partition_point(|(end, _, _)| *end < begin);
-        let after = over.checked_sub(1).map_or(0, |last| latest[last]);
+        let finished = gaps.partition_point(|(end, _, _)| *end < begin);
+        let after = finished.checked_sub(1).map_or(0, |last| latest[last]);
         let low = ends[..order.len()].partition_point(|end| *end < begin).max(after);
         let high = begins.partition_point(|begin| *begin <= end);
-        let gap = (low..=high).find(|gap| held[*gap] != avoided)?;
+        let gap = (low..=high).find(|gap| states[*gap] != avoided)?;
         latest.push(latest.last().copied().unwrap_or(0).max(gap));
         gaps.push((end, gap, op));
     }
@@ -291,5 +293,5 @@ fn with_avoiders(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<
     Some(whole)
 }
 
-/// Operations that are looked at, over all guesses.
+/// The maximum number of operations visited, summed over all guesses.
 pub(super) const GUESSES_MAX: usize = 2_000_000;

@@ -3,29 +3,29 @@ use super::prepare::NEVER;
 use super::search::{Candidate, Frame, ILLEGAL, Search, place};
 
 impl<M: Model> Search<'_, M> {
-    /// Lays out what can be tried at the return of `blocked`.
+    /// Pushes a frame with the candidates to linearize when `blocked` returns without having been linearized.
     pub(super) fn branch(&mut self, blocked: u32) {
         let first = self.candidates.len();
-        let target = self.next_sight();
-        let is_in_sight = target.is_none_or(|target| self.foresees(self.state, target));
-        if is_in_sight || self.restorer(target) != Restorer::None {
+        let target = self.next_observer();
+        let is_reachable = target.is_none_or(|target| self.foresees(self.state, target));
+        if is_reachable || self.restorer(target) != Restorer::None {
             self.collect();
-            // Many candidates take as long as a configuration more.
-            self.configurations += (self.candidates.len() - first) as u64 / TRIED;
-            self.rank(first, blocked, target, is_in_sight);
+            // Charge the budget for ranking many candidates.
+            self.configurations += (self.candidates.len() - first) as u64 / CANDIDATES_PER_CONFIGURATION;
+            self.rank(first, blocked, target, is_reachable);
         }
         let first = first as u32;
         self.frames.push(Frame { at: self.at, trail: self.trail.len() as u32, first, next: first });
     }
 
-    /// All open operations that have not happened, but of those that are alike the first to return alone:
-    /// whatever the others can do, it can do in their place, and they later in its.
+    /// Collects the in-flight operations that are not yet linearized. Of identical operations, only the first to return
+    /// is a candidate: it can swap places with any of the others in a valid order.
     fn collect(&mut self) {
         let first = self.candidates.len();
         let mut from = 0;
         while from < self.prepared.words * 64 {
             let word = from / 64;
-            let bits = (self.open[word] & !self.done[word] & !self.watch[word]) >> (from % 64);
+            let bits = (self.open[word] & !self.done[word] & !self.observing[word]) >> (from % 64);
             if bits == 0 {
                 from = (word + 1) * 64;
                 continue;
@@ -38,9 +38,9 @@ impl<M: Model> Search<'_, M> {
             let mark = &mut self.marks[prep.class as usize];
             let candidate = Candidate { operation, rank: 0, returned: prep.returned };
             if mark.0 == self.configurations {
-                let rival = &mut self.candidates[first + mark.1 as usize];
-                if (candidate.returned, operation) < (rival.returned, rival.operation) {
-                    *rival = candidate;
+                let earliest = &mut self.candidates[first + mark.1 as usize];
+                if (candidate.returned, operation) < (earliest.returned, earliest.operation) {
+                    *earliest = candidate;
                 }
             } else {
                 *mark = (self.configurations, (self.candidates.len() - first) as u32);
@@ -49,8 +49,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Drops candidates that lead nowhere and puts the most hopeful first.
-    fn rank(&mut self, first: usize, blocked: u32, target: Option<u32>, is_in_sight: bool) {
+    /// Prunes candidates that cannot lead to a valid order, and sorts the most promising first.
+    fn rank(&mut self, first: usize, blocked: u32, target: Option<u32>, is_reachable: bool) {
         let wanted = self.prepared.operations[blocked as usize].class;
         let (mut kept, mut restorer) = (first, None);
         for index in first..self.candidates.len() {
@@ -60,21 +60,23 @@ impl<M: Model> Search<'_, M> {
                 continue;
             }
             let Some(after) = self.step(self.state, class) else { continue };
-            // What is unknown and changes nothing need not have happened.
+            // An unknown operation that leaves the state unchanged can be omitted.
             if candidate.returned == NEVER && after == self.state {
                 continue;
             }
-            if target.is_some_and(|target| !self.keeps_sight(candidate.operation, after, target, is_in_sight))
+            if target
+                .is_some_and(|target| !self.stays_reachable(candidate.operation, after, target, is_reachable))
             {
                 let restorer = *restorer.get_or_insert_with(|| self.restorer(target));
                 if restorer == Restorer::None || restorer == Restorer::One(candidate.operation) {
                     continue;
                 }
             }
-            // Nor need what is unknown and leaves nothing that anybody sees.
+            // An unknown operation can also be omitted if no read can observe its result.
             if candidate.returned == NEVER
-                && self.is_doomed(after)
-                && (self.prepared.effect(candidate.operation) == Effect::Grow || self.is_doomed(self.state))
+                && self.is_unobservable(after)
+                && (self.prepared.effect(candidate.operation) == Effect::Grow
+                    || self.is_unobservable(self.state))
             {
                 continue;
             }
@@ -85,7 +87,7 @@ impl<M: Model> Search<'_, M> {
             } else {
                 2
             };
-            // What need not happen comes last, so that configurations with less of it are known first.
+            // Optional operations come last, so that the memo first gets the configurations that subsume the others.
             if candidate.returned == NEVER {
                 candidate.rank += 3;
             }
@@ -97,18 +99,19 @@ impl<M: Model> Search<'_, M> {
             .sort_unstable_by_key(|candidate| (candidate.rank, candidate.returned, candidate.operation));
     }
 
-    /// Whether another operation has to come before this one, because what it put was taken earlier.
+    /// Whether another enqueue must precede this one, because its item was dequeued earlier.
     fn is_early(&self, operation: u32) -> bool {
-        let Some(turns) = &self.prepared.turns else { return false };
-        turns.is_early(operation, self.at, self.puts, |other| {
+        let Some(enqueue_order) = &self.prepared.enqueue_order else { return false };
+        enqueue_order.is_early(operation, self.at, self.puts, |other| {
             let prep = &self.prepared.operations[other as usize];
             let (word, bit) = place(prep.slot);
             prep.returned < self.at || (prep.invoked < self.at && self.done[word] & bit != 0)
         })
     }
 
-    /// The next observer to return that has not happened, where growth may lead past what it saw.
-    fn next_sight(&self) -> Option<u32> {
+    /// The lookahead target: the next observer to return that is not yet linearized. `None` if no operation is
+    /// [`Effect::Grow`].
+    fn next_observer(&self) -> Option<u32> {
         let prepared = &self.prepared;
         if !prepared.grows {
             return None;
@@ -125,19 +128,19 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Whether the state must be overwritten before anybody looks at it: the next observer can't see what it grows into, and
-    /// neither can any that begins before that one returns. All such states have the same future.
-    pub(super) fn is_doomed(&mut self, state: u32) -> bool {
-        let Some(target) = self.next_sight().filter(|_| self.prepared.is_blind) else { return false };
+    /// Whether `state` must be overwritten before it is read: no growth of it satisfies the next observer, or any
+    /// observer invoked before that one returns. All such states are equivalent.
+    pub(super) fn is_unobservable(&mut self, state: u32) -> bool {
+        let Some(target) = self.next_observer().filter(|_| self.prepared.is_blind) else { return false };
         let returned = self.prepared.operations[target as usize].returned;
         if returned - self.at > AHEAD_MAX || self.foresees(state, target) {
             return false;
         }
-        let is_watched = (0..self.prepared.returning).any(|slot| {
+        let is_observed = (0..self.prepared.returning).any(|slot| {
             let (word, bit) = place(slot as u32);
-            self.watch[word] & !self.done[word] & bit != 0 && self.foresees(state, self.slots[slot])
+            self.observing[word] & !self.done[word] & bit != 0 && self.foresees(state, self.slots[slot])
         });
-        !is_watched
+        !is_observed
             && !(self.at..returned).any(|at| {
                 let event = self.prepared.events[at as usize];
                 event % 2 == 0
@@ -152,58 +155,59 @@ impl<M: Model> Search<'_, M> {
 
     fn foresees(&mut self, state: u32, target: u32) -> bool {
         let class = self.class(target);
-        if let Some(known) = self.sights.read(state, class) {
+        if let Some(known) = self.lookahead.read(state, class) {
             return known != ILLEGAL;
         }
         let operation = &self.history[self.prepared.classes[class as usize].id];
         let sees = self.model.foresees(self.states.value(state), &operation.call, operation.output());
-        self.sights.write(state, class, if sees { 0 } else { ILLEGAL });
+        self.lookahead.write(state, class, if sees { 0 } else { ILLEGAL });
         sees
     }
 
-    /// Whether growth alone can still lead to what the target saw, once `operation` has led to `after`.
-    fn keeps_sight(&mut self, operation: u32, after: u32, target: u32, is_in_sight: bool) -> bool {
+    /// Whether growth alone can still reach the state that `target` observed, after `operation` produced `after`.
+    fn stays_reachable(&mut self, operation: u32, after: u32, target: u32, is_reachable: bool) -> bool {
         let class = self.class(target);
-        match self.sights.read(after, class) {
+        match self.lookahead.read(after, class) {
             Some(known) => known != ILLEGAL,
-            None if is_in_sight && self.prepared.effect(operation) == Effect::Grow => {
+            None if is_reachable && self.prepared.effect(operation) == Effect::Grow => {
                 let by = &self.history[self.prepared.operations[operation as usize].id].call;
                 let seen = &self.history[self.prepared.classes[class as usize].id];
                 let state = self.states.value(after);
                 let sees = self.model.still_foresees(state, by, &seen.call, seen.output());
-                self.sights.write(after, class, if sees { 0 } else { ILLEGAL });
+                self.lookahead.write(after, class, if sees { 0 } else { ILLEGAL });
                 sees
             }
             None => self.foresees(after, target),
         }
     }
 
-    /// Who, of what may happen before the target returns, could bring it back into sight.
+    /// Finds the operations that can be linearized before `target` returns and could make its observed state reachable
+    /// again.
     fn restorer(&mut self, target: Option<u32>) -> Restorer {
         let Some(target) = target else { return Restorer::Several };
         let returned = self.prepared.operations[target as usize].returned;
         let (from, to) =
-            (self.prepared.next_any[self.at as usize], self.prepared.next_any[returned as usize]);
+            (self.prepared.next_arbitrary[self.at as usize], self.prepared.next_arbitrary[returned as usize]);
         if to - from > RESTORERS_MAX {
             return Restorer::Several;
         }
         let mut found = Restorer::None;
         for index in from..to {
-            let operation = self.prepared.any[index as usize];
-            found = self.and_restorer(found, operation, target);
+            let operation = self.prepared.arbitrary[index as usize];
+            found = self.add_restorer(found, operation, target);
         }
         for word in 0..self.prepared.words {
-            let mut bits = self.open[word] & self.any[word] & !self.done[word];
+            let mut bits = self.open[word] & self.arbitrary[word] & !self.done[word];
             while bits != 0 && found != Restorer::Several {
                 let slot = word * 64 + bits.trailing_zeros() as usize;
                 bits &= bits - 1;
-                found = self.and_restorer(found, self.slots[slot], target);
+                found = self.add_restorer(found, self.slots[slot], target);
             }
         }
         found
     }
 
-    fn and_restorer(&mut self, found: Restorer, operation: u32, target: u32) -> Restorer {
+    fn add_restorer(&mut self, found: Restorer, operation: u32, target: u32) -> Restorer {
         let (by, class) = (self.class(operation), self.class(target));
         let restores = match self.restorers.read(by, class) {
             Some(known) => known != ILLEGAL,
@@ -223,7 +227,7 @@ impl<M: Model> Search<'_, M> {
     }
 }
 
-/// Who could bring something back into sight.
+/// The operations that could make an observed state reachable again; see [`Model::may_restore`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Restorer {
     None,
@@ -231,9 +235,9 @@ enum Restorer {
     Several,
 }
 
-/// Candidates that are ranked in the time of one configuration, about.
-const TRIED: u64 = 4;
-/// Operations that are looked through for one that restores a sight.
+/// Roughly how many candidates can be ranked in the time of one configuration.
+const CANDIDATES_PER_CONFIGURATION: u64 = 4;
+/// The maximum number of operations to scan for a restorer.
 const RESTORERS_MAX: u32 = 256;
 /// How many events to scan ahead for a possible reader of a state.
 const AHEAD_MAX: u32 = 512;

@@ -5,7 +5,7 @@ use super::super::model::{Decision, Effect, Model, Span};
 use super::Violation;
 use super::prepare::{NEVER, Prepared};
 
-/// What the model finds out about a history without a search.
+/// Runs [`Model::decide`], which needs no search, and verifies any order that it returns.
 pub(super) fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -13,10 +13,10 @@ pub(super) fn decide<M: Model>(
 ) -> Decision {
     let spans = spans(history, prepared);
     match model.decide(&spans) {
-        Decision::Order(order) if is_order(model, &spans, &order) => {
+        Decision::Order(order) if is_linearization(model, &spans, &order) => {
             Decision::Order(order.into_iter().map(|place| prepared.operations[place].id).collect())
         }
-        // A model may claim too much.
+        // An order that fails verification proves nothing.
         Decision::Order(_) | Decision::Unclear => Decision::Unclear,
         Decision::Impossible => Decision::Impossible,
     }
@@ -26,34 +26,34 @@ pub(super) fn decide<M: Model>(
 pub(super) fn spans<'a, I, O>(history: &'a [Operation<I, O>], prepared: &Prepared) -> Vec<Span<'a, I, O>> {
     let spans = prepared.operations.iter().map(|prep| {
         let whole = &history[prep.id];
-        let is_told = prep.returned != NEVER;
+        let is_known = prep.returned != NEVER;
         Span {
             call: &whole.call,
-            output: whole.output().filter(|_| is_told),
+            output: whole.output().filter(|_| is_known),
             invoked: u64::from(prep.invoked),
-            returned: if is_told { u64::from(prep.returned) } else { u64::MAX },
+            returned: if is_known { u64::from(prep.returned) } else { u64::MAX },
         }
     });
     spans.collect()
 }
 
-/// Whether all that returned happens once, in an order that keeps to the times of all and explains every answer.
-pub(super) fn is_order<M: Model>(
+/// Whether `order` is a linearization: it has each returned operation once, respects real time and is legal.
+pub(super) fn is_linearization<M: Model>(
     model: &M,
     spans: &[Span<'_, M::Input, M::Output>],
     order: &[usize],
 ) -> bool {
-    let mut happened = vec![false; spans.len()];
+    let mut linearized = vec![false; spans.len()];
     let (mut state, mut now) = (model.initial(), 0);
     for place in order {
-        let Some(span) = spans.get(*place).filter(|_| !happened[*place]) else { return false };
+        let Some(span) = spans.get(*place).filter(|_| !linearized[*place]) else { return false };
         now = span.invoked.max(now);
         let Some(after) = model.step(&state, span.call, span.output).filter(|_| now <= span.returned) else {
             return false;
         };
-        (state, happened[*place]) = (after, true);
+        (state, linearized[*place]) = (after, true);
     }
-    spans.iter().zip(happened).all(|(span, happened)| happened || span.returned == u64::MAX)
+    spans.iter().zip(linearized).all(|(span, linearized)| linearized || span.returned == u64::MAX)
 }
 
 /// Bisects for the first response after which the model finds that no order exists.
@@ -64,7 +64,7 @@ pub(super) fn locate<M: Model>(
     mut violation: Violation,
 ) -> Violation {
     let all = spans(history, prepared);
-    // What had begun by an event, as it was known then, and the IDs.
+    // The prefix of the history up to event `end`, with its operation IDs. Later responses are unknown.
     let until = |end: u64| -> (Vec<_>, Vec<usize>) {
         let begun = all.iter().zip(&prepared.operations).take_while(|(span, _)| span.invoked < end);
         let known = begun.filter_map(|(span, prep)| {
@@ -99,7 +99,7 @@ pub(super) fn locate<M: Model>(
         high = bisect(low..high - 1, is_invalid);
     }
     violation.blocked = prepared.operations[returns[high] as usize].id;
-    if let Some((_, ids, order)) = longest.filter(|(spans, _, order)| is_order(model, spans, order)) {
+    if let Some((_, ids, order)) = longest.filter(|(spans, _, order)| is_linearization(model, spans, order)) {
         violation.longest = order.into_iter().map(|place| ids[place]).collect();
     }
     violation

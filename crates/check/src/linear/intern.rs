@@ -4,9 +4,9 @@ use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 /// A fast hasher for in-process tables whose iteration order is not observed: one rotate, XOR and multiply per word. A
 /// final mix spreads all bits into the low ones.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Quick(u64);
+pub(crate) struct FastHasher(u64);
 
-impl Hasher for Quick {
+impl Hasher for FastHasher {
     fn finish(&self) -> u64 {
         let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER);
         mixed ^ (mixed >> 29)
@@ -39,10 +39,10 @@ impl Hasher for Quick {
     }
 }
 
-pub(crate) type QuickMap<K, V> = HashMap<K, V, BuildHasherDefault<Quick>>;
+pub(crate) type FastMap<K, V> = HashMap<K, V, BuildHasherDefault<FastHasher>>;
 
 /// The bytes of a map's table.
-pub(crate) fn map_bytes<K, V>(map: &QuickMap<K, V>) -> usize {
+pub(crate) fn map_bytes<K, V>(map: &FastMap<K, V>) -> usize {
     table_bytes(map.len(), map.capacity(), map.capacity() / 7 * 8 * (size_of::<(K, V)>() + 1))
 }
 
@@ -58,11 +58,11 @@ const fn table_bytes(count: usize, capacity: usize, bytes: usize) -> usize {
     if count > capacity - capacity / 16 { 3 * bytes } else { bytes }
 }
 
-/// Small numbers for values, the same number for equal ones. Each value is stored once.
+/// Maps values to dense numbers, with one number for equal values. Each value is stored once.
 #[derive(Clone, Debug)]
 pub(crate) struct Interner<T> {
     /// Numbers by hash. After a collision, the next free hash is used.
-    numbers: QuickMap<u64, u32>,
+    numbers: FastMap<u64, u32>,
     values: Vec<T>,
 }
 
@@ -73,7 +73,7 @@ impl<T: Eq + Hash> Interner<T> {
 
     pub(crate) fn with_capacity(count: usize) -> Self {
         Self {
-            numbers: QuickMap::with_capacity_and_hasher(count, Default::default()),
+            numbers: FastMap::with_capacity_and_hasher(count, Default::default()),
             values: Vec::with_capacity(count),
         }
     }
@@ -94,7 +94,7 @@ impl<T: Eq + Hash> Interner<T> {
         }
     }
 
-    /// Its memory, without what the values own.
+    /// The interner's memory, excluding the heap data of its values.
     pub(crate) fn bytes(&self) -> usize {
         map_bytes(&self.numbers) + vec_bytes(&self.values)
     }
@@ -108,7 +108,7 @@ impl<T: Eq + Hash> Interner<T> {
     }
 }
 
-/// A set of keys of equally many words each, all kept in one piece of memory.
+/// A hash set of fixed-width keys, stored in one contiguous buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     width: usize,
@@ -121,12 +121,12 @@ impl Seen {
         Self { width, keys: Vec::new(), table: vec![VACANT; 64] }
     }
 
-    /// Adds `key`, which is `width` words long; false if it is there already.
+    /// Inserts `key`, which is `width` words long. Returns false if it was already present.
     pub(crate) fn insert(&mut self, key: &[u64]) -> bool {
         self.place(key).1
     }
 
-    /// The number of `key`, in the order in which keys came, and whether it is new.
+    /// Inserts `key`. Returns its index in insertion order, and whether it is new.
     pub(crate) fn place(&mut self, key: &[u64]) -> (usize, bool) {
         debug_assert_eq!(key.len(), self.width, "keys are of one width");
         let count = self.keys.len() / self.width;
@@ -168,7 +168,7 @@ impl Seen {
 }
 
 fn hash(key: &[u64]) -> u64 {
-    let mut hasher = Quick::default();
+    let mut hasher = FastHasher::default();
     for word in key {
         hasher.write_u64(*word);
     }

@@ -1,20 +1,22 @@
 use super::intern::{Seen, vec_bytes};
 
-/// Configurations that led nowhere, or are being looked at. Of those that differ only in which of the operations
-/// that need never happen have happened, the ones with the fewest are kept: whatever can follow a configuration can
-/// follow another with a part of these as well, so one that has more is no news.
+/// The cache of visited configurations (Lowe's memoization): dead ends, and those on the current path.
+///
+/// A mask records which optional operations are linearized, and a key records the rest. A configuration subsumes
+/// another with the same key if its mask is a subset, because it allows every continuation that the other does. So the
+/// smaller masks are kept.
 #[derive(Clone, Debug)]
 pub(super) struct Memo {
     keys: Seen,
     width: usize,
-    /// For each key the first of its masks.
+    /// For each key, the head of its linked list of masks.
     heads: Vec<u32>,
     masks: Vec<u64>,
     nexts: Vec<u32>,
 }
 
 impl Memo {
-    /// A memo of keys and masks of so many words each.
+    /// Creates a memo for keys and masks of the given widths, in words.
     pub(super) fn new(key: usize, mask: usize) -> Self {
         Self { keys: Seen::new(key), width: mask, heads: Vec::new(), masks: Vec::new(), nexts: Vec::new() }
     }

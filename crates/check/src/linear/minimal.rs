@@ -2,11 +2,11 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::super::history::{History, Operation, OperationId};
+use super::super::minimization::{EXACT_MAX, effort_max};
 use super::super::model::Model;
 use super::super::picture::{cut, cut_middle};
-use super::super::thinning::{EXACT_MAX, effort_max};
 use super::prepare::Item;
-use super::shrink::{SHORT_MAX, Shrink, is_short, may_come_late};
+use super::shrink::{SHORT_MAX, Shrink, is_short, may_take_effect_later};
 use super::{Budget, Violation, objects};
 
 /// A minimized counterexample: a subset of a history that has no valid order.
@@ -53,16 +53,16 @@ impl Minimal {
         let start = self
             .start
             .as_ref()
-            .map(|start| format!("{} (after this, {})", name(start.after), start.told(HELD_LETTERS_MAX)));
+            .map(|start| format!("{} (after this, {})", name(start.after), start.describe(STATE_CHARS_MAX)));
         let optional: BTreeSet<_> = self.optional.iter().collect();
         let mut operations: Vec<_> = self.operations.iter().filter(|id| !pending.contains(id)).collect();
         let count = operations.len();
-        if count > TOLD_MAX {
+        if count > PRINTED_MAX {
             let last = operations.last().copied();
             operations.retain(|id| !optional.contains(id) || Some(*id) == last);
         }
-        let earlier = operations.len().saturating_sub(TOLD_MAX);
-        let untold = match (count - operations.len(), earlier) {
+        let earlier = operations.len().saturating_sub(PRINTED_MAX);
+        let omitted = match (count - operations.len(), earlier) {
             (0, 0) => None,
             (0, _) => Some(format!("({earlier} earlier omitted)")),
             (effects, 0) => Some(format!("({effects} omitted: only their effects matter)")),
@@ -74,33 +74,33 @@ impl Minimal {
         });
         let larger = "(may not be minimal: the effort limit was reached)";
         let larger = (!self.complete).then(|| larger.to_owned());
-        more.into_iter().chain(before).chain(start).chain(untold).chain(operations).chain(larger).collect()
+        more.into_iter().chain(before).chain(start).chain(omitted).chain(operations).chain(larger).collect()
     }
 
     /// Returns two lines that show where the invalid response first differs from the most similar state or response.
     /// Empty if they share at most 16 leading characters.
     pub fn contrast<I, O: Display>(&self, history: &History<I, O>) -> Vec<String> {
-        let answer = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
-        let Some(wrong) = self.operations.last().and_then(answer) else { return Vec::new() };
-        let answers = self.operations.iter().filter_map(answer).map(|text| ("other output: ", text));
+        let response = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
+        let Some(wrong) = self.operations.last().and_then(response) else { return Vec::new() };
+        let responses = self.operations.iter().filter_map(response).map(|text| ("other output: ", text));
         let held =
             self.start.iter().flat_map(|start| &start.held).map(|text| ("the state was:", text.clone()));
         let common =
             |text: &str| wrong.chars().zip(text.chars()).take_while(|(one, other)| one == other).count();
-        let others = answers.chain(held).filter(|(_, text)| *text != wrong && common(text) > CONTEXT_LETTERS);
+        let others = responses.chain(held).filter(|(_, text)| *text != wrong && common(text) > CONTEXT_CHARS);
         let Some((name, other)) = others.max_by_key(|(_, text)| common(text)) else { return Vec::new() };
         let around = |text: &str| {
-            let rest: String = text.chars().skip(common(&other) - CONTEXT_LETTERS).collect();
-            cut(&rest, 4 * CONTEXT_LETTERS)
+            let rest: String = text.chars().skip(common(&other) - CONTEXT_CHARS).collect();
+            cut(&rest, 4 * CONTEXT_CHARS)
         };
         vec![format!("this output:   …{}", around(&wrong)), format!("{name} …{}", around(&other))]
     }
 }
 
 impl Start {
-    /// `the state was 39`, or `the state was 38 or 39`, in about so many letters.
-    pub(crate) fn told(&self, letters: usize) -> String {
-        let each = letters / self.held.len().max(1);
+    /// Formats the states in about `max_chars` characters: `the state was 39`, or `the state was 38 or 39`.
+    pub(crate) fn describe(&self, max_chars: usize) -> String {
+        let each = max_chars / self.held.len().max(1);
         let held: Vec<String> = self.held.iter().map(|held| cut_middle(held, each)).collect();
         format!("the state was {}", held.join(" or "))
     }
@@ -141,11 +141,12 @@ pub fn minimal<M: Model>(
     effort: u64,
 ) -> Minimal {
     let budget = Budget { configurations: effort, ..Budget::default() };
-    minimal_spelt(model, history, violation, &budget, |state, _| model.spell(state))
+    minimal_with_format(model, history, violation, &budget, |state, _| model.spell(state))
 }
 
-/// The same, where `spell` puts in words what of a state the operations that are left are about.
-pub(crate) fn minimal_spelt<M: Model>(
+/// [`minimal`] with a custom state formatter. `spell` also gets the remaining operations, so that it can print only the
+/// parts of the state that they access.
+pub(crate) fn minimal_with_format<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,
     violation: &Violation,
@@ -156,36 +157,36 @@ pub(crate) fn minimal_spelt<M: Model>(
     let whole = object(model, operations, violation.blocked);
     let items = prefix(operations, &whole, violation.blocked);
     let mut left = budget.configurations.min(effort_max(whole.len()));
-    let mut least: Option<Minimal> = None;
+    let mut best: Option<Minimal> = None;
     if items.len() > SHORT_MAX {
         let mut shrink = Shrink::new(model, operations, violation.blocked, left, budget.bytes);
-        least = shrink.project(&items, &whole);
+        best = shrink.project(&items, &whole);
         left = shrink.effort;
     }
-    let mut places = places(model, operations, &items);
+    let mut start_points = start_points(model, operations, &items);
     // Only a later start can improve on a projection, and finding its states takes a search of all that precedes it.
-    places.retain(|place| least.is_none() || (*place > 0 && items.len() <= EXACT_MAX));
-    for (tried, place) in places.iter().enumerate() {
-        let share = left / (places.len() - tried) as u64;
+    start_points.retain(|place| best.is_none() || (*place > 0 && items.len() <= EXACT_MAX));
+    for (tried, place) in start_points.iter().enumerate() {
+        let share = left / (start_points.len() - tried) as u64;
         let mut shrink = Shrink::new(model, operations, violation.blocked, share, budget.bytes);
         let found = match place {
             0 => Some(shrink.refute(&items, &whole)),
             _ => shrink.refute_from(&items, *place),
         };
         left -= share - shrink.effort;
-        let Some(found) = found.map(|items| shrink.told(items, &spell)) else { continue };
+        let Some(found) = found.map(|items| shrink.into_minimal(items, &spell)) else { continue };
         let is_short = is_short(&found);
-        if least.as_ref().is_none_or(|least| found.operations.len() < least.operations.len()) {
-            least = Some(found);
+        if best.as_ref().is_none_or(|best| found.operations.len() < best.operations.len()) {
+            best = Some(found);
         }
         if is_short {
             break;
         }
     }
-    least.unwrap_or_else(|| Minimal::whole(violation))
+    best.unwrap_or_else(|| Minimal::whole(violation))
 }
 
-/// All that was done to the object of the blocked operation, in the order of invocation.
+/// All operations on the blocked operation's object, in invocation order.
 fn object<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], blocked: usize) -> Vec<Item> {
     let found = objects(model, operations).into_iter().find(|(_, ids)| ids.contains(&blocked));
     let mut ids = found.map_or_else(Vec::new, |(_, ids)| ids);
@@ -193,28 +194,32 @@ fn object<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], bl
     ids.into_iter().map(Item::whole).collect()
 }
 
-/// What of it had begun when the blocked operation returned.
+/// The operations of `whole` that were invoked by the time `blocked` returned.
 fn prefix<I, O>(operations: &[Operation<I, O>], whole: &[Item], blocked: usize) -> Vec<Item> {
     let end = operations[blocked].returned().unwrap_or(u64::MAX);
     whole.iter().copied().filter(|item| operations[item.id].invoked <= end).collect()
 }
 
 /// Candidate start indices for the counterexample, most promising first. Decision procedures apply only at 0.
-fn places<M: Model>(model: &M, operations: &[Operation<M::Input, M::Output>], items: &[Item]) -> Vec<usize> {
+fn start_points<M: Model>(
+    model: &M,
+    operations: &[Operation<M::Input, M::Output>],
+    items: &[Item],
+) -> Vec<usize> {
     if items.len() <= SHORT_MAX {
         return vec![0];
     }
-    let (settled, quiet) = last_moments(model, operations, items);
-    let mut places = vec![settled, 0, quiet];
-    places.dedup();
+    let (settled, quiet) = last_quiescent_points(model, operations, items);
+    let mut start_points = vec![settled, 0, quiet];
+    start_points.dedup();
     if settled == quiet {
-        places.truncate(2);
+        start_points.truncate(2);
     }
-    places
+    start_points
 }
 
 /// The last index with only unknown operations in flight, and the last with none in flight.
-pub(super) fn last_moments<M: Model>(
+pub(super) fn last_quiescent_points<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
     items: &[Item],
@@ -228,15 +233,15 @@ pub(super) fn last_moments<M: Model>(
             quiet = if is_pending { quiet } else { place };
         }
         returned = returned.max(operation.returned().unwrap_or(0));
-        is_pending |= may_come_late(model, operation);
+        is_pending |= may_take_effect_later(model, operation);
     }
     (settled, quiet)
 }
 
 /// Print limits: operations, and characters of the starting state.
-const TOLD_MAX: usize = 40;
-const HELD_LETTERS_MAX: usize = 160;
+const PRINTED_MAX: usize = 40;
+const STATE_CHARS_MAX: usize = 160;
 /// The maximum number of pending operations to print.
 const PENDING_MAX: usize = 8;
-/// Letters that are shown before the one in which two texts differ.
-const CONTEXT_LETTERS: usize = 16;
+/// The number of characters shown before the first difference between two texts.
+const CONTEXT_CHARS: usize = 16;

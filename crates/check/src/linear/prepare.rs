@@ -1,14 +1,14 @@
 use super::super::history::{Operation, Reply};
 use super::super::model::{Effect, Model};
-use super::intern::QuickMap;
-use super::turns::Turns;
+use super::enqueue_order::EnqueueOrder;
+use super::intern::FastMap;
 
-/// An operation as the search is to see it.
+/// An operation selected for a search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Item {
-    /// Which operation of the history.
+    /// The operation's ID in the history.
     pub(crate) id: usize,
-    /// Whether its answer is to be forgotten, as if it were unknown.
+    /// Whether to ignore the response and treat the outcome as unknown.
     pub(crate) relaxed: bool,
 }
 
@@ -17,7 +17,7 @@ impl Item {
         Self { id, relaxed: false }
     }
 
-    /// What had begun by `end`, as it was known then.
+    /// The prefix of the history up to time `end`. Operations that return later are relaxed.
     pub(super) fn until<I, O>(history: &[Operation<I, O>], ids: &[usize], end: u64) -> Vec<Self> {
         let begun = ids.iter().filter(|id| history[**id].invoked <= end);
         begun.map(|id| Self { id: *id, relaxed: history[*id].returned().is_none_or(|at| at > end) }).collect()
@@ -27,41 +27,41 @@ impl Item {
 /// The operations of one object, laid out for the search.
 #[derive(Clone, Debug)]
 pub(super) struct Prepared {
-    /// In the order of their invocation.
+    /// The operations in invocation order.
     pub(super) operations: Vec<Prep>,
-    /// Invocations and returns in order: the operation's number, doubled, plus one for a return.
+    /// Invocations and responses in time order. Each is twice the operation's index, plus one for a response.
     pub(super) events: Vec<u32>,
-    /// Operations that are alike belong to one class.
+    /// The classes of identical operations, which have the same call and response.
     pub(super) classes: Vec<Class>,
-    /// How many words hold one bit for each slot.
+    /// The number of words in a bitset of slots.
     pub(super) words: usize,
     /// The number of leading slots used by operations that return. Each other slot belongs permanently to one
     /// operation, which may never take effect.
     pub(super) returning: usize,
-    /// Observers that return, in the order of their returns.
+    /// The read-only operations that return, in response order.
     pub(super) observers: Vec<u32>,
-    /// For each event the first of `observers` that returns at it or after it.
+    /// For each event, the index of the first of `observers` that returns at or after it.
     pub(super) next_observer: Vec<u32>,
-    /// Operations of any effect, in the order of their invocation.
-    pub(super) any: Vec<u32>,
-    /// For each event the first of `any` that is invoked at it or after it.
-    pub(super) next_any: Vec<u32>,
-    /// Whether operations are about that only grow the object, so that looking ahead pays.
+    /// The [`Effect::Any`] operations, in invocation order.
+    pub(super) arbitrary: Vec<u32>,
+    /// For each event, the index of the first of `arbitrary` that is invoked at or after it.
+    pub(super) next_arbitrary: Vec<u32>,
+    /// Whether any operation is [`Effect::Grow`], which makes lookahead useful.
     pub(super) grows: bool,
-    /// Whether it grows, and all that changes it [is blind](Model::is_blind).
+    /// Whether `grows` is set and every update [is blind](Model::is_blind).
     pub(super) is_blind: bool,
-    /// In which order items must be put, where the object is a queue.
-    pub(super) turns: Option<Turns>,
+    /// The constraints on the order of enqueues, if the object is a queue.
+    pub(super) enqueue_order: Option<EnqueueOrder>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Prep {
     pub(super) id: usize,
     pub(super) class: u32,
-    /// Operations that are open at one time have different slots.
+    /// The operation's bit in the search's bitsets. Concurrent operations have different slots.
     pub(super) slot: u32,
     pub(super) invoked: u32,
-    /// The event of its return; [`NEVER`] if unknown.
+    /// The index of the response event, or [`NEVER`] if the outcome is unknown.
     pub(super) returned: u32,
 }
 
@@ -69,10 +69,11 @@ pub(super) struct Prep {
 pub(super) struct Class {
     /// An operation of this class.
     pub(super) id: usize,
-    /// Whether its answer is unknown.
+    /// Whether the response is unknown.
     pub(super) unknown: bool,
     pub(super) effect: Effect,
-    /// If its answer is unknown, its operations have adjacent slots in invocation order, which end before this one.
+    /// If the response is unknown, the class's operations have adjacent slots in invocation order. This is the
+    /// exclusive end of that range.
     pub(super) slots_end: u32,
 }
 
@@ -99,18 +100,18 @@ impl Prepared {
             classes,
             observers: Vec::with_capacity(ahead / 2),
             next_observer: Vec::with_capacity(ahead),
-            any: Vec::new(),
-            next_any: Vec::with_capacity(ahead),
-            turns: None,
+            arbitrary: Vec::new(),
+            next_arbitrary: Vec::with_capacity(ahead),
+            enqueue_order: None,
         };
-        this.turns = Turns::new(model, history, &this);
+        this.enqueue_order = EnqueueOrder::new(model, history, &this);
         if this.grows {
             this.look_ahead();
         }
         this
     }
 
-    /// Whether some operations need never happen.
+    /// Whether any operation has an unknown outcome, and so need not be linearized.
     pub(super) fn has_optional(&self) -> bool {
         self.operations.iter().any(|operation| operation.returned == NEVER)
     }
@@ -122,10 +123,10 @@ impl Prepared {
     fn look_ahead(&mut self) {
         for event in &self.events {
             self.next_observer.push(self.observers.len() as u32);
-            self.next_any.push(self.any.len() as u32);
+            self.next_arbitrary.push(self.arbitrary.len() as u32);
             let operation = event / 2;
             match (self.effect(operation), event % 2) {
-                (Effect::Any, 0) => self.any.push(operation),
+                (Effect::Any, 0) => self.arbitrary.push(operation),
                 (Effect::Observe, 1) => self.observers.push(operation),
                 _ => {}
             }
@@ -133,15 +134,15 @@ impl Prepared {
     }
 }
 
-type Likeness<'a, I, O> = (&'a I, Option<&'a O>);
+type ClassKey<'a, I, O> = (&'a I, Option<&'a O>);
 
 fn classify<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
     items: &[Item],
 ) -> (Vec<Prep>, Vec<Class>) {
-    let mut numbers: QuickMap<Likeness<'_, M::Input, M::Output>, u32> =
-        QuickMap::with_capacity_and_hasher(items.len().min(CLASSES_FIRST), Default::default());
+    let mut numbers: FastMap<ClassKey<'_, M::Input, M::Output>, u32> =
+        FastMap::with_capacity_and_hasher(items.len().min(CLASSES_CAPACITY), Default::default());
     let mut classes: Vec<Class> = Vec::with_capacity(numbers.capacity());
     let mut operations = Vec::with_capacity(items.len());
     for item in items {
@@ -163,21 +164,21 @@ fn classify<M: Model>(
     (operations, classes)
 }
 
-/// Numbers the operations by their invocation and lines up all events.
+/// Sorts the operations by invocation, and returns all events in time order.
 fn order<I, O>(history: &[Operation<I, O>], operations: &mut [Prep]) -> Vec<u32> {
-    let mut moments: Vec<(u64, u32)> = Vec::with_capacity(operations.len() * 2);
+    let mut times: Vec<(u64, u32)> = Vec::with_capacity(operations.len() * 2);
     operations.sort_by_key(|operation| (history[operation.id].invoked, operation.id));
     for (number, operation) in operations.iter().enumerate() {
         let whole = &history[operation.id];
         let number = number as u32 * 2;
-        moments.push((whole.invoked, number));
+        times.push((whole.invoked, number));
         if let (Reply::Returned { at, .. }, true) = (&whole.reply, operation.returned != NEVER) {
-            moments.push(((*at).max(whole.invoked), number + 1));
+            times.push(((*at).max(whole.invoked), number + 1));
         }
     }
-    // What ends at the moment at which another begins overlaps it: invocations come first.
-    moments.sort_unstable_by_key(|(moment, event)| (*moment, event % 2, *event));
-    for (place, (_, event)) in moments.iter().enumerate() {
+    // An operation that returns at the time another is invoked overlaps it, so invocations sort first.
+    times.sort_unstable_by_key(|(time, event)| (*time, event % 2, *event));
+    for (place, (_, event)) in times.iter().enumerate() {
         let operation = &mut operations[(event / 2) as usize];
         if event % 2 == 0 {
             operation.invoked = place as u32;
@@ -185,10 +186,11 @@ fn order<I, O>(history: &[Operation<I, O>], operations: &mut [Prep]) -> Vec<u32>
             operation.returned = place as u32;
         }
     }
-    moments.into_iter().map(|(_, event)| event).collect()
+    times.into_iter().map(|(_, event)| event).collect()
 }
 
-/// Slots for the operations that return, then one for each other; how many there are of the former, and of all.
+/// Assigns reusable slots to the operations that return, then a permanent slot to each other one. Returns the number of
+/// reusable slots and the total.
 fn assign_slots(operations: &mut [Prep], classes: &mut [Class], events: &[u32]) -> (usize, usize) {
     let mut free = Vec::new();
     let mut returning = 0;
@@ -218,7 +220,7 @@ fn assign_slots(operations: &mut [Prep], classes: &mut [Class], events: &[u32]) 
     (returning as usize, slots as usize)
 }
 
-/// The return of an operation whose end is unknown.
+/// The response index of an operation with an unknown outcome.
 pub(super) const NEVER: u32 = u32::MAX;
-/// Classes for which room is made beforehand.
-const CLASSES_FIRST: usize = 1 << 10;
+/// The maximum number of classes to preallocate.
+const CLASSES_CAPACITY: usize = 1 << 10;

@@ -5,8 +5,8 @@
 //! geometrically and their sum is linear.
 
 use super::super::history::{Operation, OperationId, Reply};
+use super::super::minimization::{Attempt, delta_debug};
 use super::super::model::{Model, Span};
-use super::super::thinning::{Attempt, by_pieces};
 use super::prepare::Item;
 
 /// Operations with projected responses, in invocation order. Each one's `process` is its ID in the whole history.
@@ -40,7 +40,7 @@ pub(super) fn reduce<M: Model>(
     operations: &mut Projected<M>,
     mut is_invalid: impl FnMut(&Projected<M>) -> Option<bool>,
 ) -> bool {
-    by_pieces(operations, |operations, piece| {
+    delta_debug(operations, |operations, piece| {
         let spans: Vec<_> = operations.iter().map(span).collect();
         let Some(projection) = model.project(&spans, &|place| !piece.contains(&place)) else {
             return Attempt::Stop;

@@ -6,55 +6,57 @@ use super::prepare::Prepared;
 use super::state_bytes;
 use super::table::Table;
 
-/// A depth-first search for an order of one object's operations that can be paused and continued.
+/// A resumable depth-first search for a linearization of one object's operations: the algorithm of Wing and Gong, with
+/// Lowe's memoization and just-in-time linearization.
 pub(super) struct Search<'a, M: Model> {
     pub(super) model: &'a M,
     pub(super) history: &'a [Operation<M::Input, M::Output>],
     pub(super) prepared: Prepared,
     pub(super) states: Interner<M::State>,
-    /// What the states take, about.
+    /// The estimated heap memory of `states`.
     states_bytes: usize,
     measure_at: u64,
     steps: Table,
-    /// Which states foresee which observers, and which classes may restore the sight of which.
-    pub(super) sights: Table,
+    /// Caches of [`Model::foresees`] by state and observer class, and of [`Model::may_restore`] by pair of classes.
+    pub(super) lookahead: Table,
     pub(super) restorers: Table,
-    /// Which operation has each slot.
+    /// The operation that occupies each slot.
     pub(super) slots: Vec<u32>,
-    /// Bits by slot: who is open, who of them has happened, who of them observes, who of them has any effect.
+    /// Bitsets by slot. Operations in flight are `open`. Of those, `done` are linearized, `observing` are read-only and
+    /// `arbitrary` are [`Effect::Any`].
     pub(super) open: Vec<u64>,
     pub(super) done: Vec<u64>,
-    pub(super) watch: Vec<u64>,
-    pub(super) any: Vec<u64>,
+    pub(super) observing: Vec<u64>,
+    pub(super) arbitrary: Vec<u64>,
     pub(super) at: u32,
     pub(super) state: u32,
-    /// How many of those that happened put an item into a queue.
+    /// The number of linearized enqueues.
     pub(super) puts: u32,
-    /// What has happened, each with the state before.
+    /// The linearized operations, each with the state before it.
     pub(super) trail: Vec<(u32, u32)>,
     pub(super) frames: Vec<Frame>,
     pub(super) candidates: Vec<Candidate>,
     memo: Memo,
     key: Vec<u64>,
     mask: Vec<u64>,
-    /// For each class the configuration and the place at which it became a candidate last.
+    /// For each class, the configuration in which it last became a candidate, and its index among those candidates.
     pub(super) marks: Vec<(u64, u32)>,
     pub(super) configurations: u64,
     best: Best,
 }
 
-/// How far a search came.
+/// The result of running a search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Progress {
     /// An order was found.
     Done,
-    /// There is none.
+    /// No order exists.
     Stuck,
-    /// Its turn is over.
+    /// The search reached its limit of configurations or memory, and can be resumed.
     Paused,
 }
 
-/// A configuration from which several operations can be tried.
+/// A choice point: a configuration and its range of candidates.
 pub(super) struct Frame {
     pub(super) at: u32,
     pub(super) trail: u32,
@@ -69,8 +71,8 @@ pub(super) struct Candidate {
     pub(super) returned: u32,
 }
 
-/// The order that came furthest. It shares its first `common` operations with the trail, so that keeping it
-/// costs no more than what was added since.
+/// The partial order that reached the latest event. It shares its first `common` operations with the trail, so an
+/// update copies only the rest.
 #[derive(Default)]
 struct Best {
     at: u32,
@@ -87,15 +89,15 @@ impl<'a, M: Model> Search<'a, M> {
         Self::begin(model, history, prepared, model.initial())
     }
 
-    /// A search that begins in another state than the first, so that what was put into a queue is not all that can be
-    /// taken from it.
+    /// Starts a search from a non-initial state. It uses no enqueue order, because a queue may then hold items that
+    /// none of these operations enqueued.
     pub(super) fn from(
         model: &'a M,
         history: &'a [Operation<M::Input, M::Output>],
         prepared: Prepared,
         initial: M::State,
     ) -> Self {
-        Self::begin(model, history, Prepared { turns: None, ..prepared }, initial)
+        Self::begin(model, history, Prepared { enqueue_order: None, ..prepared }, initial)
     }
 
     fn begin(
@@ -114,7 +116,7 @@ impl<'a, M: Model> Search<'a, M> {
             model,
             history,
             steps: Table::new(prepared.classes.len()),
-            sights: Table::new(prepared.classes.len()),
+            lookahead: Table::new(prepared.classes.len()),
             restorers: Table::new(prepared.classes.len()),
             states,
             states_bytes: 0,
@@ -122,8 +124,8 @@ impl<'a, M: Model> Search<'a, M> {
             slots: vec![0; words * 64],
             open: vec![0; words],
             done: vec![0; words],
-            watch: vec![0; words],
-            any: vec![0; words],
+            observing: vec![0; words],
+            arbitrary: vec![0; words],
             at: 0,
             state,
             puts: 0,
@@ -140,17 +142,17 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Looks at up to `limit` configurations, and stops early when they take more than `bytes`.
+    /// Visits up to `limit` more configurations. Pauses early if the search uses more than `bytes` of memory.
     pub(super) fn run(&mut self, limit: u64, bytes: usize) -> Progress {
         let last = self.configurations.saturating_add(limit);
         loop {
             let Some(blocked) = self.forward() else { return Progress::Done };
-            self.remember();
+            self.update_best();
             if self.configurations >= last || self.exceeds(bytes) {
                 return Progress::Paused;
             }
             self.configurations += 1;
-            if self.is_news() {
+            if self.memoize() {
                 self.branch(blocked);
             }
             if !self.try_next() {
@@ -159,8 +161,8 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// All states in which an order of all operations can end; `None` if that takes more configurations than `limit`,
-    /// more memory than `bytes`, or they are more than `count`.
+    /// Returns the final states of all linearizations. Returns `None` if that takes more than `limit` configurations or
+    /// `bytes` of memory, or if there are more than `count` states.
     pub(super) fn all_states(&mut self, limit: u64, bytes: usize, count: usize) -> Option<Vec<M::State>> {
         let mut found: Vec<u32> = Vec::new();
         loop {
@@ -183,8 +185,8 @@ impl<'a, M: Model> Search<'a, M> {
         Some(found.into_iter().map(|state| self.states.value(state).clone()).collect())
     }
 
-    /// Whether the configuration leads to more than one that was looked at.
-    fn is_news(&mut self) -> bool {
+    /// Adds the configuration to the memo. Returns false if a visited one subsumes it.
+    fn memoize(&mut self) -> bool {
         let returning = self.prepared.returning;
         let is_split = !self.mask.is_empty();
         for (index, (done, open)) in self.done.iter().zip(&self.open).enumerate() {
@@ -202,21 +204,21 @@ impl<'a, M: Model> Search<'a, M> {
                 self.mask[index - returning / 64] = done & !kept;
             }
         }
-        let state = if self.is_doomed(self.state) { ILLEGAL } else { self.state };
+        let state = if self.is_unobservable(self.state) { ILLEGAL } else { self.state };
         if let Some(word) = self.key.last_mut() {
             *word = u64::from(self.at) << 32 | u64::from(state);
         }
-        let (is_news, compared) = self.memo.insert(&self.key, &self.mask);
-        // Many comparisons take as long as a configuration more.
-        self.configurations += compared / COMPARED;
-        is_news
+        let (is_new, compared) = self.memo.insert(&self.key, &self.mask);
+        // Charge the budget for comparing many masks.
+        self.configurations += compared / MASKS_PER_CONFIGURATION;
+        is_new
     }
 
     pub(super) fn configurations(&self) -> u64 {
         self.configurations
     }
 
-    /// Whether it takes more than `bytes`. That is measured only every few configurations.
+    /// Whether the search uses more than `bytes` of memory. This is measured only every few configurations.
     pub(super) fn exceeds(&mut self, bytes: usize) -> bool {
         if self.configurations < self.measure_at {
             return false;
@@ -224,12 +226,12 @@ impl<'a, M: Model> Search<'a, M> {
         if self.bytes() > bytes {
             return true;
         }
-        self.measure_at = self.configurations + MEASURED;
+        self.measure_at = self.configurations + MEASURE_INTERVAL;
         false
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let tables = self.steps.bytes() + self.sights.bytes() + self.restorers.bytes();
+        let tables = self.steps.bytes() + self.lookahead.bytes() + self.restorers.bytes();
         self.memo.bytes() + self.states.bytes() + self.states_bytes + tables + vec_bytes(&self.candidates)
     }
 
@@ -238,27 +240,28 @@ impl<'a, M: Model> Search<'a, M> {
         self.trail.iter().map(|(operation, _)| self.id(*operation)).collect()
     }
 
-    /// The longest order, and the operation at whose return it ends.
+    /// The longest partial order found, and the operation whose response it could not get past.
     pub(super) fn longest(&self) -> (Vec<usize>, usize) {
         let order = self.best.order.iter().map(|operation| self.id(*operation)).collect();
         (order, self.id(self.prepared.events[self.best.at as usize] / 2))
     }
 
-    /// The operations that it is about.
+    /// The IDs of the operations being searched.
     pub(super) fn ids(&self) -> Vec<usize> {
         self.prepared.operations.iter().map(|operation| operation.id).collect()
     }
 
-    /// Whether it drops what can't lead to a later observation.
+    /// Whether the search prunes configurations that cannot satisfy a later response.
     pub(super) fn looks_ahead(&self) -> bool {
-        self.prepared.grows || self.prepared.turns.is_some()
+        self.prepared.grows || self.prepared.enqueue_order.is_some()
     }
 
     fn id(&self, operation: u32) -> usize {
         self.prepared.operations[operation as usize].id
     }
 
-    /// Walks on until an operation returns that has not happened; `None` at the end.
+    /// Advances to the next response of an operation that is not linearized, and returns that operation. Returns `None`
+    /// at the end of the history.
     pub(super) fn forward(&mut self) -> Option<u32> {
         while let Some(event) = self.prepared.events.get(self.at as usize) {
             let operation = event / 2;
@@ -270,27 +273,27 @@ impl<'a, M: Model> Search<'a, M> {
                 self.done[word] &= !bit;
                 match self.prepared.effect(operation) {
                     Effect::Observe => {
-                        self.watch[word] |= bit;
+                        self.observing[word] |= bit;
                         if self.step(self.state, prep.class).is_some() {
-                            self.happen(operation, self.state);
+                            self.linearize(operation, self.state);
                         }
                     }
-                    Effect::Any => self.any[word] |= bit,
+                    Effect::Any => self.arbitrary[word] |= bit,
                     Effect::Grow => {}
                 }
             } else if self.done[word] & bit == 0 {
                 return Some(operation);
             } else {
                 self.open[word] &= !bit;
-                self.watch[word] &= !bit;
-                self.any[word] &= !bit;
+                self.observing[word] &= !bit;
+                self.arbitrary[word] &= !bit;
             }
             self.at += 1;
         }
         None
     }
 
-    fn happen(&mut self, operation: u32, after: u32) {
+    fn linearize(&mut self, operation: u32, after: u32) {
         self.puts += self.is_put(operation);
         let (word, bit) = place(self.prepared.operations[operation as usize].slot);
         self.done[word] |= bit;
@@ -298,30 +301,33 @@ impl<'a, M: Model> Search<'a, M> {
         self.state = after;
     }
 
-    /// Lets `operation` happen, and with it all that observes the new state: an observer changes nothing, so
-    /// an order in which it comes later can be rearranged into one in which it comes now.
+    /// Linearizes `operation`, then each in-flight read that is legal in the new state. This loses no solution: a read
+    /// changes nothing, so it can be moved here from any later position.
     pub(super) fn apply(&mut self, operation: u32, after: u32) {
         let before = self.state;
-        self.happen(operation, after);
+        self.linearize(operation, after);
         if after == before {
             return;
         }
         for word in 0..self.prepared.words {
-            let mut bits = self.watch[word] & self.open[word] & !self.done[word];
+            let mut bits = self.observing[word] & self.open[word] & !self.done[word];
             while bits != 0 {
                 let slot = word * 64 + bits.trailing_zeros() as usize;
                 bits &= bits - 1;
                 let observer = self.slots[slot];
                 let class = self.prepared.operations[observer as usize].class;
                 if self.step(self.state, class).is_some() {
-                    self.happen(observer, self.state);
+                    self.linearize(observer, self.state);
                 }
             }
         }
     }
 
     fn is_put(&self, operation: u32) -> u32 {
-        self.prepared.turns.as_ref().map_or(0, |turns| u32::from(turns.puts(operation)))
+        self.prepared
+            .enqueue_order
+            .as_ref()
+            .map_or(0, |enqueue_order| u32::from(enqueue_order.puts(operation)))
     }
 
     pub(super) fn step(&mut self, state: u32, class: u32) -> Option<u32> {
@@ -347,7 +353,8 @@ impl<'a, M: Model> Search<'a, M> {
         (number != ILLEGAL).then_some(number)
     }
 
-    /// Goes back to the last configuration with something left to try, and tries it.
+    /// Backtracks to the last frame with an untried candidate, and linearizes that candidate. Returns false if there is
+    /// none.
     fn try_next(&mut self) -> bool {
         while let Some(frame) = self.frames.last_mut() {
             if frame.next as usize == self.candidates.len() {
@@ -377,16 +384,16 @@ impl<'a, M: Model> Search<'a, M> {
             if event % 2 == 0 {
                 self.open[word] &= !bit;
                 self.done[word] &= !bit;
-                self.watch[word] &= !bit;
-                self.any[word] &= !bit;
+                self.observing[word] &= !bit;
+                self.arbitrary[word] &= !bit;
             } else {
-                // It had happened when it returned.
+                // The search passes a response only after linearizing its operation.
                 self.slots[prep.slot as usize] = event / 2;
                 self.open[word] |= bit;
                 self.done[word] |= bit;
                 match self.prepared.effect(event / 2) {
-                    Effect::Observe => self.watch[word] |= bit,
-                    Effect::Any => self.any[word] |= bit,
+                    Effect::Observe => self.observing[word] |= bit,
+                    Effect::Any => self.arbitrary[word] |= bit,
                     Effect::Grow => {}
                 }
             }
@@ -397,7 +404,7 @@ impl<'a, M: Model> Search<'a, M> {
                 self.state = before;
                 self.puts -= self.is_put(operation);
                 let prep = self.prepared.operations[operation as usize];
-                // The slot of one that was invoked since has another owner by now.
+                // An operation invoked at or after `at` no longer owns its slot.
                 if prep.invoked < at {
                     let (word, bit) = place(prep.slot);
                     self.done[word] &= !bit;
@@ -406,12 +413,12 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    fn remember(&mut self) {
+    fn update_best(&mut self) {
         if self.at > self.best.at || self.best.order.is_empty() {
             self.best.at = self.at;
             self.best.order.truncate(self.best.common);
-            let news = self.trail[self.best.common..].iter().map(|(operation, _)| *operation);
-            self.best.order.extend(news);
+            let added = self.trail[self.best.common..].iter().map(|(operation, _)| *operation);
+            self.best.order.extend(added);
             self.best.common = self.trail.len();
         }
     }
@@ -421,8 +428,8 @@ pub(super) fn place(slot: u32) -> (usize, u64) {
     (slot as usize / 64, 1 << (slot % 64))
 }
 
-/// Masks that are compared in the time of one configuration, about.
-const COMPARED: u64 = 64;
+/// Roughly how many masks can be compared in the time of one configuration.
+const MASKS_PER_CONFIGURATION: u64 = 64;
 /// Configurations between two measurements of memory.
-const MEASURED: u64 = 32;
+const MEASURE_INTERVAL: u64 = 32;
 pub(super) const ILLEGAL: u32 = u32::MAX;

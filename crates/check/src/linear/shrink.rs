@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::super::history::{Operation, OperationId};
+use super::super::minimization::{EXACT_MAX, Minimizer};
 use super::super::model::{Decision, Effect, Model};
-use super::super::thinning::{EXACT_MAX, Thinning};
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
-use super::{FIRST_TURN, Minimal, Start, blocks, decided, projected};
+use super::{FIRST_ROUND, Minimal, Start, blocks, decided, projected};
 
 pub(super) struct Shrink<'a, M: Model> {
     model: &'a M,
@@ -15,14 +15,15 @@ pub(super) struct Shrink<'a, M: Model> {
     blocked: OperationId,
     pub(super) effort: u64,
     /// The configurations that a search may visit beyond a linear number. Each search that gives up lowers it, because
-    /// the next one is about nearly the same items.
-    patience: u64,
+    /// the next one covers nearly the same items.
+    allowance: u64,
     /// The memory limit of each search.
     bytes: usize,
     complete: bool,
-    /// What the object can hold before the items.
+    /// The object's possible states before the items.
     states: Vec<M::State>,
-    /// The operation after which they begin and what was pending then, unless that is at the initial state.
+    /// The last operation to return before the items, and the operations pending then. `None` if the items start from
+    /// the initial state.
     start: Option<(OperationId, Vec<OperationId>)>,
 }
 
@@ -40,7 +41,7 @@ impl<'a, M: Model> Shrink<'a, M> {
             operations,
             blocked,
             effort,
-            patience: SEARCH_MAX,
+            allowance: SEARCH_MAX,
             bytes,
             complete: true,
             states,
@@ -48,25 +49,26 @@ impl<'a, M: Model> Shrink<'a, M> {
         }
     }
 
-    /// What of the items can't be explained from the initial state on; of the `whole` object, if what has no order came
-    /// later than the violation says.
+    /// Minimizes the items from the initial state. If they have an order, the violation lies after the blocked
+    /// operation, so this minimizes the `whole` history of the object instead.
     pub(super) fn refute(&mut self, items: &[Item], whole: &[Item]) -> Vec<Item> {
-        let mut items = self.as_known(items);
+        let mut items = self.known_when_blocked(items);
         let mut has_order = self.has_order(&items);
         if has_order == Some(true) {
             items = whole.to_vec();
             has_order = self.has_order(&items);
         }
         self.complete = has_order == Some(false);
-        if self.complete { self.thin(items) } else { items }
+        if self.complete { self.minimize(items) } else { items }
     }
 
-    /// What of the items from `place` on can't be explained, whatever the object held there. `None` if that can't be found
-    /// out, or if they can: what was pending may have happened before, and is allowed to happen again.
+    /// Minimizes the items from `place` on, which must be invalid from every state that is possible there. Returns
+    /// `None` if that cannot be decided or they are valid. They can be valid because a pending operation may count
+    /// twice: in the starting state, and again after it.
     pub(super) fn refute_from(&mut self, items: &[Item], place: usize) -> Option<Vec<Item>> {
         let (before, after) = items.split_at(place);
         // Every attempt from a later state is a search. For many items, a decision procedure is much cheaper.
-        if after.len() > EXACT_MAX && self.decide(&self.as_known(items)).is_some() {
+        if after.len() > EXACT_MAX && self.decide(&self.known_when_blocked(items)).is_some() {
             return None;
         }
         let ended = before.iter().filter_map(|item| Some((self.operations[item.id].returned()?, item.id)));
@@ -77,43 +79,44 @@ impl<'a, M: Model> Shrink<'a, M> {
         let states = search.all_states(self.effort.min(SEARCH_MAX), self.bytes, STATES_MAX);
         self.effort -= search.configurations().min(self.effort);
         self.states = states.filter(|states| !states.is_empty())?;
-        let is_pending = |item: &&Item| may_come_late(self.model, &self.operations[item.id]);
+        let is_pending = |item: &&Item| may_take_effect_later(self.model, &self.operations[item.id]);
         let mut items: Vec<Item> = before.iter().filter(is_pending).copied().collect();
         self.start = Some((last, items.iter().map(|item| item.id).collect()));
         items.extend(after);
-        let items = self.as_known(&items);
-        (self.has_order(&items) == Some(false)).then(|| self.thin(items))
+        let items = self.known_when_blocked(&items);
+        (self.has_order(&items) == Some(false)).then(|| self.minimize(items))
     }
 
     /// Minimizes a collection's history by projecting it onto a few items. `None` if that does not apply.
     pub(super) fn project(&mut self, items: &[Item], whole: &[Item]) -> Option<Minimal> {
         self.model.project(&[], &|_| true)?;
-        let known = self.as_known(items);
-        let mut least: Option<Minimal> = None;
+        let known = self.known_when_blocked(items);
+        let mut best: Option<Minimal> = None;
         // Later responses can show with a few items what the first wrong one shows only with many. So the first attempt
         // gets only the effort that a short counterexample takes.
         for (items, share) in
             [(&known[..], SEARCH_MAX + FIRST_EFFORT * known.len() as u64), (whole, u64::MAX)]
         {
-            if least.as_ref().is_some_and(is_short) || self.decide(items) != Some(false) {
+            if best.as_ref().is_some_and(is_short) || self.decide(items) != Some(false) {
                 continue;
             }
             let reserved = self.effort.saturating_sub(share);
             self.effort -= reserved;
             let found = self.reduce(items, false);
             self.effort += reserved;
-            least = found.into_iter().chain(least).min_by_key(|one| one.operations.len());
+            best = found.into_iter().chain(best).min_by_key(|one| one.operations.len());
         }
-        least.or_else(|| (self.has_order(&known) == Some(false)).then(|| self.reduce(&known, true))?)
+        best.or_else(|| (self.has_order(&known) == Some(false)).then(|| self.reduce(&known, true))?)
     }
 
-    /// Projects items that have no order. Long projections are searched only if the items' own refutation `needs_search`.
+    /// Projects items that have no order. Long projections are searched only if refuting the items themselves
+    /// `needs_search`.
     fn reduce(&mut self, items: &[Item], needs_search: bool) -> Option<Minimal> {
         let (model, bytes) = (self.model, self.bytes);
         let all = |count| Vec::from_iter((0..count).map(Item::whole));
         let mut left = projected::copy::<M>(self.operations, items);
         let complete = projected::reduce(model, &mut left, |operations| {
-            let mut part = Shrink { patience: 0, ..Shrink::new(model, operations, 0, self.effort, bytes) };
+            let mut part = Shrink { allowance: 0, ..Shrink::new(model, operations, 0, self.effort, bytes) };
             let items = all(operations.len());
             let searches = needs_search || items.len() <= SHORT_MAX;
             let has_order = if searches { part.has_order(&items) } else { part.decide(&items) };
@@ -125,9 +128,9 @@ impl<'a, M: Model> Shrink<'a, M> {
         }
         let blocked = (0..left.len()).max_by_key(|place| left[*place].returned())?;
         let mut part = Shrink { complete, ..Shrink::new(model, &left, blocked, self.effort, bytes) };
-        let items = if left.len() <= SHORT_MAX { part.thin(all(left.len())) } else { all(left.len()) };
+        let items = if left.len() <= SHORT_MAX { part.minimize(all(left.len())) } else { all(left.len()) };
         self.effort = part.effort;
-        let mut found = part.told(items, &|state, _| model.spell(state));
+        let mut found = part.into_minimal(items, &|state, _| model.spell(state));
         for id in found.operations.iter_mut().chain(&mut found.optional) {
             *id = projected::id(&left[*id]);
         }
@@ -145,7 +148,7 @@ impl<'a, M: Model> Shrink<'a, M> {
         match self.model.decide_quickly(&spans) {
             // In a long history, a wrong claim is cheaper than its verification: it only keeps more operations.
             Decision::Order(order)
-                if items.len() > EXACT_MAX || decided::is_order(self.model, &spans, &order) =>
+                if items.len() > EXACT_MAX || decided::is_linearization(self.model, &spans, &order) =>
             {
                 Some(true)
             }
@@ -163,27 +166,27 @@ impl<'a, M: Model> Shrink<'a, M> {
         left.map(|_| cost)
     }
 
-    /// Without the answers that came after the blocked one: what explains them may have begun later than all items.
-    fn as_known(&self, items: &[Item]) -> Vec<Item> {
+    /// Discards the responses after the blocked one, because they may depend on operations invoked after all the items.
+    fn known_when_blocked(&self, items: &[Item]) -> Vec<Item> {
         let end = self.operations.get(self.blocked).and_then(Operation::returned).unwrap_or(u64::MAX);
-        self.without_answers(items, |place| self.operations[items[place].id].returned() > Some(end))
+        self.without_responses(items, |place| self.operations[items[place].id].returned() > Some(end))
     }
 
-    /// What is needed of items that have no order.
-    fn thin(&mut self, mut items: Vec<Item>) -> Vec<Item> {
+    /// Reduces invalid items to those that the violation needs.
+    fn minimize(&mut self, mut items: Vec<Item>) -> Vec<Item> {
         self.complete &= self.relax(&mut items, Some(self.blocked));
-        // What was decided without a search may blame a later answer than the first that is wrong.
-        let others = self.without_answers(&items, |place| items[place].id == self.blocked);
+        // A decision procedure may blame a response later than the first invalid one.
+        let others = self.without_responses(&items, |place| items[place].id == self.blocked);
         if self.has_order(&others) == Some(false) {
             items = others;
-            let answers = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id);
-            self.blocked = answers.max_by_key(|id| self.operations[*id].returned()).unwrap_or(self.blocked);
+            let responses = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id);
+            self.blocked = responses.max_by_key(|id| self.operations[*id].returned()).unwrap_or(self.blocked);
         }
         self.complete &= self.drop_optional(&mut items, self.blocked);
         items
     }
 
-    pub(super) fn told(
+    pub(super) fn into_minimal(
         self,
         items: Vec<Item>,
         spell: &impl Fn(&M::State, &[OperationId]) -> String,
@@ -204,7 +207,7 @@ impl<'a, M: Model> Shrink<'a, M> {
     }
 }
 
-impl<M: Model> Thinning<M> for Shrink<'_, M> {
+impl<M: Model> Minimizer<M> for Shrink<'_, M> {
     fn model(&self) -> &M {
         self.model
     }
@@ -213,11 +216,11 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
         &self.operations[id]
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.effort == 0
     }
 
-    /// From any of the states that the object can hold before them.
+    /// Whether the items have an order from any of the possible starting states.
     fn has_order(&mut self, items: &[Item]) -> Option<bool> {
         let mut outcome = Some(false);
         for state in self.states.clone() {
@@ -230,13 +233,13 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
                     None => Search::new(self.model, self.operations, prepared),
                 },
             };
-            let progress = search.run(self.effort.min(2 * FIRST_TURN + cost + self.patience), self.bytes);
+            let progress = search.run(self.effort.min(2 * FIRST_ROUND + cost + self.allowance), self.bytes);
             self.effort -= search.configurations().min(self.effort);
             match progress {
                 Progress::Stuck => {}
                 Progress::Done => return Some(true),
                 Progress::Paused => {
-                    (outcome, self.complete, self.patience) = (None, false, self.patience / 4);
+                    (outcome, self.complete, self.allowance) = (None, false, self.allowance / 4);
                 }
             }
         }
@@ -244,21 +247,21 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
     }
 }
 
-/// Whether no other attempt is needed.
+/// Whether the counterexample is minimal and short, so that no other attempt is needed.
 pub(super) fn is_short(found: &Minimal) -> bool {
     found.complete && found.operations.len() <= SHORT_MAX
 }
 
-/// Whether it may take effect long after all that began with it is over.
-pub(super) fn may_come_late<M: Model>(model: &M, operation: &Operation<M::Input, M::Output>) -> bool {
+/// Whether the operation is an update with an unknown outcome, which can take effect at any later time.
+pub(super) fn may_take_effect_later<M: Model>(model: &M, operation: &Operation<M::Input, M::Output>) -> bool {
     operation.output().is_none() && model.effect(&operation.call, None) != Effect::Observe
 }
 
-/// Configurations that one search of a part may look at.
+/// The configuration limit for one search of a subhistory.
 const SEARCH_MAX: u64 = 100_000;
-/// The effort for each operation that the first projection gets.
+/// The effort per operation for the first projection.
 const FIRST_EFFORT: u64 = 32;
-/// How often to guess which write a read saw, for one part.
+/// How many times to guess the reads-from relation of one subhistory.
 const GUESSES: usize = 16;
 /// A counterexample this short needs no later start point.
 pub(super) const SHORT_MAX: usize = 32;

@@ -4,62 +4,64 @@ use quorate_core::Rng;
 
 use super::super::roles::{Role, Roles};
 
-/// When an operation began and ended. Moment 0 belongs to the initial state; what never ended ends at [`OPEN`].
+/// An operation's invocation and response times. Time 0 is reserved for the initial state. An operation that never
+/// returned ends at [`OPEN`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Time {
     pub(super) begin: u64,
     pub(super) end: u64,
 }
 
-/// One coming about of a state.
+/// One write of a state. Several versions can have the same state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Version {
-    /// The writer, or [`NOBODY`] for the initial version.
-    pub(super) maker: u32,
-    /// What it was made of, if that matters and is known.
+    /// The writer, or [`NONE`] for the initial version.
+    pub(super) writer: u32,
+    /// The version that the writer read, if it requires one and that is known.
     pub(super) parent: u32,
-    /// What was made of it.
+    /// The version whose writer read this one.
     pub(super) child: u32,
-    /// Whether it came about.
-    pub(super) is_real: bool,
+    /// Whether the write is known or assumed to have taken effect.
+    pub(super) took_effect: bool,
     made: Time,
-    /// The last beginning and the first end of those who made it or saw it.
+    /// The latest invocation and the earliest response among the version's writer and readers.
     zone: Time,
 }
 
 /// The reads-from relation, as far as real-time order determines it.
 pub(super) struct Sources {
     pub(super) versions: Vec<Version>,
-    /// For each operation the version that it saw, or made its own of.
+    /// The version that each operation read or updated.
     pub(super) seen: Vec<u32>,
-    /// The version that each operation made.
+    /// The version that each operation wrote.
     pub(super) made: Vec<u32>,
-    /// Operations that can have seen several versions.
-    pub(super) unclear: Vec<u32>,
-    /// The state that each version is of.
+    /// The operations that could have read several versions.
+    pub(super) ambiguous: Vec<u32>,
+    /// The state of each version.
     states: Vec<u32>,
-    /// The state that each operation needs.
+    /// The state that each operation requires.
     needs: Vec<u32>,
     finished: Lists,
     unknown: Lists,
-    /// Ends of makers, each with the last beginning among those up to it.
-    past: Vec<(u64, u64)>,
-    /// Operations that were looked at to guess again.
+    /// The response times of completed writes in ascending order, each with the latest invocation among the writes up
+    /// to it.
+    completed: Vec<(u64, u64)>,
+    /// The number of operations visited while revising guesses.
     pub(super) effort: usize,
 }
 
 impl Sources {
     /// Infers the reads-from relation. `Err` holds operations that show a read with no possible source.
     pub(super) fn new(times: &[Time], roles: &Roles) -> Result<Self, Vec<u32>> {
-        let mut versions = vec![Version::new(NOBODY, Time { begin: 0, end: 0 })];
+        let mut versions = vec![Version::new(NONE, Time { begin: 0, end: 0 })];
         let mut states = vec![0];
-        let mut made = vec![NOBODY; times.len()];
-        let mut needs = vec![NOBODY; times.len()];
+        let mut made = vec![NONE; times.len()];
+        let mut needs = vec![NONE; times.len()];
         for (op, role) in roles.each.iter().enumerate() {
             match role {
                 Role::Makes { state, from } => {
                     made[op] = versions.len() as u32;
-                    needs[op] = from.unwrap_or(NOBODY);
+                    needs[op] = from.unwrap_or(NONE);
                     versions.push(Version::new(op as u32, times[op]));
                     states.push(*state);
                 }
@@ -69,62 +71,65 @@ impl Sources {
         }
         let finished = Lists::new(&versions, &states, |version| version.made.end != OPEN);
         let unknown = Lists::new(&versions, &states, |version| version.made.end == OPEN);
-        let past =
-            if finished.has_rivals() || !unknown.versions.is_empty() { past(&versions) } else { Vec::new() };
-        let seen = vec![NOBODY; times.len()];
-        let unclear = Vec::new();
+        let completed = if finished.has_repeated_states() || !unknown.versions.is_empty() {
+            completed(&versions)
+        } else {
+            Vec::new()
+        };
+        let seen = vec![NONE; times.len()];
+        let ambiguous = Vec::new();
         let mut this =
-            Self { versions, seen, made, unclear, states, needs, finished, unknown, past, effort: 0 };
-        let mut lost = None;
+            Self { versions, seen, made, ambiguous, states, needs, finished, unknown, completed, effort: 0 };
+        let mut unsourced = None;
         for op in 0..times.len() as u32 {
             // An unknown operation needs no source until its effect is observed.
             if times[op as usize].end != OPEN {
-                lost = lost.or(this.settle(times, op).err());
+                unsourced = unsourced.or(this.infer_source(times, op).err());
             }
         }
-        lost.map_or(Ok(()), |op| Err(this.without_source(times, op)))?;
+        unsourced.map_or(Ok(()), |op| Err(this.without_source(times, op)))?;
         Ok(this)
     }
 
-    /// Gives an operation its version, if there is but one that it can have seen; then that one's maker, if it was not
-    /// known to have happened, and so on.
-    fn settle(&mut self, times: &[Time], mut op: u32) -> Result<(), u32> {
-        while self.needs[op as usize] != NOBODY {
+    /// Assigns an operation its source if only one version is possible. If that proves that an unknown write took
+    /// effect, continues with that writer.
+    fn infer_source(&mut self, times: &[Time], mut op: u32) -> Result<(), u32> {
+        while self.needs[op as usize] != NONE {
             let (first, second) = {
                 let mut found = self.candidates(times, op);
                 (found.next(), found.next())
             };
             let Some(version) = first else { return Err(op) };
             if second.is_some() {
-                self.unclear.push(op);
+                self.ambiguous.push(op);
                 return Ok(());
             }
-            let Some(maker) = self.see(times, op, version) else { return Ok(()) };
-            op = maker;
+            let Some(writer) = self.record_read(times, op, version) else { return Ok(()) };
+            op = writer;
         }
         Ok(())
     }
 
     /// Records a read of a version. Returns the writer if this read is the only evidence that it took effect.
-    fn see(&mut self, times: &[Time], op: u32, version: u32) -> Option<u32> {
+    fn record_read(&mut self, times: &[Time], op: u32, version: u32) -> Option<u32> {
         self.seen[op as usize] = version;
         let (time, own) = (times[op as usize], self.made[op as usize]);
         let seen = &mut self.versions[version as usize];
         seen.zone = Time { begin: seen.zone.begin.max(time.begin), end: seen.zone.end.min(time.end) };
-        let maker = (!seen.is_real).then_some(seen.maker);
-        seen.is_real = true;
-        if own != NOBODY {
+        let writer = (!seen.took_effect).then_some(seen.writer);
+        seen.took_effect = true;
+        if own != NONE {
             seen.child = own;
             self.versions[own as usize].parent = version;
         }
-        maker
+        writer
     }
 
-    /// The versions that an operation can have seen, the latest first.
+    /// The versions that an operation could have read: completed writes, then unknown ones, each latest first.
     fn candidates(&self, times: &[Time], op: u32) -> impl Iterator<Item = u32> + '_ {
         let time = times[op as usize];
-        let over = self.past.partition_point(|(end, _)| *end < time.begin);
-        let overwritten = over.checked_sub(1).map_or(0, |last| self.past[last].1);
+        let finished_count = self.completed.partition_point(|(end, _)| *end < time.begin);
+        let overwritten = finished_count.checked_sub(1).map_or(0, |last| self.completed[last].1);
         let (state, own) = (self.needs[op as usize], self.made[op as usize]);
         [&self.finished, &self.unknown]
             .into_iter()
@@ -134,23 +139,23 @@ impl Sources {
             })
     }
 
-    /// Gives each unclear operation the version that fits best beside those who saw it already. False if one is left
-    /// without any.
+    /// Assigns each ambiguous operation the version that best fits the times of its known readers. Returns false if one
+    /// has no candidate.
     pub(super) fn guess(&mut self, times: &[Time]) -> bool {
-        let mut waiting = self.unclear.clone();
+        let mut waiting = self.ambiguous.clone();
         waiting.sort_unstable_by_key(|op| std::cmp::Reverse((times[*op as usize].end, *op)));
         while let Some(op) = waiting.pop() {
             let Some(version) = self.best(times, op, |_| true) else { return false };
-            self.follow(times, op, version, &mut waiting);
+            self.assign_source(times, op, version, &mut waiting);
         }
         true
     }
 
-    fn follow(&mut self, times: &[Time], op: u32, version: u32, waiting: &mut Vec<u32>) {
-        if let Some(maker) = self.see(times, op, version) {
-            if self.needs[maker as usize] != NOBODY && self.seen[maker as usize] == NOBODY {
-                self.unclear.push(maker);
-                waiting.push(maker);
+    fn assign_source(&mut self, times: &[Time], op: u32, version: u32, waiting: &mut Vec<u32>) {
+        if let Some(writer) = self.record_read(times, op, version) {
+            if self.needs[writer as usize] != NONE && self.seen[writer as usize] == NONE {
+                self.ambiguous.push(writer);
+                waiting.push(writer);
             }
         }
     }
@@ -159,7 +164,7 @@ impl Sources {
         let (time, own) = (times[op as usize], self.made[op as usize]);
         self.candidates(times, op)
             .take(CANDIDATES_MAX)
-            .filter(|version| own == NOBODY || self.versions[*version as usize].child == NOBODY)
+            .filter(|version| own == NONE || self.versions[*version as usize].child == NONE)
             .filter(|version| fits(*version))
             .min_by_key(|version| {
                 let zone = self.versions[*version as usize].zone;
@@ -167,12 +172,12 @@ impl Sources {
             })
     }
 
-    /// Gives one of the operations that contradict one another another version. False if none can have another.
-    pub(super) fn guess_again(&mut self, times: &[Time], clash: Vec<u32>, rng: &mut Rng) -> bool {
-        let involved = self.with_support(clash);
-        let mut is_unclear = vec![false; self.seen.len()];
-        self.unclear.iter().for_each(|op| is_unclear[*op as usize] = true);
-        let free: Vec<u32> = involved.into_iter().filter(|op| is_unclear[*op as usize]).collect();
+    /// Assigns another version to one of the conflicting operations. Returns false if none has an alternative.
+    pub(super) fn guess_again(&mut self, times: &[Time], conflict: Vec<u32>, rng: &mut Rng) -> bool {
+        let involved = self.with_support(conflict);
+        let mut is_ambiguous = vec![false; self.seen.len()];
+        self.ambiguous.iter().for_each(|op| is_ambiguous[*op as usize] = true);
+        let free: Vec<u32> = involved.into_iter().filter(|op| is_ambiguous[*op as usize]).collect();
         if free.is_empty() {
             return false;
         }
@@ -187,16 +192,16 @@ impl Sources {
             }
             let best = self.best(times, op, |version| version != old);
             let any = others[rng.index(others.len())];
-            let is_open = self.made[op as usize] == NOBODY || self.versions[any as usize].child == NOBODY;
+            let is_open = self.made[op as usize] == NONE || self.versions[any as usize].child == NONE;
             let Some(version) = (if rng.index(4) == 0 && is_open { Some(any) } else { best }) else {
                 continue;
             };
-            self.forget(times, op, old);
+            self.undo_read(times, op, old);
             let mut waiting = Vec::new();
-            self.follow(times, op, version, &mut waiting);
+            self.assign_source(times, op, version, &mut waiting);
             while let Some(op) = waiting.pop() {
                 let Some(version) = self.best(times, op, |_| true) else { return false };
-                self.follow(times, op, version, &mut waiting);
+                self.assign_source(times, op, version, &mut waiting);
             }
             return true;
         }
@@ -204,14 +209,14 @@ impl Sources {
     }
 
     /// Undoes a read and, transitively, the reads of writers for which it was the only evidence.
-    fn forget(&mut self, times: &[Time], mut op: u32, mut version: u32) {
+    fn undo_read(&mut self, times: &[Time], mut op: u32, mut version: u32) {
         loop {
-            self.seen[op as usize] = NOBODY;
+            self.seen[op as usize] = NONE;
             let own = self.made[op as usize];
-            if own != NOBODY {
-                self.versions[own as usize].parent = NOBODY;
+            if own != NONE {
+                self.versions[own as usize].parent = NONE;
                 if self.versions[version as usize].child == own {
-                    self.versions[version as usize].child = NOBODY;
+                    self.versions[version as usize].child = NONE;
                 }
             }
             let made = self.versions[version as usize].made;
@@ -227,14 +232,14 @@ impl Sources {
             if made.end != OPEN || is_seen {
                 return;
             }
-            version_now.is_real = false;
-            let maker = version_now.maker;
-            let source = self.seen[maker as usize];
-            if source == NOBODY {
+            version_now.took_effect = false;
+            let writer = version_now.writer;
+            let source = self.seen[writer as usize];
+            if source == NONE {
                 return;
             }
-            self.unclear.retain(|other| *other != maker);
-            (op, version) = (maker, source);
+            self.ambiguous.retain(|other| *other != writer);
+            (op, version) = (writer, source);
         }
     }
 }
@@ -243,43 +248,45 @@ impl Sources {
     /// A read with no possible source, the too-early writes of its value, and their successors.
     fn without_source(&self, times: &[Time], op: u32) -> Vec<u32> {
         let state = self.needs[op as usize];
-        let makers = self
+        let writers = self
             .finished
             .before(&self.versions, state, OPEN, 0)
-            .map(|version| self.versions[version as usize].maker);
+            .map(|version| self.versions[version as usize].writer);
         let begin = times[op as usize].begin;
-        let over = self.versions[1..].iter().filter(|version| version.made.end < begin);
-        let last = over.max_by_key(|version| version.made.begin).map(|version| version.maker);
-        let core = [op].into_iter().chain(last).chain(makers.filter(|maker| *maker != NOBODY)).collect();
+        let finished_count = self.versions[1..].iter().filter(|version| version.made.end < begin);
+        let last = finished_count.max_by_key(|version| version.made.begin).map(|version| version.writer);
+        let core = [op].into_iter().chain(last).chain(writers.filter(|writer| *writer != NONE)).collect();
         self.with_support(core)
     }
 
-    /// Operations that no order can hold, because one would have to come right after itself, or two right after
-    /// another.
-    pub(super) fn tangled(&self) -> Vec<u32> {
+    /// Finds updates that cannot form a chain: two updates of the same version, or a cycle of updates.
+    pub(super) fn chain_conflict(&self) -> Vec<u32> {
         let mut parents: Vec<u32> = Vec::new();
         for (number, version) in self.versions.iter().enumerate() {
-            let is_torn =
-                version.parent != NOBODY && self.versions[version.parent as usize].child != number as u32;
-            if is_torn {
+            let is_fork =
+                version.parent != NONE && self.versions[version.parent as usize].child != number as u32;
+            if is_fork {
                 let child = self.versions[version.parent as usize].child;
-                return vec![version.maker, self.versions[child as usize].maker];
+                return vec![version.writer, self.versions[child as usize].writer];
             }
             parents.push(version.parent);
         }
-        // All that is left are rings.
-        let mut met = vec![false; parents.len()];
-        let mut ring = Vec::new();
+        // No version has two updates, so the conflict is a cycle.
+        let mut visited = vec![false; parents.len()];
+        let mut cycle = Vec::new();
         for start in 0..parents.len() {
             let mut next = start as u32;
-            ring.clear();
-            while next != NOBODY && !met[next as usize] {
-                met[next as usize] = true;
-                ring.push(next);
+            cycle.clear();
+            while next != NONE && !visited[next as usize] {
+                visited[next as usize] = true;
+                cycle.push(next);
                 next = parents[next as usize];
             }
-            if let Some(place) = ring.iter().position(|version| *version == next) {
-                return ring[place..].iter().map(|version| self.versions[*version as usize].maker).collect();
+            if let Some(place) = cycle.iter().position(|version| *version == next) {
+                return cycle[place..]
+                    .iter()
+                    .map(|version| self.versions[*version as usize].writer)
+                    .collect();
             }
         }
         Vec::new()
@@ -292,13 +299,14 @@ impl Sources {
         let mut at = 0;
         while let Some(op) = ops.get(at).copied() {
             at += 1;
-            let source = self.versions.get(self.seen[op as usize] as usize).map(|version| version.maker);
+            let source = self.versions.get(self.seen[op as usize] as usize).map(|version| version.writer);
             let own = self.made[op as usize];
-            let is_told = |version: &Version| version.made.end == OPEN || self.needs[op as usize] != NOBODY;
-            let witness = self.versions.get(own as usize).filter(|version| is_told(version));
+            let is_uncertain =
+                |version: &Version| version.made.end == OPEN || self.needs[op as usize] != NONE;
+            let witness = self.versions.get(own as usize).filter(|version| is_uncertain(version));
             let witness = witness.and_then(|_| witnesses.of(self, own));
             for other in source.into_iter().chain(witness) {
-                if other != NOBODY && known.insert(other) {
+                if other != NONE && known.insert(other) {
                     ops.push(other);
                 }
             }
@@ -315,19 +323,17 @@ struct Witnesses {
 
 impl Witnesses {
     fn new(sources: &Sources) -> Self {
-        let states = sources.states.iter().chain(sources.needs.iter().filter(|state| **state != NOBODY));
+        let states = sources.states.iter().chain(sources.needs.iter().filter(|state| **state != NONE));
         let states = states.max().map_or(0, |last| *last as usize + 1);
-        let mut this =
-            Self { of_version: vec![NOBODY; sources.versions.len()], of_state: vec![NOBODY; states] };
+        let mut this = Self { of_version: vec![NONE; sources.versions.len()], of_state: vec![NONE; states] };
         for (op, made) in sources.made.iter().enumerate() {
             let places = [
                 this.of_version.get_mut(sources.seen[op] as usize),
                 this.of_state.get_mut(sources.needs[op] as usize),
             ];
             for place in places.into_iter().flatten() {
-                let is_better =
-                    *made == NOBODY && *place != NOBODY && sources.made[*place as usize] != NOBODY;
-                if *place == NOBODY || is_better {
+                let is_better = *made == NONE && *place != NONE && sources.made[*place as usize] != NONE;
+                if *place == NONE || is_better {
                     *place = op as u32;
                 }
             }
@@ -338,33 +344,34 @@ impl Witnesses {
     fn of(&self, sources: &Sources, version: u32) -> Option<u32> {
         let state = sources.states[version as usize];
         let found = [self.of_version[version as usize], self.of_state[state as usize]];
-        found.into_iter().find(|op| *op != NOBODY)
+        found.into_iter().find(|op| *op != NONE)
     }
 }
 
 impl Version {
-    fn new(maker: u32, made: Time) -> Self {
-        Self { maker, parent: NOBODY, child: NOBODY, is_real: made.end != OPEN, made, zone: made }
+    fn new(writer: u32, made: Time) -> Self {
+        Self { writer, parent: NONE, child: NONE, took_effect: made.end != OPEN, made, zone: made }
     }
 }
 
-fn past(versions: &[Version]) -> Vec<(u64, u64)> {
-    let surely = versions[1..].iter().filter(|version| version.made.end != OPEN);
-    let mut past: Vec<(u64, u64)> = surely.map(|version| (version.made.end, version.made.begin)).collect();
-    past.sort_unstable();
+fn completed(versions: &[Version]) -> Vec<(u64, u64)> {
+    let definite = versions[1..].iter().filter(|version| version.made.end != OPEN);
+    let mut completed: Vec<(u64, u64)> =
+        definite.map(|version| (version.made.end, version.made.begin)).collect();
+    completed.sort_unstable();
     let mut latest = 0;
-    for (_, begin) in &mut past {
+    for (_, begin) in &mut completed {
         latest = latest.max(*begin);
         *begin = latest;
     }
-    past
+    completed
 }
 
-/// The versions of each state, in the order in which they were begun.
+/// The versions of each state, in invocation order.
 struct Lists {
     starts: Vec<u32>,
     versions: Vec<u32>,
-    /// For each of `versions` the last end up to there, within its list.
+    /// For each entry of `versions`, the latest response among the entries of its state up to it.
     latest: Vec<u64>,
 }
 
@@ -393,12 +400,12 @@ impl Lists {
         this
     }
 
-    fn has_rivals(&self) -> bool {
+    fn has_repeated_states(&self) -> bool {
         self.starts.windows(2).any(|pair| pair[1] - pair[0] > 1)
     }
 
-    /// Those of a state that were begun up to `end`, the latest first, as long as any may have been over after
-    /// `overwritten`.
+    /// The versions of `state` whose writes were invoked by `end`, latest first. Stops once all remaining writes
+    /// returned before `overwritten`.
     fn before<'a>(
         &'a self,
         versions: &'a [Version],
@@ -421,7 +428,7 @@ impl Lists {
     }
 }
 
-pub(super) const NOBODY: u32 = u32::MAX;
+pub(super) const NONE: u32 = u32::MAX;
 pub(super) const OPEN: u64 = u64::MAX;
-/// Versions that are weighed against one another.
+/// The maximum number of versions to compare for one guess.
 const CANDIDATES_MAX: usize = 32;

@@ -1,11 +1,11 @@
-//! What is decided without search, held against the search.
+//! Compares the decision procedures with the search.
 
 use super::super::history::{History, Operation, Reply};
 use super::super::model::Model;
 use super::super::models::{AppendList, Call, Counter, Kv, Queue, Register};
 use super::super::value::Value;
 use super::blocks;
-use super::minimal::last_moments;
+use super::minimal::last_quiescent_points;
 use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::shrink::Shrink;
@@ -20,13 +20,13 @@ impl Dice {
     }
 }
 
-/// Up to nine operations at moments that often coincide, some of them lost. Their answers are those of the object in the
-/// order of their numbers, but for one in four.
-fn made<M>(
+/// Generates up to nine operations whose times often tie, some with unknown outcomes. The responses come from running
+/// them in index order, but `respond` is asked for a wrong one in one of eight calls.
+fn random_history<M>(
     model: &M,
     dice: &mut Dice,
     call: impl Fn(&mut Dice, u64) -> Call,
-    answer: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
+    respond: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
 ) -> Vec<Operation>
 where
     M: Model<Input = Call, Output = Value>,
@@ -37,31 +37,31 @@ where
         .map(|number| {
             let call = call(dice, number);
             let is_wrong = dice.roll(8) == 0;
-            let output = answer(dice, &state, &call, is_wrong);
+            let output = respond(dice, &state, &call, is_wrong);
             if let Some(after) = model.step(&state, &call, Some(&output)) {
                 state = after;
             }
-            let moment = 10 + number;
-            let (invoked, at) = (moment - dice.roll(width), moment + dice.roll(width));
+            let time = 10 + number;
+            let (invoked, at) = (time - dice.roll(width), time + dice.roll(width));
             let reply = if dice.roll(6) == 0 { Reply::Unknown } else { Reply::Returned { at, output } };
             Operation { process: number, key: Value::Nil, call, invoked, reply }
         })
         .collect()
 }
 
-/// How many of the histories were decided as (holding, violated, neither).
+/// Checks the block algorithm against the search. Returns how many histories it found (valid, invalid, undecided).
 fn compare<M>(
     model: &M,
     seeds: u64,
     call: impl Fn(&mut Dice, u64) -> Call,
-    answer: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
+    respond: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
 ) -> (u32, u32, u32)
 where
     M: Model<Input = Call, Output = Value>,
 {
     let mut counts = (0, 0, 0);
     for seed in 0..seeds {
-        let history = made(model, &mut Dice(seed), &call, &answer);
+        let history = random_history(model, &mut Dice(seed), &call, &respond);
         let items: Vec<Item> = (0..history.len()).map(Item::whole).collect();
         let mut search = Search::new(model, &history, Prepared::new(model, &history, &items));
         let holds = match search.run(u64::MAX, usize::MAX) {
@@ -71,16 +71,20 @@ where
         match blocks::decide(model, &history, &items, blocks::GUESSES_MAX) {
             Some(Ok(order)) => {
                 counts.0 += 1;
-                assert!(holds, "seed {seed}: {order:?} of {}", told(&history));
-                assert!(is_in_time(&history, &order), "seed {seed}: {order:?} of {}", told(&history));
+                assert!(holds, "seed {seed}: {order:?} of {}", describe(&history));
+                assert!(
+                    respects_real_time(&history, &order),
+                    "seed {seed}: {order:?} of {}",
+                    describe(&history)
+                );
             }
             Some(Err(core)) => {
                 counts.1 += 1;
-                assert!(!holds, "seed {seed}: {core:?} of {}", told(&history));
+                assert!(!holds, "seed {seed}: {core:?} of {}", describe(&history));
                 let core: Vec<Item> = core.into_iter().map(Item::whole).collect();
                 let mut search = Search::new(model, &history, Prepared::new(model, &history, &core));
                 let alone = search.run(u64::MAX, usize::MAX);
-                assert_eq!(alone, Progress::Stuck, "seed {seed}: {core:?} of {}", told(&history));
+                assert_eq!(alone, Progress::Stuck, "seed {seed}: {core:?} of {}", describe(&history));
             }
             None => counts.2 += 1,
         }
@@ -88,7 +92,7 @@ where
     counts
 }
 
-fn told(history: &[Operation]) -> String {
+fn describe(history: &[Operation]) -> String {
     let line = |(id, operation): (usize, &Operation)| {
         let (from, to) = (operation.invoked, operation.returned());
         format!("\n{id}: {from} to {to:?} {} -> {:?}", operation.call, operation.output())
@@ -96,8 +100,8 @@ fn told(history: &[Operation]) -> String {
     history.iter().enumerate().map(line).collect()
 }
 
-/// Whether no operation comes after one that began when it was over, and all that returned are there.
-fn is_in_time(history: &[Operation], order: &[usize]) -> bool {
+/// Whether `order` respects real time and contains all operations that returned.
+fn respects_real_time(history: &[Operation], order: &[usize]) -> bool {
     let mut latest = 0;
     let ordered = order.iter().all(|id| {
         latest = latest.max(history[*id].invoked);
@@ -109,7 +113,7 @@ fn is_in_time(history: &[Operation], order: &[usize]) -> bool {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn registers_are_decided_as_by_search() {
+fn register_decisions_agree_with_the_search() {
     for values in [2, 4, 1_000] {
         let value = move |dice: &mut Dice, number| match values {
             1_000 => Value::Int(number as i64),
@@ -139,7 +143,7 @@ fn registers_are_decided_as_by_search() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn texts_are_decided_as_by_search() {
+fn string_decisions_agree_with_the_search() {
     for tokens in [2, 1_000] {
         let token = move |dice: &mut Dice, number: u64| match tokens {
             1_000 => format!("{number}"),
@@ -167,35 +171,39 @@ fn texts_are_decided_as_by_search() {
 }
 
 /// Whether the counterexample has no valid order.
-fn is_broken<M>(model: &M, history: &[Operation], least: &Minimal) -> bool
+fn has_no_order<M>(model: &M, history: &[Operation], counterexample: &Minimal) -> bool
 where
     M: Model<Input = Call, Output = Value>,
 {
-    let items: Vec<Item> =
-        least.operations.iter().map(|id| Item { id: *id, relaxed: least.optional.contains(id) }).collect();
+    let items: Vec<Item> = counterexample
+        .operations
+        .iter()
+        .map(|id| Item { id: *id, relaxed: counterexample.optional.contains(id) })
+        .collect();
     let mut search = Search::new(model, history, Prepared::new(model, history, &items));
     search.run(u64::MAX, usize::MAX) == Progress::Stuck
 }
 
 /// Checks that a counterexample has no valid order, even after a short search.
-fn explains<M>(
+fn check_counterexamples<M>(
     model: &M,
     seeds: u64,
     call: impl Fn(&mut Dice, u64) -> Call,
-    answer: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
+    respond: impl Fn(&mut Dice, &M::State, &Call, bool) -> Value,
 ) where
     M: Model<Input = Call, Output = Value>,
 {
     let mut violated = 0;
     for seed in 0..seeds {
-        let history: History = made(model, &mut Dice(seed), &call, &answer).into_iter().collect();
+        let history: History = random_history(model, &mut Dice(seed), &call, &respond).into_iter().collect();
         let operations = history.operations();
         let Verdict::Violated(found) = decide(model, operations, &Budget::default(), 1) else { continue };
         violated += 1;
         for effort in [0, 1_000_000] {
-            let least = minimal(model, &history, &found, effort);
-            let told = || format!("seed {seed}, effort {effort}: {least:?} of {}", told(operations));
-            assert!(is_broken(model, operations, &least), "{}", told());
+            let counterexample = minimal(model, &history, &found, effort);
+            let describe =
+                || format!("seed {seed}, effort {effort}: {counterexample:?} of {}", describe(operations));
+            assert!(has_no_order(model, operations, &counterexample), "{}", describe());
         }
     }
     assert!(violated * 20 > seeds, "{violated} of {seeds}");
@@ -203,9 +211,9 @@ fn explains<M>(
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn what_is_refuted_at_a_glance_is_explained() {
+fn violations_found_without_a_search_have_real_counterexamples() {
     let small = |dice: &mut Dice| Value::Int(dice.roll(4) as i64);
-    explains(
+    check_counterexamples(
         &Register::default(),
         10_000,
         |dice, _| if dice.roll(2) == 0 { Call::Read } else { Call::Write(small(dice)) },
@@ -215,7 +223,7 @@ fn what_is_refuted_at_a_glance_is_explained() {
             _ => Value::Nil,
         },
     );
-    explains(
+    check_counterexamples(
         &Kv::default(),
         10_000,
         |dice, number| match dice.roll(8) {
@@ -234,18 +242,18 @@ fn what_is_refuted_at_a_glance_is_explained() {
     );
 }
 
-/// What has an order has one from any moment on, so that none may be refuted by what the object could hold there.
+/// Checks that a valid history is also valid from each later start point, given the states that are possible there.
 fn is_never_refuted<M>(model: &M, call: impl Fn(&mut Dice, u64) -> Call)
 where
     M: Model<Input = Call, Output = Value>,
 {
     let mut tried = 0;
     for seed in 0..30_000 {
-        let answer = |_: &mut Dice, state: &M::State, call: &Call, _| answered(model, state, call);
-        let mut history = made(model, &mut Dice(seed), &call, answer);
+        let respond = |_: &mut Dice, state: &M::State, call: &Call, _| legal_response(model, state, call);
+        let mut history = random_history(model, &mut Dice(seed), &call, respond);
         history.sort_by_key(|operation| operation.invoked);
         let items: Vec<Item> = (0..history.len()).map(Item::whole).collect();
-        let (place, quiet) = last_moments(model, &history, &items);
+        let (place, quiet) = last_quiescent_points(model, &history, &items);
         let mut search = Search::new(model, &history, Prepared::new(model, &history, &items));
         if place == 0 || search.run(u64::MAX, usize::MAX) != Progress::Done {
             continue;
@@ -254,23 +262,25 @@ where
         for place in [place, quiet].into_iter().filter(|place| *place > 0) {
             let found =
                 Shrink::new(model, &history, history.len(), 1_000_000, usize::MAX).refute_from(&items, place);
-            assert!(found.is_none(), "seed {seed}, from {place} on: {found:?} of {}", told(&history));
+            assert!(found.is_none(), "seed {seed}, from {place} on: {found:?} of {}", describe(&history));
         }
     }
     assert!(tried > 1_000, "{tried}");
 }
 
 /// The only informative response that is legal in a state.
-fn answered<M>(model: &M, state: &M::State, call: &Call) -> Value
+fn legal_response<M>(model: &M, state: &M::State, call: &Call) -> Value
 where
     M: Model<Input = Call, Output = Value>,
 {
     let items = model.spell(state);
-    let numbers: Vec<i64> =
-        items.split(|letter: char| !letter.is_ascii_digit()).filter_map(|text| text.parse().ok()).collect();
+    let numbers: Vec<i64> = items
+        .split(|character: char| !character.is_ascii_digit())
+        .filter_map(|text| text.parse().ok())
+        .collect();
     let lists =
         [Value::list(numbers.iter().copied()), numbers.first().map_or(Value::Nil, |first| (*first).into())];
-    let fits = |answer: &Value| model.step(state, call, Some(answer)).is_some();
+    let fits = |output: &Value| model.step(state, call, Some(output)).is_some();
     match call {
         Call::Read | Call::Dequeue => lists.into_iter().find(fits).unwrap_or_default(),
         _ => Value::Nil,
@@ -279,7 +289,7 @@ where
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn what_has_an_order_is_not_refuted_from_a_later_moment_on() {
+fn a_valid_history_is_not_refuted_from_a_later_start_point() {
     let either = |dice: &mut Dice, first: Call, second: Call| if dice.roll(2) == 0 { first } else { second };
     is_never_refuted(&Register::default(), |dice, number| {
         either(dice, Call::Read, Call::Write((number as i64 % 4).into()))
@@ -294,7 +304,7 @@ fn what_has_an_order_is_not_refuted_from_a_later_moment_on() {
 }
 
 #[test]
-fn a_stale_read_is_told_although_appends_came_before_it() {
+fn a_counterexample_keeps_a_stale_read_that_follows_overwritten_appends() {
     let mut history = History::new();
     let mut open: Vec<_> =
         (0..9).map(|id| history.invoke(id, Value::Nil, Call::Append(format!("p{id}.").into()))).collect();
@@ -307,18 +317,18 @@ fn a_stale_read_is_told_although_appends_came_before_it() {
         Call::Read,
     ];
     for call in after {
-        let answer = if call == Call::Read { "x.0.".into() } else { Value::Nil };
+        let output = if call == Call::Read { "x.0.".into() } else { Value::Nil };
         let id = history.invoke(0, Value::Nil, call);
-        history.returned(id, answer);
+        history.returned(id, output);
     }
     let Verdict::Violated(found) = linearizable(&Kv::default(), &history, &Budget::default()) else {
         panic!("a read that lacks two appends")
     };
     let read = history.operations().len() - 1;
     for effort in [0, 1_000_000] {
-        let least = minimal(&Kv::default(), &history, &found, effort);
-        assert!(least.operations.contains(&read), "{least:?}");
-        assert!(is_broken(&Kv::default(), history.operations(), &least), "{least:?}");
+        let counterexample = minimal(&Kv::default(), &history, &found, effort);
+        assert!(counterexample.operations.contains(&read), "{counterexample:?}");
+        assert!(has_no_order(&Kv::default(), history.operations(), &counterexample), "{counterexample:?}");
     }
 }
 

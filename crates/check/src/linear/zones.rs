@@ -6,15 +6,14 @@ use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::{Verdict, Violation};
 
-/// A write and the reads of what it wrote. All of them have to follow one another without another write in
-/// between, so what matters of a cluster is the first of its ends and the last of its beginnings (Gibbons and
-/// Korach 1997, section 4).
+/// A write and the reads of its value. No other write can come between them, so only the cluster's earliest response
+/// and latest invocation matter (Gibbons and Korach 1997, section 4).
 #[derive(Clone, Copy, Default)]
 struct Cluster {
     write: Option<usize>,
-    /// The first end, and whose it is.
+    /// The time and operation of the earliest response.
     finish: (u64, usize),
-    /// The last beginning, and whose it is.
+    /// The time and operation of the latest invocation.
     start: (u64, usize),
     reads: u32,
     /// The read that returned first.
@@ -22,22 +21,22 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// A forward zone: the value must have been held from `finish` to `start`. The others can happen at one
-    /// moment of the operations' common time.
+    /// Whether this is a forward zone: the register must hold the value from `finish` to `start`. In a backward zone,
+    /// all operations overlap and can be linearized at one instant.
     fn is_forward(&self) -> bool {
         self.finish.0 < self.start.0
     }
 
-    /// The operations that show why it lies where it does.
+    /// The operations that determine the zone's bounds.
     fn core(&self) -> impl Iterator<Item = usize> + use<> {
-        [self.write, Some(self.finish.1), Some(self.start.1)].into_iter().flatten().filter(|id| *id != NOBODY)
+        [self.write, Some(self.finish.1), Some(self.start.1)].into_iter().flatten().filter(|id| *id != NONE)
     }
 }
 
-/// Decides a history of reads and writes in which no value is written twice: an order, or a few operations
-/// that have none. `None` if the history is of another kind.
+/// Decides a history of reads and unique writes. Returns an order, or a few operations that have none. Returns `None`
+/// for any other kind of history.
 ///
-/// Costs O(n log n) time for n operations, and memory for one number an operation.
+/// For n operations, this takes O(n log n) time and O(n) memory.
 pub(super) fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -60,13 +59,13 @@ fn gather<M: Model>(
     let mut states = Interner::new();
     let blank = Cluster {
         write: None,
-        finish: (u64::MAX, NOBODY),
-        start: (0, NOBODY),
+        finish: (u64::MAX, NONE),
+        start: (0, NONE),
         reads: 0,
-        first_read: (u64::MAX, NOBODY),
+        first_read: (u64::MAX, NONE),
     };
     states.number(model.initial());
-    let mut clusters = vec![Cluster { write: Some(NOBODY), finish: (0, NOBODY), ..blank }];
+    let mut clusters = vec![Cluster { write: Some(NONE), finish: (0, NONE), ..blank }];
     let mut members = Vec::with_capacity(ids.len());
     for &id in ids {
         let operation = &history[id];
@@ -84,7 +83,7 @@ fn gather<M: Model>(
             clusters.push(blank);
         }
         let cluster = &mut clusters[number as usize];
-        // Moment zero belongs to the initial value.
+        // Time 0 is reserved for the initial value.
         let begin = operation.invoked.checked_add(1)?;
         let end = match operation.returned() {
             Some(at) => at.max(operation.invoked).checked_add(1)?,
@@ -100,7 +99,7 @@ fn gather<M: Model>(
             cluster.first_read = cluster.first_read.min((end, id));
         }
         cluster.finish = cluster.finish.min((end, id));
-        if cluster.start.1 == NOBODY || begin > cluster.start.0 {
+        if cluster.start.1 == NONE || begin > cluster.start.0 {
             cluster.start = (begin, id);
         }
         members.push((number, id));
@@ -109,21 +108,21 @@ fn gather<M: Model>(
 }
 
 /// Whether the cluster can be omitted: its write is unknown and was never read.
-fn is_void<I, O>(history: &[Operation<I, O>], cluster: &Cluster) -> bool {
+fn is_omittable<I, O>(history: &[Operation<I, O>], cluster: &Cluster) -> bool {
     cluster.reads == 0
-        && cluster.write.is_none_or(|write| write == NOBODY || history[write].returned().is_none())
+        && cluster.write.is_none_or(|write| write == NONE || history[write].returned().is_none())
 }
 
 fn conflict<I, O>(history: &[Operation<I, O>], clusters: &[Cluster]) -> Option<Vec<usize>> {
     let mut zones = Vec::new();
     for cluster in clusters {
-        if is_void(history, cluster) {
+        if is_omittable(history, cluster) {
             continue;
         }
         let (first_end, reader) = cluster.first_read;
         match cluster.write {
             None => return Some(vec![reader]),
-            Some(write) if write != NOBODY && first_end < history[write].invoked + 1 => {
+            Some(write) if write != NONE && first_end < history[write].invoked + 1 => {
                 return Some(vec![write, reader]);
             }
             Some(_) => zones.push(cluster),
@@ -146,8 +145,8 @@ fn conflict<I, O>(history: &[Operation<I, O>], clusters: &[Cluster]) -> Option<V
     None
 }
 
-/// The order of all operations. Forward zones follow one another as they lie; another zone comes after those
-/// that end before its operations have all begun.
+/// Orders all operations. Forward zones are in time order. A backward zone follows the forward zones whose earliest
+/// response precedes its latest invocation.
 fn arrange<I, O>(history: &[Operation<I, O>], clusters: &[Cluster], mut members: Members) -> Vec<usize> {
     let mut forward: Vec<u64> =
         clusters.iter().filter(|zone| zone.is_forward()).map(|zone| zone.finish.0).collect();
@@ -162,7 +161,7 @@ fn arrange<I, O>(history: &[Operation<I, O>], clusters: &[Cluster], mut members:
             }
         })
         .collect();
-    members.retain(|(cluster, _)| !is_void(history, &clusters[*cluster as usize]));
+    members.retain(|(cluster, _)| !is_omittable(history, &clusters[*cluster as usize]));
     members.sort_by_cached_key(|(cluster, id)| {
         let zone = &clusters[*cluster as usize];
         (places[*cluster as usize], *cluster, zone.write != Some(*id), history[*id].invoked, *id)
@@ -170,7 +169,8 @@ fn arrange<I, O>(history: &[Operation<I, O>], clusters: &[Cluster], mut members:
     members.into_iter().map(|(_, id)| id).collect()
 }
 
-/// The violation that the few operations of `core` show, at the first return by which they have no order.
+/// Builds the violation for the conflicting operations in `core`. It blames the first response that leaves them no
+/// order.
 pub(super) fn violation<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -182,19 +182,19 @@ pub(super) fn violation<M: Model>(
     let mut returns: Vec<(u64, usize)> =
         core.iter().filter_map(|id| Some((history[*id].returned()?, *id))).collect();
     returns.sort_unstable();
-    let broken_by = |end: u64| {
+    let refuted_by = |end: u64| {
         let items = Item::until(history, &core, end);
         let mut search = Search::new(model, history, Prepared::new(model, history, &items));
         (search.run(SEARCH_MAX, usize::MAX) == Progress::Stuck).then(|| search.longest().0)
     };
-    let place = returns.partition_point(|(end, _)| broken_by(*end).is_none());
+    let place = returns.partition_point(|(end, _)| refuted_by(*end).is_none());
     let (end, blocked) = returns.get(place).or(returns.last()).copied().unwrap_or_default();
-    // More than a search takes in, or a model whose claims contradict each other; the operations stand for themselves.
-    let mut longest = broken_by(end).unwrap_or_else(|| core.clone());
+    // If the search gives up, or the model's hints are inconsistent, report the conflicting operations as they are.
+    let mut longest = refuted_by(end).unwrap_or_else(|| core.clone());
     longest.retain(|id| *id != blocked);
     Verdict::Violated(Violation { key, longest, blocked })
 }
 
 /// The search limit for finding the longest valid order of a few operations.
 const SEARCH_MAX: u64 = 100_000;
-const NOBODY: usize = usize::MAX;
+const NONE: usize = usize::MAX;

@@ -1,21 +1,21 @@
 //! A decision procedure for grow-only sets.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::model::{Decision, Span};
 use super::super::value::Value;
 use super::Call;
 
 type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
 
-/// Reads of the whole set come in the order of their sizes, and between two of them what is new is added. All of it happens
-/// as early as it can, so if this finds no order nothing does.
+/// Orders the reads of the whole set by size, and adds each new item between two reads. Each operation is linearized as
+/// early as possible, so if this finds no order, none exists.
 pub(super) fn decide(operations: Spans<'_, '_>) -> Decision {
-    let Some(Asked { items, mut reads, idle }) = gather(operations) else { return Decision::Unclear };
+    let Some(SetOperations { items, mut reads, idle }) = gather(operations) else { return Decision::Unclear };
     reads.sort_by_key(|(read, op)| (read.len(), *op));
-    let mut line = Line { operations, now: 0, order: Vec::with_capacity(operations.len()) };
+    let mut linearization = Linearization { operations, now: 0, order: Vec::with_capacity(operations.len()) };
     let order = (|| {
         for op in idle {
-            line.happen(op, 0)?;
+            linearization.linearize(op, 0)?;
         }
         let mut items = items;
         let mut last: &[&Value] = &[];
@@ -31,30 +31,30 @@ pub(super) fn decide(operations: Spans<'_, '_>) -> Decision {
             if old.next().is_some() {
                 return None;
             }
-            line.add(&mut level)?;
-            line.now = line.happen(*op, line.now)?;
+            linearization.add(&mut level)?;
+            linearization.now = linearization.linearize(*op, linearization.now)?;
             last = read;
         }
         let mut rest: Vec<Item> = items.into_values().collect();
         rest.sort_unstable_by_key(Item::first);
         rest.retain(|item| item.is_needed(operations));
-        line.add(&mut rest)?;
-        line.order.sort_unstable();
-        Some(line.order.into_iter().map(|(_, _, op)| op).collect())
+        linearization.add(&mut rest)?;
+        linearization.order.sort_unstable();
+        Some(linearization.order.into_iter().map(|(_, _, op)| op).collect())
     })();
     order.map_or(Decision::Impossible, Decision::Order)
 }
 
-/// The operations with one item, each in the order of their invocation.
+/// The operations on one item. Each list is in invocation order.
 #[derive(Default)]
 struct Item {
     /// Additions that did not report whether the item was new.
     adds: Vec<usize>,
     /// Additions that reported the item as new.
     firsts: Vec<usize>,
-    /// Who found it there.
+    /// Operations that found the item present.
     found: Vec<usize>,
-    /// Who missed it.
+    /// Operations that found the item absent.
     missed: Vec<usize>,
 }
 
@@ -63,7 +63,7 @@ impl Item {
         !self.adds.is_empty() || !self.firsts.is_empty()
     }
 
-    /// The first operation with it.
+    /// The first operation on the item.
     fn first(&self) -> Option<usize> {
         [&self.adds, &self.firsts, &self.found, &self.missed]
             .into_iter()
@@ -71,29 +71,29 @@ impl Item {
             .min()
     }
 
-    /// Whether it must have been there at some time.
+    /// Whether the item has an operation that returned, and so must be linearized.
     fn is_needed(&self, operations: Spans<'_, '_>) -> bool {
-        let is_sure = |op: &usize| operations[*op].returned != u64::MAX;
+        let has_returned = |op: &usize| operations[*op].returned != u64::MAX;
         !self.firsts.is_empty()
             || !self.found.is_empty()
             || !self.missed.is_empty()
-            || self.adds.iter().any(is_sure)
+            || self.adds.iter().any(has_returned)
     }
 }
 
-/// What was asked of a set, and by whom.
+/// A set's operations, grouped by kind.
 #[derive(Default)]
-struct Asked<'a> {
-    items: QuickMap<&'a Value, Item>,
-    /// What each read of the whole set saw.
+struct SetOperations<'a> {
+    items: FastMap<&'a Value, Item>,
+    /// Each read of the whole set: its sorted items and its index.
     reads: Vec<(Vec<&'a Value>, usize)>,
     /// Operations with uninformative responses.
     idle: Vec<usize>,
 }
 
 /// Returns `None` unless all operations are additions or queries.
-fn gather<'a>(operations: Spans<'_, 'a>) -> Option<Asked<'a>> {
-    let Asked { mut items, mut reads, mut idle } = Asked::default();
+fn gather<'a>(operations: Spans<'_, 'a>) -> Option<SetOperations<'a>> {
+    let SetOperations { mut items, mut reads, mut idle } = SetOperations::default();
     for (op, span) in operations.iter().enumerate() {
         match (span.call, span.output) {
             (Call::Add(item), Some(Value::Bool(true))) => items.entry(item).or_default().firsts.push(op),
@@ -117,33 +117,33 @@ fn gather<'a>(operations: Spans<'_, 'a>) -> Option<Asked<'a>> {
             _ => return None,
         }
     }
-    Some(Asked { items, reads, idle })
+    Some(SetOperations { items, reads, idle })
 }
 
-struct Line<'s, 'a> {
+struct Linearization<'s, 'a> {
     operations: Spans<'s, 'a>,
     now: u64,
-    /// Each operation with the moment at which it happens. Those of one moment happen as they stand here.
+    /// The linearized operations, as (time, sequence number, operation). The sequence number breaks ties.
     order: Vec<(u64, usize, usize)>,
 }
 
-impl Line<'_, '_> {
+impl Linearization<'_, '_> {
     /// Linearizes an operation at or after `from`, and returns the time.
-    fn happen(&mut self, op: usize, from: u64) -> Option<u64> {
+    fn linearize(&mut self, op: usize, from: u64) -> Option<u64> {
         let span = &self.operations[op];
-        let moment = span.invoked.max(from);
-        self.order.push((moment, self.order.len(), op));
-        (moment <= span.returned).then_some(moment)
+        let time = span.invoked.max(from);
+        self.order.push((time, self.order.len(), op));
+        (time <= span.returned).then_some(time)
     }
 
-    /// Adds new items, all of them after now.
+    /// Linearizes the operations on new items. Their additions take effect at or after `now`.
     fn add(&mut self, items: &mut Vec<Item>) -> Option<()> {
         let before = self.now;
         for item in items.drain(..) {
             let invoked = |op: usize| self.operations[op].invoked;
             let missed = item.missed.last().map_or(0, |op| invoked(*op));
             for op in &item.missed {
-                self.happen(*op, 0)?;
+                self.linearize(*op, 0)?;
             }
             let first = match item.firsts[..] {
                 [first] => first,
@@ -155,13 +155,13 @@ impl Line<'_, '_> {
                 },
                 _ => return None,
             };
-            let there = self.happen(first, before.max(missed))?;
+            let added_at = self.linearize(first, before.max(missed))?;
             for op in item.adds.iter().chain(&item.found).filter(|op| **op != first) {
                 if self.operations[*op].returned != u64::MAX {
-                    self.happen(*op, there)?;
+                    self.linearize(*op, added_at)?;
                 }
             }
-            self.now = there.max(self.now);
+            self.now = added_at.max(self.now);
         }
         Some(())
     }

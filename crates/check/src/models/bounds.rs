@@ -1,9 +1,9 @@
-//! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each takes O(n
-//! log n) in the number of operations and items.
+//! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each takes
+//! O(n log n) in the number of operations and items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::model::Span;
 use super::super::value::Value;
 use super::Call;
@@ -21,8 +21,8 @@ pub(super) fn found<'a>(span: &Span<'a, Call, Value>) -> Option<&'a Value> {
 }
 
 /// The earliest invocation of a write of each value.
-fn first_set<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, u64> {
-    let mut first = QuickMap::default();
+fn first_set<'a>(operations: Spans<'_, 'a>) -> FastMap<&'a Value, u64> {
+    let mut first = FastMap::default();
     for span in operations {
         if let Call::Write(value) | Call::Cas { new: value, .. } = span.call {
             first.entry(value).or_insert(span.invoked);
@@ -35,17 +35,17 @@ fn first_set<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, u64> {
 pub(super) fn values(initial: &Value, operations: Spans<'_, '_>) -> bool {
     let first = first_set(operations);
     // The latest time each value could be written, and the invocation times of definite writes.
-    let mut until: QuickMap<&Value, u64> = QuickMap::default();
+    let mut until: FastMap<&Value, u64> = FastMap::default();
     let mut sets: Vec<(u64, u64)> = Vec::new();
     for span in operations {
-        let (is_sure, value) = match (span.call, span.output) {
+        let (is_definite, value) = match (span.call, span.output) {
             (Call::Write(value), output) => (output.is_some(), value),
             (Call::Cas { new, .. }, output) => (output == Some(&Value::Bool(true)), new),
             _ => continue,
         };
         let end = until.entry(value).or_default();
         *end = span.returned.max(*end);
-        sets.extend(is_sure.then_some((span.returned, span.invoked)));
+        sets.extend(is_definite.then_some((span.returned, span.invoked)));
     }
     sets.sort_unstable();
     let mut latest = 0;
@@ -55,10 +55,10 @@ pub(super) fn values(initial: &Value, operations: Spans<'_, '_>) -> bool {
     }
     operations.iter().any(|span| {
         let Some(value) = found(span) else { return false };
-        let was_asked = first.get(value).is_some_and(|invoked| *invoked < span.returned);
+        let was_invoked = first.get(value).is_some_and(|invoked| *invoked < span.returned);
         let before = sets.partition_point(|(returned, _)| *returned < span.invoked);
         let overwritten = before.checked_sub(1).map(|last| sets[last].1);
-        match (was_asked, until.get(value)) {
+        match (was_invoked, until.get(value)) {
             (false, _) if value != initial => true,
             (_, None) => overwritten.is_some(),
             (_, Some(end)) => overwritten.is_some_and(|invoked| *end < invoked),
@@ -69,14 +69,14 @@ pub(super) fn values(initial: &Value, operations: Spans<'_, '_>) -> bool {
 /// Finds a read of an entry that matches no write and ends in no appended suffix.
 pub(super) fn entries(initial: &Value, operations: Spans<'_, '_>) -> bool {
     let mut first = first_set(operations);
-    let mut suffixes: BTreeMap<usize, QuickMap<&[u8], u64>> = BTreeMap::new();
+    let mut suffixes: BTreeMap<usize, FastMap<&[u8], u64>> = BTreeMap::new();
     for span in operations {
         match span.call {
             Call::Append(Value::Text(suffix)) => {
-                let alike = suffixes.entry(suffix.len()).or_default();
-                alike.entry(suffix.as_bytes()).or_insert(span.invoked);
+                let same_length = suffixes.entry(suffix.len()).or_default();
+                same_length.entry(suffix.as_bytes()).or_insert(span.invoked);
             }
-            // Appended to an absent entry, what is no text is all of it.
+            // A value that is not text can be appended only to an absent entry, where it acts as a write.
             Call::Append(other) => {
                 let invoked = first.entry(other).or_insert(span.invoked);
                 *invoked = span.invoked.min(*invoked);
@@ -99,7 +99,7 @@ pub(super) fn entries(initial: &Value, operations: Spans<'_, '_>) -> bool {
         let is_appended = suffixes
             .iter()
             .take_while(|(length, _)| **length <= text.len())
-            .any(|(length, alike)| is_by(alike.get(&text[text.len() - length..]), span.returned));
+            .any(|(length, same_length)| is_by(same_length.get(&text[text.len() - length..]), span.returned));
         !is_appended && !is_by(first.get(value), span.returned)
     })
 }
@@ -134,38 +134,38 @@ fn text(value: &Value) -> Option<&str> {
     if let Value::Text(text) = value { Some(text) } else { None }
 }
 
-/// Of a counter: a sum beyond what all that had to be added and all that could be make.
+/// Finds a counter total outside the bounds set by the increments that must, and those that may, precede it.
 pub(super) fn sums(operations: Spans<'_, '_>) -> bool {
     let delta = |span: &Span<'_, Call, Value>| match span.call {
         Call::Increment(delta) => i128::from(*delta),
         _ => 0,
     };
-    // Sums of what was below zero and of what was above: of what was asked for, and of what was over.
-    let mut asked = vec![(0, 0, 0)];
+    // Prefix sums of the negative and of the positive increments, in invocation order and in response order.
+    let mut by_invocation = vec![(0, 0, 0)];
     for span in operations {
-        let (_, below, above) = asked[asked.len() - 1];
-        asked.push((span.invoked, below + delta(span).min(0), above + delta(span).max(0)));
+        let (_, below, above) = by_invocation[by_invocation.len() - 1];
+        by_invocation.push((span.invoked, below + delta(span).min(0), above + delta(span).max(0)));
     }
-    let mut over: Vec<&Span<'_, Call, Value>> = operations.iter().collect();
-    over.sort_by_key(|span| span.returned);
-    let mut surely = vec![(0, 0, 0)];
-    for span in over {
-        let (_, below, above) = surely[surely.len() - 1];
-        surely.push((span.returned, below + delta(span).min(0), above + delta(span).max(0)));
+    let mut sorted: Vec<&Span<'_, Call, Value>> = operations.iter().collect();
+    sorted.sort_by_key(|span| span.returned);
+    let mut by_response = vec![(0, 0, 0)];
+    for span in sorted {
+        let (_, below, above) = by_response[by_response.len() - 1];
+        by_response.push((span.returned, below + delta(span).min(0), above + delta(span).max(0)));
     }
-    let at = |sums: &[(u64, i128, i128)], moment: u64| {
-        let (_, below, above) = sums[sums[1..].partition_point(|(other, _, _)| *other < moment)];
+    let at = |sums: &[(u64, i128, i128)], time: u64| {
+        let (_, below, above) = sums[sums[1..].partition_point(|(other, _, _)| *other < time)];
         (below, above)
     };
     operations.iter().any(|span| {
-        let told = match (span.call, span.output) {
+        let reported = match (span.call, span.output) {
             (Call::Read, Some(Value::Nil)) => 0,
             (Call::Read | Call::Increment(_), Some(Value::Int(sum))) => i128::from(*sum),
             _ => return false,
         };
-        let (may_below, may_above) = at(&asked, span.returned);
-        let (must_below, must_above) = at(&surely, span.invoked);
-        told < must_above + may_below || told > may_above + must_below
+        let (may_below, may_above) = at(&by_invocation, span.returned);
+        let (must_below, must_above) = at(&by_response, span.invoked);
+        reported < must_above + may_below || reported > may_above + must_below
     })
 }
 
@@ -205,7 +205,7 @@ pub(super) fn members(operations: Spans<'_, '_>) -> bool {
             while let Some((item, member)) = added.next_if(|(_, member)| member.added < span.invoked) {
                 present.insert((member.first_remove, item));
             }
-            let items: QuickMap<&Value, ()> =
+            let items: FastMap<&Value, ()> =
                 read.items().unwrap_or_default().iter().map(|item| (item, ())).collect();
             let mut due = present.iter().rev().take_while(|(first_remove, _)| span.returned < *first_remove);
             items.keys().any(|item| !may_have(item, span)) || due.any(|(_, item)| !items.contains_key(item))
@@ -214,8 +214,8 @@ pub(super) fn members(operations: Spans<'_, '_>) -> bool {
     })
 }
 
-fn lifetimes<'a>(operations: Spans<'_, 'a>) -> QuickMap<&'a Value, Member> {
-    let (mut known, never) = (QuickMap::default(), u64::MAX);
+fn lifetimes<'a>(operations: Spans<'_, 'a>) -> FastMap<&'a Value, Member> {
+    let (mut known, never) = (FastMap::default(), u64::MAX);
     for span in operations {
         let Call::Add(item) = span.call else { continue };
         let new = Member {

@@ -7,7 +7,7 @@ use super::{Call, bounds, growth};
 pub struct Counter;
 
 impl Model for Counter {
-    // Wider than what is added, so that no history of fewer than 2⁶³ operations can overflow it.
+    // Wider than an increment, so that no history of fewer than 2⁶³ operations can overflow it.
     type State = i128;
     type Input = Call;
     type Output = Value;
@@ -21,7 +21,7 @@ impl Model for Counter {
             Call::Increment(delta) => {
                 let sum = state.checked_add(i128::from(*delta))?;
                 match output {
-                    Some(Value::Int(told)) => (i128::from(*told) == sum).then_some(sum),
+                    Some(Value::Int(reported)) => (i128::from(*reported) == sum).then_some(sum),
                     _ => Some(sum),
                 }
             }

@@ -1,6 +1,6 @@
 //! Decision procedures for grow-only objects, whose largest read reveals the order of updates.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::model::{Decision, Span};
 use super::super::value::Value;
 use super::Call;
@@ -18,10 +18,10 @@ fn decided(operations: Spans<'_, '_>, parts: Option<Vec<Part>>, changes: &[u32])
     order.map_or(Decision::Impossible, Decision::Order)
 }
 
-/// A list to which items are appended.
+/// Decides the history of an append-only list.
 pub(super) fn list(operations: Spans<'_, '_>) -> Decision {
     let mut longest: &[Value] = &[];
-    let mut numbers: QuickMap<&Value, u32> = QuickMap::default();
+    let mut numbers: FastMap<&Value, u32> = FastMap::default();
     for span in operations {
         match (span.call, span.output) {
             (Call::Append(item), _) => {
@@ -47,7 +47,7 @@ pub(super) fn list(operations: Spans<'_, '_>) -> Decision {
     })
 }
 
-/// A text, empty at first, to which others are appended.
+/// Decides the history of an append-only string that is initially empty.
 pub(super) fn text(operations: Spans<'_, '_>) -> Decision {
     let (mut longest, mut pieces) = ("", Pieces::default());
     for span in operations {
@@ -79,15 +79,15 @@ pub(super) fn text(operations: Spans<'_, '_>) -> Decision {
     decided(operations, operations.iter().map(part).collect(), &changes)
 }
 
-/// A counter to which the same is added each time.
+/// Decides the history of a counter whose non-zero increments are all the same positive amount.
 pub(super) fn sum(operations: Spans<'_, '_>) -> Decision {
     let mut deltas: Vec<i64> =
         operations.iter().filter_map(|span| delta(span)).filter(|delta| *delta != 0).collect();
     deltas.sort_unstable();
     deltas.dedup();
     match deltas[..] {
-        [] => alike(operations, 1),
-        [delta] if delta > 0 => alike(operations, i128::from(delta)),
+        [] => uniform_increments(operations, 1),
+        [delta] if delta > 0 => uniform_increments(operations, i128::from(delta)),
         _ => Decision::Unclear,
     }
 }
@@ -97,7 +97,7 @@ fn delta(span: &Span<'_, Call, Value>) -> Option<i64> {
 }
 
 /// The total that an operation reported, if valid for a counter.
-fn told(span: &Span<'_, Call, Value>) -> Result<Option<i128>, ()> {
+fn reported_total(span: &Span<'_, Call, Value>) -> Result<Option<i128>, ()> {
     match (span.call, span.output) {
         (_, Some(Value::Int(sum))) => Ok(Some(i128::from(*sum))),
         (Call::Read, Some(Value::Nil)) => Ok(Some(0)),
@@ -107,20 +107,20 @@ fn told(span: &Span<'_, Call, Value>) -> Result<Option<i128>, ()> {
     }
 }
 
-/// Every sum comes once.
-fn alike(operations: Spans<'_, '_>, step: i128) -> Decision {
+/// Decides a counter that grows by `step`. Each total occurs once, so it identifies a version.
+fn uniform_increments(operations: Spans<'_, '_>, step: i128) -> Decision {
     let mut parts = Vec::with_capacity(operations.len());
     let mut places: Vec<usize> = Vec::new();
-    let mut most = 0;
+    let mut highest = 0;
     for span in operations {
-        let place = match told(span) {
+        let place = match reported_total(span) {
             Ok(None) => None,
             Ok(Some(sum)) if sum >= 0 && sum % step == 0 && sum / step <= operations.len() as i128 => {
                 Some((sum / step) as usize)
             }
             _ => return Decision::Impossible,
         };
-        most = most.max(place.unwrap_or_default());
+        highest = highest.max(place.unwrap_or_default());
         parts.push(match (delta(span), place) {
             (Some(0) | None, Some(place)) => Part::Sees(place),
             (Some(0) | None, None) => Part::Idle,
@@ -132,9 +132,9 @@ fn alike(operations: Spans<'_, '_>, step: i128) -> Decision {
             }
         });
     }
-    let mut changes = vec![0; most];
+    let mut changes = vec![0; highest];
     for place in places {
-        // Two can't have come to one sum.
+        // Two increments cannot produce the same total.
         if std::mem::replace(&mut changes[place - 1], place as u32) != 0 {
             return Decision::Impossible;
         }

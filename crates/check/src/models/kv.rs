@@ -6,7 +6,7 @@ use super::super::roles::Roles;
 use super::super::value::Value;
 use super::register::changes_nothing;
 use super::rope::{PIECE_BYTES, Rope};
-use super::{Call, bounds, growth, projection, texts, told};
+use super::{Call, bounds, growth, if_outcome_matches, projection, texts};
 
 /// A key-value store model. Supports [`Call::Read`], [`Call::Write`], [`Call::Cas`] and [`Call::Append`] of text.
 ///
@@ -19,12 +19,12 @@ pub struct Kv {
     pub initial: Value,
 }
 
-/// What an entry holds.
+/// The state of one entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Entry {
-    /// Text.
+    /// A string.
     Text(Rope),
-    /// Anything else.
+    /// Any other value.
     Other(Value),
 }
 
@@ -68,7 +68,8 @@ impl Model for Kv {
             Call::Write(value) => Some(Entry::new(value)),
             Call::Cas { expected, new } => {
                 let matched = state.is(expected);
-                told(output, matched, ()).map(|()| if matched { Entry::new(new) } else { state.clone() })
+                if_outcome_matches(output, matched, ())
+                    .map(|()| if matched { Entry::new(new) } else { state.clone() })
             }
             Call::Append(suffix) => state.with(suffix),
             _ => None,

@@ -1,11 +1,11 @@
 //! Splits a string into the pieces that were written or appended to produce it.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 
 /// Distinct non-empty strings, numbered in the order of their insertion.
 #[derive(Default)]
 pub(super) struct Pieces<'a> {
-    numbers: QuickMap<&'a [u8], u32>,
+    numbers: FastMap<&'a [u8], u32>,
     texts: Vec<&'a str>,
     /// The distinct lengths, in ascending order.
     lengths: Vec<usize>,

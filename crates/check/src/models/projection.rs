@@ -2,7 +2,7 @@
 //!
 //! The first operation on an item decides whether all operations on it are kept.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::model::{Projection, Span};
 use super::super::value::Value;
 use super::Call;
@@ -12,7 +12,7 @@ type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
 
 /// Projects a set, a list or a queue.
 pub(super) fn collection(operations: Spans<'_, '_>, keeps: &dyn Fn(usize) -> bool) -> Projection<Value> {
-    let mut is_kept: QuickMap<&Value, bool> = QuickMap::default();
+    let mut is_kept: FastMap<&Value, bool> = FastMap::default();
     let selected: Vec<bool> = (operations.iter().enumerate())
         .map(|(op, span)| match item(span) {
             Some(item) => *is_kept.entry(item).or_insert_with(|| keeps(op)),

@@ -12,8 +12,8 @@ use super::{Call, fifo, projection};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Queue;
 
-/// All items that were ever enqueued, and how many of them have been taken. Queues that hold the same are equal,
-/// whatever was taken before.
+/// A queue's state: the enqueued items, and how many of them have been dequeued. Equality and hashing ignore the
+/// dequeued items.
 #[derive(Clone, Default)]
 pub struct Waiting {
     items: Sequence,
@@ -132,5 +132,5 @@ impl Model for Queue {
     }
 }
 
-/// The steps for each operation in a quick decision.
+/// The search steps per operation in [`Model::decide_quickly`].
 const QUICK_STEPS: usize = 16;

@@ -1,6 +1,6 @@
 use super::super::model::{Access, Decision, Effect, Model, Span};
 use super::super::value::Value;
-use super::{Call, bounds, told};
+use super::{Call, bounds, if_outcome_matches};
 
 /// A register model. Supports [`Call::Read`], [`Call::Write`] and [`Call::Cas`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -27,7 +27,7 @@ impl Model for Register {
             Call::Write(value) => Some(value.clone()),
             Call::Cas { expected, new } => {
                 let matched = state == expected;
-                told(output, matched, if matched { new } else { state }.clone())
+                if_outcome_matches(output, matched, if matched { new } else { state }.clone())
             }
             _ => None,
         }

@@ -2,8 +2,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// Text that shares its beginning with the text that it was made longer from. Equal texts are equal however they
-/// were put together.
+/// A persistent string: an append shares the existing prefix. Equality does not depend on how the string is split into
+/// pieces.
 #[derive(Clone, Default)]
 pub struct Rope {
     last: Option<Arc<Piece>>,
@@ -12,7 +12,7 @@ pub struct Rope {
 struct Piece {
     before: Option<Arc<Piece>>,
     text: Arc<str>,
-    /// Bytes up to the end of this piece.
+    /// The string's length in bytes, up to the end of this piece.
     length: usize,
     hash: u64,
 }
@@ -30,7 +30,7 @@ impl Rope {
         self.last.as_ref().map_or(0, |last| last.hash)
     }
 
-    /// The text with `suffix` at its end.
+    /// Returns the string with `suffix` appended.
     pub(super) fn with(&self, suffix: &Arc<str>) -> Self {
         if suffix.is_empty() {
             return self.clone();
@@ -42,7 +42,7 @@ impl Rope {
         Self { last: Some(Arc::new(piece)) }
     }
 
-    /// Whether `text` begins with it.
+    /// Whether this string is a prefix of `text`.
     pub(super) fn begins(&self, text: &str) -> bool {
         if self.len() > text.len() {
             return false;
@@ -96,7 +96,7 @@ impl Rope {
 }
 
 impl Drop for Piece {
-    // A text may have far more pieces than the stack is deep.
+    // Drops iteratively, because a string of many pieces would overflow the stack.
     fn drop(&mut self) {
         let mut next = self.before.take();
         while let Some(mut piece) = next.and_then(Arc::into_inner) {
@@ -126,7 +126,7 @@ impl fmt::Display for Rope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut pieces: Vec<&[u8]> = self.pieces().collect();
         pieces.reverse();
-        // Pieces are texts, so what they make is one too.
+        // Each piece is valid UTF-8, so the conversion loses nothing.
         write!(f, "{:?}", String::from_utf8_lossy(&pieces.concat()))
     }
 }
@@ -137,6 +137,6 @@ impl fmt::Debug for Rope {
     }
 }
 
-/// What one piece more takes beside its text, which belongs to the history.
+/// The memory of one more piece, excluding its text, which the history owns.
 pub(super) const PIECE_BYTES: usize = size_of::<Piece>() + 2 * size_of::<usize>();
 const BASE: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,19 +1,19 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// What an operation does to an object that is known to go through certain changes, one after the other.
+/// An operation's role in a history whose sequence of updates is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Part {
-    /// A change of this kind.
+    /// An update of this kind.
     Makes(u32),
-    /// It sees the object after so many changes.
+    /// A read of the state after this many updates.
     Sees(usize),
-    /// It may happen at any time.
+    /// An operation that is legal in any state.
     Idle,
 }
 
-/// When an operation was asked for and answered; the latter is the end of time if it is unknown, and it may then never have
-/// happened.
+/// An operation's invocation and response times. If the outcome is unknown, the response time is `u64::MAX` and the
+/// operation is optional.
 pub(super) type Time = (u64, u64);
 
 /// Finds an order whose first updates are `changes`, in O(n log n). Operations must be in invocation order, and reads
@@ -27,10 +27,10 @@ pub(super) fn schedule(times: &[Time], parts: &[Part], changes: &[u32]) -> Optio
         Part::Sees(_) | Part::Idle => None,
     }));
     let kinds = kinds.max().map_or(0, |last| last as usize + 1);
-    let mut line = Line {
+    let mut schedule = Schedule {
         changes,
         is_done: vec![false; times.len()],
-        makers: vec![BinaryHeap::new(); kinds],
+        updaters: vec![BinaryHeap::new(); kinds],
         observers: vec![Vec::new(); changes.len() + 1],
         place: 0,
         order: Vec::with_capacity(times.len()),
@@ -45,55 +45,57 @@ pub(super) fn schedule(times: &[Time], parts: &[Part], changes: &[u32]) -> Optio
     events.sort_unstable();
     for (_, returns, op) in events {
         match parts[op] {
-            Part::Makes(kind) if !returns => line.makers[kind as usize].push(Reverse((times[op].1, op))),
-            Part::Sees(place) if !returns => line.observers.get_mut(place)?.push(op),
-            Part::Idle if returns => line.order.push(op),
+            Part::Makes(kind) if !returns => {
+                schedule.updaters[kind as usize].push(Reverse((times[op].1, op)))
+            }
+            Part::Sees(place) if !returns => schedule.observers.get_mut(place)?.push(op),
+            Part::Idle if returns => schedule.order.push(op),
             Part::Idle => {}
-            _ if line.is_done[op] => {}
+            _ if schedule.is_done[op] => {}
             Part::Makes(kind) => {
-                while !line.is_done[op] {
-                    line.change(kind)?;
+                while !schedule.is_done[op] {
+                    schedule.change(kind)?;
                 }
             }
             Part::Sees(place) => {
-                while line.place < place {
-                    line.change(0)?;
+                while schedule.place < place {
+                    schedule.change(0)?;
                 }
-                line.observe();
-                if !line.is_done[op] {
+                schedule.observe();
+                if !schedule.is_done[op] {
                     return None;
                 }
             }
         }
     }
-    Some(line.order)
+    Some(schedule.order)
 }
 
-struct Line<'a> {
+struct Schedule<'a> {
     changes: &'a [u32],
     is_done: Vec<bool>,
     /// Unused in-flight updates of each kind, earliest response first.
-    makers: Vec<BinaryHeap<Reverse<(u64, usize)>>>,
+    updaters: Vec<BinaryHeap<Reverse<(u64, usize)>>>,
     /// The in-flight reads of each version.
     observers: Vec<Vec<usize>>,
-    /// How many changes have been made.
+    /// The number of linearized updates.
     place: usize,
     order: Vec<usize>,
 }
 
-impl Line<'_> {
-    /// Makes the next change; one of kind `other` where anything may come.
+impl Schedule<'_> {
+    /// Linearizes the next update. Past the end of `changes`, it picks one of kind `other`.
     fn change(&mut self, other: u32) -> Option<()> {
         self.observe();
         let kind = self.changes.get(self.place).copied().unwrap_or(other);
-        let Reverse((_, op)) = self.makers[kind as usize].pop()?;
+        let Reverse((_, op)) = self.updaters[kind as usize].pop()?;
         self.is_done[op] = true;
         self.order.push(op);
         self.place += 1;
         Some(())
     }
 
-    /// Lets everybody look who sees the object as it is now.
+    /// Linearizes all in-flight reads of the current version.
     fn observe(&mut self) {
         let Some(observers) = self.observers.get_mut(self.place) else { return };
         for op in observers.drain(..) {

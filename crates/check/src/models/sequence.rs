@@ -2,12 +2,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::super::linear::intern::Quick;
+use super::super::linear::intern::FastHasher;
 use super::super::value::Value;
 
-/// A list that shares its beginning with the list that it was made longer from, so that each item costs its own
-/// place alone, however many states hold it. Any place is found in O(log n) steps back (Myers, "An Applicative
-/// Random-Access Stack", Inf. Process. Lett. 1983).
+/// A persistent list: an append shares the existing prefix, so each item is stored once however many states hold it.
+/// Indexing takes O(log n) (Myers, "An Applicative Random-Access Stack", Inf. Process. Lett. 1983).
 #[derive(Clone, Default)]
 pub struct Sequence {
     last: Option<Arc<Link>>,
@@ -15,7 +14,7 @@ pub struct Sequence {
 
 struct Link {
     before: Option<Arc<Link>>,
-    /// A link further back, by which most of them are passed.
+    /// A skip pointer to an earlier link.
     jump: Option<Arc<Link>>,
     item: Value,
     length: usize,
@@ -27,12 +26,13 @@ impl Sequence {
         length(self.last.as_ref())
     }
 
-    /// A polynomial of the items' hashes, the last one's the lowest: see [`super::queue`].
+    /// A polynomial hash in which the last item has the lowest power. [`super::queue`] relies on this to subtract a
+    /// prefix.
     pub(super) fn hash(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.hash)
     }
 
-    /// The list with `item` at its end.
+    /// Returns the list with `item` appended.
     pub(super) fn with(&self, item: Value) -> Self {
         let before = self.last.clone();
         let jump = before.as_ref().and_then(|last| {
@@ -44,7 +44,7 @@ impl Sequence {
         Self { last: Some(Arc::new(Link { before, jump, item, length: self.len() + 1, hash })) }
     }
 
-    /// The item at a place from 0.
+    /// The item at a zero-based index.
     pub(super) fn item(&self, place: usize) -> Option<&Value> {
         let mut link = self.last.as_ref().filter(|last| place < last.length)?;
         while link.length > place + 1 {
@@ -54,13 +54,13 @@ impl Sequence {
         Some(&link.item)
     }
 
-    /// Whether `items` begin with the list.
+    /// Whether this list is a prefix of `items`.
     pub(super) fn begins(&self, items: &[Value]) -> bool {
         self.len() <= items.len()
             && self.backwards().zip(items[..self.len()].iter().rev()).all(|(a, b)| a == b)
     }
 
-    /// Whether the last `count` items of both are equal. Where both share a list they are not looked at.
+    /// Whether the last `count` items of both lists are equal. Shared links are not compared.
     pub(super) fn ends_like(&self, other: &Self, count: usize) -> bool {
         let (mut own, mut others) = (self.last.as_ref(), other.last.as_ref());
         for _ in 0..count {
@@ -85,7 +85,7 @@ impl Sequence {
         })
     }
 
-    /// The items from a place on.
+    /// The items from index `place` on.
     pub(super) fn items_from(&self, place: usize) -> Vec<&Value> {
         let mut items: Vec<&Value> = self.backwards().take(self.len().saturating_sub(place)).collect();
         items.reverse();
@@ -99,7 +99,7 @@ fn length(link: Option<&Arc<Link>>) -> usize {
 
 /// The hash of a list with one more item.
 pub(super) fn extended(hash: u64, item: &Value) -> u64 {
-    let mut hasher = Quick::default();
+    let mut hasher = FastHasher::default();
     item.hash(&mut hasher);
     hash.wrapping_mul(BASE).wrapping_add(hasher.finish())
 }
@@ -136,7 +136,7 @@ impl fmt::Debug for Sequence {
     }
 }
 
-/// What one item more takes.
+/// The memory of one more item.
 pub(super) const LINK_BYTES: usize = size_of::<Link>() + 2 * size_of::<usize>();
-/// Odd, so that no power of it is zero.
+/// The base is odd, so that no power of it wraps to zero.
 pub(super) const BASE: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use super::super::model::{Decision, Effect, Model, Projection, Span};
 use super::super::value::Value;
 use super::trie::{PATH_BYTES, Trie};
-use super::{Call, additions, bounds, projection, told};
+use super::{Call, additions, bounds, if_outcome_matches, projection};
 
 /// A set model, initially empty. Supports [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,14 +22,15 @@ impl Model for Set {
         match input {
             Call::Add(item) => {
                 let is_new = !state.contains(item);
-                told(output, is_new, ()).map(|()| if is_new { state.with(item) } else { state.clone() })
+                if_outcome_matches(output, is_new, ())
+                    .map(|()| if is_new { state.with(item) } else { state.clone() })
             }
             Call::Remove(item) => {
-                let was_there = state.contains(item);
-                told(output, was_there, ())
-                    .map(|()| if was_there { state.without(item) } else { state.clone() })
+                let was_present = state.contains(item);
+                if_outcome_matches(output, was_present, ())
+                    .map(|()| if was_present { state.without(item) } else { state.clone() })
             }
-            Call::Contains(item) => told(output, state.contains(item), state.clone()),
+            Call::Contains(item) => if_outcome_matches(output, state.contains(item), state.clone()),
             Call::Read => output.is_none_or(|read| same_items(state, read)).then(|| state.clone()),
             _ => None,
         }
@@ -55,9 +56,9 @@ impl Model for Set {
                 state.len() <= read.len() && state.items().iter().all(|item| read.binary_search(item).is_ok())
             }
             (Call::Read, Some(Value::Nil)) => state.len() == 0,
-            (Call::Contains(item) | Call::Add(item) | Call::Remove(item), Some(Value::Bool(there))) => {
-                // A remove or a question that finds nothing needs it not to be there now.
-                *there || matches!(input, Call::Add(_)) || !state.contains(item)
+            (Call::Contains(item) | Call::Add(item) | Call::Remove(item), Some(Value::Bool(present))) => {
+                // Additions cannot make an item absent, so an operation that missed the item needs it to be absent now.
+                *present || matches!(input, Call::Add(_)) || !state.contains(item)
             }
             _ => true,
         }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::model::Span;
 use super::super::roles::{Role, Roles};
 use super::super::value::Value;
@@ -31,7 +31,8 @@ pub(super) fn roles<'a>(initial: &'a Value, operations: &[Span<'a, Call, Value>]
         }
     }
     let mut certain = true;
-    // Shorter texts first: who appended to one can't have done so before all who saw it had begun to look.
+    // Process shorter strings first. The invocations of a string's reads are a lower bound on the time of the append
+    // that extends it.
     let mut seen: Vec<(&[u8], u64)> = Vec::new();
     for span in operations {
         if let Some(value) = found(span) {
@@ -61,7 +62,7 @@ pub(super) fn roles<'a>(initial: &'a Value, operations: &[Span<'a, Call, Value>]
             _ => return None,
         };
     }
-    // A text that was written may be one that was appended to as well.
+    // A written string that ends in an appended suffix may also be the result of an append.
     certain &= !texts.ends[..written].iter().any(|text| suffixes.ending(text).next().is_some());
     for (op, span) in operations.iter().enumerate() {
         if matches!(span.call, Call::Append(_)) {
@@ -84,11 +85,11 @@ fn text(value: &Value) -> Option<&[u8]> {
     }
 }
 
-/// Numbers for texts, by their lengths and hashes.
+/// Assigns a version number to each string, keyed by its length and hash.
 struct Texts<'a> {
-    numbers: QuickMap<(usize, u64), u32>,
+    numbers: FastMap<(usize, u64), u32>,
     ends: Vec<&'a [u8]>,
-    /// When each was there at the earliest, as far as that is known.
+    /// For each version, a lower bound on the time at which it can be replaced.
     from: Vec<u64>,
     hashes: Vec<u64>,
 }
@@ -96,7 +97,7 @@ struct Texts<'a> {
 impl<'a> Texts<'a> {
     fn new(initial: &'a [u8]) -> Self {
         let mut this =
-            Self { numbers: QuickMap::default(), ends: Vec::new(), from: Vec::new(), hashes: Vec::new() };
+            Self { numbers: FastMap::default(), ends: Vec::new(), from: Vec::new(), hashes: Vec::new() };
         this.number(initial);
         this
     }
@@ -121,10 +122,10 @@ impl<'a> Texts<'a> {
         self.ends.len() as u32 - 1
     }
 
-    /// The number of a text that was written or seen.
+    /// The version of a string that was written or read.
     fn known(&self, text: &[u8]) -> Option<u32> {
         let number = *self.numbers.get(&key(text))?;
-        // Two texts with one hash are none of ours.
+        // On a hash collision, the string counts as unknown.
         (self.ends[number as usize] == text).then_some(number)
     }
 
@@ -137,7 +138,8 @@ impl<'a> Texts<'a> {
         })
     }
 
-    /// The number of a text, and of all that it was made of, whose makers are noted.
+    /// Returns the version of a string. Also numbers the prefixes that it was built from, and records the append that
+    /// produced each.
     fn find(
         &mut self,
         text: &'a [u8],
@@ -156,13 +158,13 @@ impl<'a> Texts<'a> {
             if let Some(number) = self.numbers.get(&(end, self.hashes[end])) {
                 break (self.ends[*number as usize] == &text[..end]).then_some(*number)?;
             }
-            let mut makers = suffixes.ending(&text[..end]);
-            let (length, count) = makers.next()?;
-            *certain &= makers.next().is_none() && count == 1;
+            let mut candidates = suffixes.ending(&text[..end]);
+            let (length, count) = candidates.next()?;
+            *certain &= candidates.next().is_none() && count == 1;
             steps.push((end, &text[end - length..end]));
             end -= length;
         };
-        // Who appends as soon as anybody could leaves the most time to those after it.
+        // Choosing the earliest possible append leaves the most time for the later ones.
         let mut from = self.from[state as usize];
         while let Some((end, suffix)) = steps.pop() {
             let op = suffixes.take(suffix, from, operations)?;
@@ -176,34 +178,34 @@ impl<'a> Texts<'a> {
     }
 }
 
-/// Which operations appended each text of one length, in the order of their invocation.
-type Appends<'a> = QuickMap<&'a [u8], VecDeque<u32>>;
+/// The appends of each suffix of one length, in invocation order.
+type Appends<'a> = FastMap<&'a [u8], VecDeque<u32>>;
 
-/// What was appended.
+/// The appended suffixes.
 #[derive(Default)]
 struct Suffixes<'a> {
     by_length: Vec<(usize, Appends<'a>)>,
-    /// For each append whose doing was seen, the state that it left and the one before.
-    made: QuickMap<u32, (u32, u32)>,
+    /// For each observed append, the version that it produced and the version before it.
+    made: FastMap<u32, (u32, u32)>,
 }
 
 impl<'a> Suffixes<'a> {
-    /// `None` if nothing is appended, or texts of too many lengths.
+    /// Records an append. Returns `None` if the suffix is empty, or if there are too many distinct lengths.
     fn add(&mut self, suffix: &'a [u8], op: u32) -> Option<()> {
         if suffix.is_empty() {
             return None;
         }
         let place = self.by_length.iter().position(|(length, _)| *length == suffix.len());
         let place = place.unwrap_or_else(|| {
-            self.by_length.push((suffix.len(), QuickMap::default()));
+            self.by_length.push((suffix.len(), FastMap::default()));
             self.by_length.len() - 1
         });
         self.by_length[place].1.entry(suffix).or_default().push_back(op);
         (self.by_length.len() <= LENGTHS_MAX).then_some(())
     }
 
-    /// An operation that can have appended the text as early as any at `from` or after it. Of several the first to
-    /// return, because the others can still do it later.
+    /// Takes the append of `suffix` that can be linearized earliest at or after `from`. A tie goes to the first to
+    /// return, because the others can still be used later.
     fn take(&mut self, suffix: &[u8], from: u64, operations: &[Span<'_, Call, Value>]) -> Option<u32> {
         let (_, appends) = self.by_length.iter_mut().find(|(length, _)| *length == suffix.len())?;
         let ops = appends.get_mut(suffix)?;
@@ -215,7 +217,7 @@ impl<'a> Suffixes<'a> {
         ops.remove(place.unwrap_or(begun).min(last))
     }
 
-    /// The lengths of what may have been appended last to a text, and how many operations did so that are left.
+    /// The appended suffixes that `text` ends in, as (length, number of unused appends).
     fn ending(&self, text: &[u8]) -> impl Iterator<Item = (usize, usize)> {
         self.by_length.iter().filter_map(move |(length, ops)| {
             let start = text.len().checked_sub(*length)?;
@@ -233,5 +235,5 @@ fn extended(hash: u64, byte: u8) -> u64 {
 }
 
 const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Operations that are weighed against one another.
+/// The maximum number of appends to compare for one choice.
 const OPEN_MAX: usize = 256;

@@ -2,12 +2,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::super::linear::intern::Quick;
+use super::super::linear::intern::FastHasher;
 use super::super::value::Value;
 
-/// A set that shares all but a path with the set that it was made from. It is a trie over the items' hashes that
-/// forks where two of them first differ (Morrison, "PATRICIA", J. ACM 1968), so its shape depends on its items
-/// alone.
+/// A persistent set: an update copies only one path. It is a trie over the items' hashes that branches at the first bit
+/// in which they differ (Morrison, "PATRICIA", J. ACM 1968), so its shape depends only on its items.
 #[derive(Clone, Default)]
 pub struct Trie {
     root: Option<Arc<Node>>,
@@ -18,7 +17,7 @@ pub struct Trie {
 enum Node {
     /// All items of one hash, in ascending order.
     Leaf { hash: u64, items: Vec<Value> },
-    /// Those whose hashes lack this bit, and those that have it. They agree in all higher ones.
+    /// The subtrees whose hashes have `bit` clear and set. They agree in all higher bits.
     Fork { bit: u32, sides: [Arc<Node>; 2] },
 }
 
@@ -39,7 +38,7 @@ impl Trie {
         false
     }
 
-    /// The set with an item that it lacks.
+    /// Returns the set with `item` added. The item must be absent.
     pub(super) fn with(&self, item: &Value) -> Self {
         let hash = hash_of(item);
         let root = match &self.root {
@@ -49,7 +48,7 @@ impl Trie {
         Self { root: Some(root), length: self.length + 1, hash: self.hash.wrapping_add(hash) }
     }
 
-    /// The set without an item that it has.
+    /// Returns the set with `item` removed. The item must be present.
     pub(super) fn without(&self, item: &Value) -> Self {
         let hash = hash_of(item);
         let root = self.root.as_ref().and_then(|root| without(root, hash, item));
@@ -59,11 +58,11 @@ impl Trie {
     /// The items, in ascending order.
     pub(super) fn items(&self) -> Vec<&Value> {
         let mut found = Vec::with_capacity(self.length);
-        let mut waiting: Vec<&Node> = self.root.iter().map(|root| &**root).collect();
-        while let Some(node) = waiting.pop() {
+        let mut stack: Vec<&Node> = self.root.iter().map(|root| &**root).collect();
+        while let Some(node) = stack.pop() {
             match node {
                 Node::Leaf { items, .. } => found.extend(items),
-                Node::Fork { sides, .. } => waiting.extend(sides.iter().map(|side| &**side)),
+                Node::Fork { sides, .. } => stack.extend(sides.iter().map(|side| &**side)),
             }
         }
         found.sort();
@@ -130,7 +129,7 @@ fn side(hash: u64, bit: u32) -> usize {
 }
 
 fn hash_of(item: &Value) -> u64 {
-    let mut hasher = Quick::default();
+    let mut hasher = FastHasher::default();
     item.hash(&mut hasher);
     hasher.finish()
 }
@@ -172,5 +171,5 @@ impl fmt::Debug for Trie {
     }
 }
 
-/// What one item more takes: its leaf, and the forks of a path to it in a set of moderate size.
+/// The estimated memory of one more item: its leaf, and the path to it in a set of moderate size.
 pub(super) const PATH_BYTES: usize = 16 * (size_of::<Node>() + 2 * size_of::<usize>());

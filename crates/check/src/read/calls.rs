@@ -8,7 +8,7 @@ use super::event::{Event, EventKind};
 use super::fields::is_transaction;
 use super::name::ModelName;
 
-/// What an event asks of a model. `value` is that of the invocation, without the key.
+/// Converts an event to a call of `model`. `value` is the invocation's value, without the key.
 pub(super) fn call(model: ModelName, function: &str, value: &Value) -> Result<Call, ReadErrorKind> {
     let bad = |expected| ReadErrorKind::BadValue {
         function: function.to_owned(),
@@ -52,36 +52,36 @@ pub(super) fn call(model: ModelName, function: &str, value: &Value) -> Result<Ca
     Ok(call)
 }
 
-/// The answer that the value of a completion gives to a call; `Err` says what no object of the model can be without, so
-/// that a history of another kind is not taken for a violated one.
-pub(super) fn output(model: ModelName, call: &Call, told: &Value) -> Result<Value, &'static str> {
+/// Converts a completion's value to the output of `call`. If the model can never return such a value, `Err` describes
+/// the expected one. This keeps a history of another model from being reported as a violation.
+pub(super) fn output(model: ModelName, call: &Call, completion: &Value) -> Result<Value, &'static str> {
     Ok(match call {
-        Call::Dequeue if matches!(told, Value::Word(word) if &**word == ":empty") => Value::Nil,
-        Call::Read => match (model, told) {
+        Call::Dequeue if matches!(completion, Value::Word(word) if &**word == ":empty") => Value::Nil,
+        Call::Read => match (model, completion) {
             (_, Value::Nil)
             | (ModelName::Counter, Value::Int(_) | Value::Number(_))
             | (ModelName::Set, Value::List(_) | Value::Set(_))
             | (ModelName::AppendList, Value::List(_))
-            | (ModelName::Register | ModelName::CasRegister | ModelName::Kv, _) => told.clone(),
+            | (ModelName::Register | ModelName::CasRegister | ModelName::Kv, _) => completion.clone(),
             (ModelName::Counter, _) => return Err("a number"),
             _ => return Err("a list"),
         },
-        Call::Dequeue => told.clone(),
-        Call::Cas { .. } => Value::Bool(*told != Value::Bool(false)),
-        Call::Add(item) | Call::Remove(item) if item != told => truth(told),
-        Call::Contains(_) => match truth(told.pair().map_or(told, |(_, answer)| answer)) {
+        Call::Dequeue => completion.clone(),
+        Call::Cas { .. } => Value::Bool(*completion != Value::Bool(false)),
+        Call::Add(item) | Call::Remove(item) if item != completion => bool_or_nil(completion),
+        Call::Contains(_) => match bool_or_nil(completion.pair().map_or(completion, |(_, answer)| answer)) {
             Value::Nil => return Err("true or false"),
             answer => answer,
         },
-        Call::Acquire | Call::Release => Value::Bool(*told != Value::Bool(false)),
-        Call::Increment(_) if matches!(told, Value::Int(_)) => told.clone(),
+        Call::Acquire | Call::Release => Value::Bool(*completion != Value::Bool(false)),
+        Call::Increment(_) if matches!(completion, Value::Int(_)) => completion.clone(),
         _ => Value::Nil,
     })
 }
 
 /// Decides whether increment responses echo the argument or give the new total. A system is assumed to be uniform, so
 /// one response that is not an echo decides for all.
-pub(super) fn settle_sums(operations: &mut [Operation], asked: &[(usize, Value)]) {
+pub(super) fn resolve_increment_outputs(operations: &mut [Operation], increments: &[(usize, Value)]) {
     let is_sum = |(id, value): &(usize, Value)| {
         let Operation { call: Call::Increment(delta), reply: Reply::Returned { output, .. }, .. } =
             &operations[*id]
@@ -91,9 +91,9 @@ pub(super) fn settle_sums(operations: &mut [Operation], asked: &[(usize, Value)]
         // Without a value, only the call holds the amount.
         *output != Value::Nil && output != value && *output != Value::Int(*delta)
     };
-    let are_sums = asked.iter().any(is_sum);
+    let are_sums = increments.iter().any(is_sum);
     if !are_sums {
-        for (id, _) in asked {
+        for (id, _) in increments {
             if let Reply::Returned { output, .. } = &mut operations[*id].reply {
                 *output = Value::Nil;
             }
@@ -101,37 +101,39 @@ pub(super) fn settle_sums(operations: &mut [Operation], asked: &[(usize, Value)]
     }
 }
 
-/// Whether the call asks for a single value, of which nil may mean that it was not written down.
-pub(super) fn is_value(model: ModelName, call: &Call) -> bool {
+/// Whether the call reads a single value, for which nil can mean that the response was not recorded.
+pub(super) fn is_single_value_read(model: ModelName, call: &Call) -> bool {
     *call == Call::Read && matches!(model, ModelName::Register | ModelName::CasRegister | ModelName::Kv)
 }
 
-/// Whether the value of a completion is the operation's argument, in place of the one that was `asked` for. It is not
-/// if it is only an acknowledgement, or another kind of value.
-pub(super) fn replaces(model: ModelName, function: &str, asked: &Value, told: &Value) -> bool {
-    if told == asked {
+/// Whether the completion's value replaces the invocation's as the operation's argument. It does not if it is only an
+/// acknowledgement, or another kind of value.
+pub(super) fn replaces(model: ModelName, function: &str, invocation: &Value, completion: &Value) -> bool {
+    if completion == invocation {
         return false;
     }
-    let is_acknowledgement = match told {
+    let is_acknowledgement = match completion {
         Value::Nil | Value::Bool(_) => true,
         Value::Word(text) | Value::Text(text) => {
-            text.is_empty() || text.trim_start_matches(':').eq_ignore_ascii_case("ok") || is_late(told)
+            text.is_empty()
+                || text.trim_start_matches(':').eq_ignore_ascii_case("ok")
+                || is_timeout_marker(completion)
         }
         _ => false,
     };
-    let is_open = *asked == Value::Nil;
+    let is_unspecified = *invocation == Value::Nil;
     match verb(model, function) {
         _ if is_acknowledgement => false,
-        Some(Verb::Cas) => told.pair().or_else(|| named_pair(told)).is_some(),
-        Some(Verb::Write) => is_open || discriminant(asked) == discriminant(told),
-        // These may also answer with a length.
-        Some(Verb::Append | Verb::Add | Verb::Remove | Verb::Enqueue) => is_open,
+        Some(Verb::Cas) => completion.pair().or_else(|| named_pair(completion)).is_some(),
+        Some(Verb::Write) => is_unspecified || discriminant(invocation) == discriminant(completion),
+        // These operations may also return a length.
+        Some(Verb::Append | Verb::Add | Verb::Remove | Verb::Enqueue) => is_unspecified,
         _ => false,
     }
 }
 
-/// The event of an operation whose value is missing or probably stands under another name. `has_values` is whether
-/// any event of the file has a value other than nil.
+/// Returns the operation's event whose value is missing or probably has another field name. `has_values` is whether any
+/// event of the file has a value other than nil.
 pub(super) fn lacks_value<'e>(
     model: ModelName,
     (function, value): (&str, &Value),
@@ -158,36 +160,37 @@ pub(super) fn lacks_value<'e>(
     }
 }
 
-/// Whether a `fail` reports only a timeout, so that the operation may have happened all the same. A value that was
-/// asked for is no reason, and neither is the error of a transaction, which Elle takes as aborted.
-pub(super) fn is_timeout(asked: &Event<'_>, event: &Event<'_>) -> bool {
+/// Whether a `fail` reports only a timeout, so that the operation may still have taken effect. A timeout marker that
+/// repeats the invocation's value does not count. Neither does the error of a transaction, which Elle treats as
+/// aborted.
+pub(super) fn is_timeout(invocation: &Event<'_>, event: &Event<'_>) -> bool {
     let cause = event.error.items().and_then(<[Value]>::first).unwrap_or(&event.error);
     let parts = event.value.items().unwrap_or(std::slice::from_ref(&event.value));
-    (is_late(cause) && !is_transaction(&asked.value))
-        || (event.value != asked.value && parts.iter().any(is_late))
+    (is_timeout_marker(cause) && !is_transaction(&invocation.value))
+        || (event.value != invocation.value && parts.iter().any(is_timeout_marker))
 }
 
-fn is_late(told: &Value) -> bool {
-    matches!(told, Value::Word(text) | Value::Text(text)
+fn is_timeout_marker(completion: &Value) -> bool {
+    matches!(completion, Value::Word(text) | Value::Text(text)
         if matches!(text.trim_start_matches(':'), "timed-out" | "timed out" | "timeout"))
 }
 
-/// Whether nothing but a key belongs to an operation, which may then stand without a pair around it.
+/// Whether the operation takes only a key, which may then appear without a pair around it.
 pub(super) fn needs_key_alone(model: ModelName, function: &str) -> bool {
     model == ModelName::Kv && matches!(verb(model, function), Some(Verb::Read | Verb::Delete))
 }
 
-/// Whether the event's value is `[key [expected new]]` where another's is `[key value]`.
+/// Whether the function is a compare-and-set, whose keyed value is `[key [expected new]]` instead of `[key value]`.
 pub(super) fn is_cas(model: ModelName, function: &str) -> bool {
     matches!(verb(model, function), Some(Verb::Cas))
 }
 
-/// Whether the event's value is, once it is over, the list of all items that were taken from a queue.
+/// Whether the function is a drain, whose completion lists all items that it dequeued.
 pub(super) fn is_drain(model: ModelName, function: &str) -> bool {
     matches!(verb(model, function), Some(Verb::Drain))
 }
 
-/// The parts of `{:old 1, :new 2}`, with either name for the first.
+/// The parts of `{:old 1, :new 2}`. They may also be named `:expected` and `:value`.
 fn named_pair(value: &Value) -> Option<(&Value, &Value)> {
     let Value::Map(entries) = value else { return None };
     let part = |names: [&str; 2]| {
@@ -197,7 +200,7 @@ fn named_pair(value: &Value) -> Option<(&Value, &Value)> {
     Some((part(["old", "expected"])?, part(["new", "value"])?))
 }
 
-fn truth(value: &Value) -> Value {
+fn bool_or_nil(value: &Value) -> Value {
     if matches!(value, Value::Bool(_)) { value.clone() } else { Value::Nil }
 }
 
@@ -244,7 +247,7 @@ fn verb(model: ModelName, function: &str) -> Option<Verb> {
     })
 }
 
-/// The value for an error message, cut where it gets long.
+/// Formats a value for an error message, truncating a long one.
 pub(super) fn shortened(value: &Value) -> String {
     let mut text = value.to_string();
     if let Some((end, _)) = text.char_indices().nth(SHOWN_MAX) {

@@ -2,12 +2,12 @@ use super::error::{ReadError, ReadErrorKind};
 
 /// An error at a byte offset. Finding its line takes linear time, so that waits until it is reported.
 #[derive(Clone, Debug)]
-pub(super) struct Flaw {
+pub(super) struct OffsetError {
     pub(super) at: usize,
     pub(super) kind: ReadErrorKind,
 }
 
-impl Flaw {
+impl OffsetError {
     pub(super) fn locate(self, text: &str) -> ReadError {
         let before = &text.as_bytes()[..self.at.min(text.len())];
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -18,7 +18,7 @@ impl Flaw {
     }
 }
 
-/// A place in a text.
+/// A position in a text.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cursor<'a> {
     text: &'a str,
@@ -49,36 +49,38 @@ impl<'a> Cursor<'a> {
         self.text.as_bytes().get(self.at + 1).copied()
     }
 
-    /// Passes `byte` if it comes next.
+    /// Consumes `byte` if it comes next.
     #[inline]
-    pub(super) fn pass(&mut self, byte: u8) -> bool {
-        let comes = self.peek() == Some(byte);
-        self.at += usize::from(comes);
-        comes
+    pub(super) fn consume(&mut self, byte: u8) -> bool {
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
     }
 
-    /// Passes `word` and a space if they come next.
+    /// Consumes `word` and a space if they come next.
     #[inline]
-    pub(super) fn pass_word(&mut self, word: &str) -> bool {
-        let comes = matches!(self.text.as_bytes()[self.at..].strip_prefix(word.as_bytes()), Some([b' ', ..]));
-        if comes {
+    pub(super) fn consume_word(&mut self, word: &str) -> bool {
+        let is_next =
+            matches!(self.text.as_bytes()[self.at..].strip_prefix(word.as_bytes()), Some([b' ', ..]));
+        if is_next {
             self.at += word.len() + 1;
         }
-        comes
+        is_next
     }
 
-    /// Passes all before the next quote or backslash, eight bytes at a time.
+    /// Consumes the text up to the next quote or backslash, eight bytes at a time.
     #[inline]
     pub(super) fn take_plain(&mut self) -> &'a str {
         const ONES: u64 = u64::from_le_bytes([1; 8]);
         let from = self.at;
         while let Some(bytes) = self.text.as_bytes()[self.at..].first_chunk() {
-            // The lowest byte that is zero is the lowest whose top bit is set by taking one away.
-            let marks = |byte: u8| {
+            // XOR turns matching bytes into zero. The lowest zero byte is the lowest whose top bit the subtraction
+            // newly sets.
+            let matches_of = |byte: u8| {
                 let word = u64::from_le_bytes(*bytes) ^ (ONES * u64::from(byte));
                 word.wrapping_sub(ONES) & !word & (ONES << 7)
             };
-            let found = marks(b'"') | marks(b'\\');
+            let found = matches_of(b'"') | matches_of(b'\\');
             if found != 0 {
                 self.at += found.trailing_zeros() as usize / 8;
                 return self.slice(from);
@@ -89,26 +91,26 @@ impl<'a> Cursor<'a> {
         self.slice(from)
     }
 
-    /// Passes all bytes that `belongs` holds of. Bytes of characters beyond ASCII always belong together, so
-    /// `belongs` must answer the same for all of them.
+    /// Consumes bytes while `predicate` holds. It must give the same result for all non-ASCII bytes, so that no
+    /// character is split.
     #[inline]
-    pub(super) fn take_while(&mut self, belongs: impl Fn(u8) -> bool) -> &'a str {
+    pub(super) fn take_while(&mut self, predicate: impl Fn(u8) -> bool) -> &'a str {
         let rest = &self.text.as_bytes()[self.at..];
-        let length = rest.iter().position(|byte| !belongs(*byte)).unwrap_or(rest.len());
+        let length = rest.iter().position(|byte| !predicate(*byte)).unwrap_or(rest.len());
         self.at += length;
         self.text.get(self.at - length..self.at).unwrap_or("")
     }
 
-    /// Passes a line between events that other tools take for a remark: one that begins with `# ` or `//`.
-    pub(super) fn skip_remark(&mut self) -> bool {
-        let is_remark = starts_remark(&self.text[self.at..]);
-        if is_remark {
+    /// Skips a line between events that other tools treat as a comment: one that begins with `# ` or `//`.
+    pub(super) fn skip_comment(&mut self) -> bool {
+        let is_comment = starts_comment(&self.text[self.at..]);
+        if is_comment {
             self.take_while(|byte| byte != b'\n');
         }
-        is_remark
+        is_comment
     }
 
-    /// Passes one character.
+    /// Consumes one character.
     pub(super) fn next_char(&mut self) -> Option<char> {
         let next = self.text.get(self.at..)?.chars().next()?;
         self.at += next.len_utf8();
@@ -124,7 +126,7 @@ impl<'a> Cursor<'a> {
         self.text.get(self.at..).unwrap_or("")
     }
 
-    /// Passes the string that starts here, whatever escapes it has. False if it does not end.
+    /// Skips the string that starts here, without validating its escapes. Returns false if it is unterminated.
     pub(super) fn skip_string(&mut self) -> bool {
         self.skip(1);
         loop {
@@ -136,27 +138,27 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    pub(super) fn error(&self, kind: ReadErrorKind) -> Flaw {
-        Flaw { at: self.at, kind }
+    pub(super) fn error(&self, kind: ReadErrorKind) -> OffsetError {
+        OffsetError { at: self.at, kind }
     }
 
-    pub(super) fn expected<T>(&self, what: &'static str) -> Result<T, Flaw> {
+    pub(super) fn expected<T>(&self, what: &'static str) -> Result<T, OffsetError> {
         Err(self.error(ReadErrorKind::Expected(what)))
     }
 }
 
-pub(super) fn unfinished(at: usize, what: &'static str) -> Flaw {
-    Flaw { at, kind: ReadErrorKind::Unfinished(what) }
+pub(super) fn unfinished(at: usize, what: &'static str) -> OffsetError {
+    OffsetError { at, kind: ReadErrorKind::Unfinished(what) }
 }
 
-/// Whether a text begins with a remark that no format here has of its own. A `#` right before something else is
-/// a tag of EDN.
-pub(super) fn starts_remark(text: &str) -> bool {
+/// Whether `text` starts with a `#` or `//` comment, which no supported format defines. A `#` that is followed directly
+/// by other text is an EDN tag.
+pub(super) fn starts_comment(text: &str) -> bool {
     match text.strip_prefix('#') {
         Some(rest) => rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n', '!']),
         None => text.starts_with("//"),
     }
 }
 
-/// How deep brackets may be nested.
+/// The maximum nesting depth of brackets.
 pub(super) const DEPTH_MAX: u32 = 64;

@@ -1,32 +1,32 @@
 use std::borrow::Cow;
 
 use super::super::value::Value;
-use super::cursor::{Cursor, DEPTH_MAX, Flaw, unfinished};
+use super::cursor::{Cursor, DEPTH_MAX, OffsetError, unfinished};
 use super::error::ReadErrorKind;
 use super::event::{Event, Events};
-use super::fields::{Field, Met, skip_other_line};
+use super::fields::{Field, ParsedFields, skip_other_line};
 use super::name::{is_cut_tag, starts_events};
 use super::number;
 use super::texts::Texts;
 
-/// All events of a text: maps one after the other, or in one vector or list.
-pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
-    // Most events take more bytes; growing would copy them all again.
+/// Parses all events: a sequence of maps, or one vector or list of them.
+pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, OffsetError> {
+    // Most events are longer than `EVENT_BYTES`, so this avoids the copy of a reallocation.
     let mut events = Events { list: Vec::with_capacity(cursor.length() / EVENT_BYTES), skipped: 0 };
-    let mut around: Option<(u8, usize)> = None;
-    let (mut anything, mut is_over) = (false, false);
+    let mut enclosing: Option<(u8, usize)> = None;
+    let (mut has_content, mut is_closed) = (false, false);
     let mut texts = Texts::new();
     loop {
-        cursor.pass(b'\n');
+        cursor.consume(b'\n');
         if cursor.peek() != Some(b'{') {
             skip_blank(cursor)?;
             if is_cut_tag(cursor.rest()) {
                 return Err(unfinished(cursor.at, "event"));
             }
-            if cursor.skip_remark() {
+            if cursor.skip_comment() {
                 continue;
             }
-            if around.is_none() && cursor.peek().is_some() && !starts_events(cursor.rest()) {
+            if enclosing.is_none() && cursor.peek().is_some() && !starts_events(cursor.rest()) {
                 skip_other_line(cursor, &mut events)?;
                 continue;
             }
@@ -38,73 +38,77 @@ pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
         }
         let Some(next) = cursor.peek() else { break };
         let offset = cursor.at;
-        match (next, around) {
-            _ if is_over => return cursor.expected("nothing more after the end of the history"),
+        match (next, enclosing) {
+            _ if is_closed => return cursor.expected("nothing more after the end of the history"),
             (b'{', _) => event(cursor, &mut texts, &mut events)?,
             (b'[' | b'(', None) if events.list.is_empty() => {
                 cursor.skip(1);
-                around = Some((if next == b'[' { b']' } else { b')' }, offset));
+                enclosing = Some((if next == b'[' { b']' } else { b')' }, offset));
             }
             (close, Some((expected, _))) if close == expected => {
                 cursor.skip(1);
-                around = None;
-                is_over = true;
+                enclosing = None;
+                is_closed = true;
             }
             (_, None) => return cursor.expected("an event in braces"),
             (_, Some(_)) => return cursor.expected("an event in braces, or the end of the history"),
         }
-        anything = true;
+        has_content = true;
     }
-    match around {
+    match enclosing {
         Some((_, offset)) => Err(unfinished(offset, "history")),
-        None if !anything => Err(cursor.error(ReadErrorKind::NoEvents)),
+        None if !has_content => Err(cursor.error(ReadErrorKind::NoEvents)),
         None => Ok(events),
     }
 }
 
-fn event<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>, events: &mut Events<'a>) -> Result<(), Flaw> {
+fn event<'a>(
+    cursor: &mut Cursor<'a>,
+    texts: &mut Texts<'a>,
+    events: &mut Events<'a>,
+) -> Result<(), OffsetError> {
     let (offset, index) = (cursor.at, events.list.len());
     events.list.push(Event::blank(offset));
     let event = &mut events.list[index];
-    let mut met = Met::default();
+    let mut parsed = ParsedFields::default();
     cursor.skip(1);
-    // To expect the fields in their usual order is much cheaper than to find out which one comes.
-    expected(cursor, texts, (":process", Field::Process), event, &mut met)?;
-    expected(cursor, texts, (":type", Field::Type), event, &mut met)?;
-    expected(cursor, texts, (":f", Field::Function), event, &mut met)?;
-    expected(cursor, texts, (":key", Field::Key), event, &mut met)?;
-    expected(cursor, texts, (":value", Field::Value), event, &mut met)?;
+    // Trying the fields in their usual order is much cheaper than looking up each name.
+    field_if_next(cursor, texts, (":process", Field::Process), event, &mut parsed)?;
+    field_if_next(cursor, texts, (":type", Field::Type), event, &mut parsed)?;
+    field_if_next(cursor, texts, (":f", Field::Function), event, &mut parsed)?;
+    field_if_next(cursor, texts, (":key", Field::Key), event, &mut parsed)?;
+    field_if_next(cursor, texts, (":value", Field::Value), event, &mut parsed)?;
     loop {
         skip_blank(cursor)?;
         let which = match cursor.peek() {
             None => return Err(unfinished(offset, "event")),
             Some(b'}') => {
                 cursor.skip(1);
-                return met.finish(events, cursor);
+                return parsed.finish(events, cursor);
             }
             Some(b':') => Field::named(word(cursor)),
             Some(_) => value(cursor, 1).map(|_| Field::Unknown)?,
         };
         skip_blank(cursor)?;
-        field(cursor, texts, which, event, &mut met)?;
+        field(cursor, texts, which, event, &mut parsed)?;
     }
 }
 
 /// Reads the field of this name if it comes next.
 #[inline(always)]
-fn expected<'a>(
+fn field_if_next<'a>(
     cursor: &mut Cursor<'a>,
     texts: &mut Texts<'a>,
     (name, which): (&str, Field),
     event: &mut Event<'a>,
-    met: &mut Met,
-) -> Result<(), Flaw> {
-    if cursor.pass_word(name) {
+    parsed: &mut ParsedFields,
+) -> Result<(), OffsetError> {
+    if cursor.consume_word(name) {
         if cursor.peek().is_some_and(|byte| BLANK[byte as usize]) {
             skip_all_blank(cursor)?;
         }
-        field(cursor, texts, which, event, met)?;
-        cursor.pass_word(",");
+        field(cursor, texts, which, event, parsed)?;
+        cursor.consume_word(",");
     }
     Ok(())
 }
@@ -116,12 +120,12 @@ fn field<'a>(
     texts: &mut Texts<'a>,
     which: Field,
     event: &mut Event<'a>,
-    met: &mut Met,
-) -> Result<(), Flaw> {
+    parsed: &mut ParsedFields,
+) -> Result<(), OffsetError> {
     let at = cursor.at;
-    let usual = match (which, cursor.peek()) {
+    let fast_path = match (which, cursor.peek()) {
         (Field::Type, Some(b':')) => {
-            met.set_kind(event, at, &word(cursor)[1..]);
+            parsed.set_kind(event, at, &word(cursor)[1..]);
             return Ok(());
         }
         (Field::Function, Some(b':')) => {
@@ -131,30 +135,30 @@ fn field<'a>(
         (_, Some(b'"')) => texts.next(cursor).map(Value::Text),
         _ => number::small(cursor).map(Value::Int),
     };
-    let found = match usual {
+    let found = match fast_path {
         Some(found) => Ok(found),
         None if which.is_read() => value(cursor, 1),
         None => Ok(skip_value(cursor).map(|()| Value::Nil)?),
     };
     match found {
-        Ok(found) => met.set(event, which, at, found),
-        Err(flaw) => {
+        Ok(found) => parsed.set(event, which, at, found),
+        Err(error) => {
             cursor.at = at;
-            skip_value(cursor).map_err(|_| flaw.clone())?;
-            met.unreadable(event, which, cursor.slice(at), flaw);
+            skip_value(cursor).map_err(|_| error.clone())?;
+            parsed.unreadable(event, which, cursor.slice(at), error);
         }
     }
     Ok(())
 }
 
-/// Passes a value that need not be valid EDN, as long as its brackets match.
-fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+/// Skips a value that need not be valid EDN, as long as its brackets match.
+fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     skip_tags(cursor)?;
     bare_value(cursor)
 }
 
-/// One value. `depth` counts the brackets around it.
-pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> {
+/// Parses one value. `depth` counts the brackets around it.
+pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, OffsetError> {
     skip_blank(cursor)?;
     skip_tags(cursor)?;
     let Some(next) = cursor.peek() else { return cursor.expected("a value") };
@@ -198,7 +202,7 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> 
     }
 }
 
-fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, Flaw> {
+fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, OffsetError> {
     let offset = cursor.at;
     cursor.skip(1);
     let mut items = Vec::new();
@@ -215,13 +219,13 @@ fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, F
     }
 }
 
-fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> {
+fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, OffsetError> {
     let offset = cursor.at;
     let mut entries: Vec<(Value, Value)> = Vec::new();
     let mut flat = items(cursor, b'}', depth)?.into_iter();
     while let Some(key) = flat.next() {
         let Some(value) = flat.next() else {
-            return Err(Flaw {
+            return Err(OffsetError {
                 at: offset,
                 kind: ReadErrorKind::Expected("a map with a value for each key"),
             });
@@ -232,20 +236,20 @@ fn map(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Flaw> {
     Ok(Value::Map(entries.into()))
 }
 
-fn text(cursor: &mut Cursor<'_>) -> Result<Value, Flaw> {
+fn text(cursor: &mut Cursor<'_>) -> Result<Value, OffsetError> {
     let offset = cursor.at;
     cursor.skip(1);
     let plain = cursor.take_plain();
-    if cursor.pass(b'"') {
+    if cursor.consume(b'"') {
         return Ok(Value::Text(plain.into()));
     }
     let mut built = plain.to_owned();
     loop {
         built.push_str(cursor.take_plain());
-        if cursor.pass(b'"') {
+        if cursor.consume(b'"') {
             return Ok(built.into());
         }
-        if !cursor.pass(b'\\') {
+        if !cursor.consume(b'\\') {
             return Err(unfinished(offset, "text"));
         }
         match cursor.next_char() {
@@ -262,13 +266,13 @@ fn text(cursor: &mut Cursor<'_>) -> Result<Value, Flaw> {
     }
 }
 
-/// The character of four hexadecimal digits, or of a pair of surrogates.
-fn unicode(cursor: &mut Cursor<'_>) -> Result<char, Flaw> {
+/// Parses a `\u` escape: four hexadecimal digits, or a surrogate pair.
+fn unicode(cursor: &mut Cursor<'_>) -> Result<char, OffsetError> {
     let first = four_digits(cursor)?;
     if !(0xd800..0xdc00).contains(&first) {
         return char::from_u32(first).map_or_else(|| cursor.expected("a character"), Ok);
     }
-    if !(cursor.pass(b'\\') && cursor.pass(b'u')) {
+    if !(cursor.consume(b'\\') && cursor.consume(b'u')) {
         return cursor.expected("the second half of a surrogate pair");
     }
     let second = four_digits(cursor)?;
@@ -279,7 +283,7 @@ fn unicode(cursor: &mut Cursor<'_>) -> Result<char, Flaw> {
     }
 }
 
-fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, Flaw> {
+fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, OffsetError> {
     let mut number = 0;
     for _ in 0..4 {
         let digit = cursor.peek().and_then(|byte| char::from(byte).to_digit(16));
@@ -313,12 +317,12 @@ const fn table(mut members: &[u8]) -> [bool; 256] {
     table
 }
 
-/// Passes blanks, comments and discarded values.
+/// Skips whitespace, comments and discarded values.
 #[inline(always)]
-pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
-    // Mostly a comma and a blank, one of them, or none.
-    cursor.pass(b',');
-    cursor.pass(b' ');
+pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
+    // The common separators are a comma, a space, both or neither.
+    cursor.consume(b',');
+    cursor.consume(b' ');
     match cursor.peek() {
         Some(byte) if !BLANK[byte as usize] => Ok(()),
         _ => skip_all_blank(cursor),
@@ -326,7 +330,7 @@ pub(super) fn skip_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
 }
 
 #[inline(never)]
-fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     loop {
         match cursor.peek() {
             Some(b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | b',') => cursor.skip(1),
@@ -339,8 +343,8 @@ fn skip_all_blank(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     }
 }
 
-/// Passes `#_` and the value after it. Several in a row discard as many values.
-fn discard(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+/// Skips `#_` and the value after it. Several in a row discard as many values.
+fn discard(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     let mut count = 0u32;
     loop {
         while cursor.peek() == Some(b'#') && cursor.peek_second() == Some(b'_') {
@@ -362,8 +366,8 @@ fn discard(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     }
 }
 
-/// Passes a value without building it or recursing.
-fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+/// Skips a value without building it or recursing.
+fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     let mut open: Vec<u8> = Vec::new();
     let offset = cursor.at;
     loop {
@@ -404,7 +408,7 @@ fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
             // How Clojure used to print an object: `#<Socket addr=…>`.
             Some(b'#') if cursor.peek_second() == Some(b'<') => {
                 cursor.take_while(|byte| byte != b'>' && byte != b'\n');
-                cursor.pass(b'>');
+                cursor.consume(b'>');
             }
             // A tag belongs to the value after it, unlike `##Inf` and `#'var`.
             Some(b'#') if !matches!(cursor.peek_second(), Some(b'#' | b'\'')) => {
@@ -421,12 +425,12 @@ fn bare_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     }
 }
 
-/// Passes tags and metadata, which say nothing that matters here: `#jepsen.history.Op{…}`, `^{:line 3} […]`.
-fn skip_tags(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+/// Skips tags and metadata, which the checkers do not need: `#jepsen.history.Op{…}`, `^{:line 3} […]`.
+fn skip_tags(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     loop {
         match (cursor.peek(), cursor.peek_second()) {
             (Some(b'#'), Some(b':')) => {
-                // A namespace for all keys of a map, which are used without it.
+                // A namespaced map. Its keys are read without the namespace.
                 cursor.skip(1);
                 word(cursor);
             }
@@ -444,5 +448,5 @@ fn skip_tags(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
     }
 }
 
-/// What an event takes at least, as far as room is made for them beforehand.
+/// A low estimate of an event's size in the file, for preallocation.
 const EVENT_BYTES: usize = 64;

@@ -15,14 +15,14 @@ pub(super) fn decode(bytes: &[u8]) -> Cow<'_, str> {
     };
     let has_lone_return = text.match_indices('\r').any(|(at, _)| !text[at + 1..].starts_with('\n'));
     let is_padded = text.ends_with(PADDING);
-    if has_lone_return || is_padded || text.contains(MARK) || text.contains(ESCAPE) {
+    if has_lone_return || is_padded || text.contains(BYTE_ORDER_MARK) || text.contains(ESCAPE) {
         cleaned(&text).into()
     } else {
         text
     }
 }
 
-/// The column of the first byte of a line that is not UTF-8. Both count from 1.
+/// The column of the first byte in `line` that is not UTF-8. Lines and columns count from 1.
 pub(super) fn invalid_column(bytes: &[u8], line: u32) -> Option<u32> {
     let line = bytes.split(|byte| *byte == b'\n').nth(line as usize - 1)?;
     let chunk = line.utf8_chunks().next().filter(|chunk| !chunk.invalid().is_empty())?;
@@ -51,7 +51,7 @@ fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> String {
 fn cleaned(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut rest = text.trim_end_matches(PADDING);
-    while let Some(at) = rest.find(['\r', MARK, ESCAPE]) {
+    while let Some(at) = rest.find(['\r', BYTE_ORDER_MARK, ESCAPE]) {
         clean.push_str(&rest[..at]);
         rest = &rest[at..];
         let colour = rest.strip_prefix("\x1b[").and_then(|code| {
@@ -62,8 +62,10 @@ fn cleaned(text: &str) -> String {
             Some('\r') if !["\n", "\r\n"].iter().any(|end| chars.as_str().starts_with(end)) => {
                 clean.push('\n')
             }
-            // Each of several joined files may start with a mark. Elsewhere it is part of a value.
-            Some(MARK) if !(clean.is_empty() || clean.ends_with(['\n', '}'])) => clean.push(MARK),
+            // Each of several concatenated files may start with a byte-order mark. Elsewhere it is part of a value.
+            Some(BYTE_ORDER_MARK) if !(clean.is_empty() || clean.ends_with(['\n', '}'])) => {
+                clean.push(BYTE_ORDER_MARK)
+            }
             Some(ESCAPE) if colour.is_none() => clean.push(ESCAPE),
             _ => {}
         }
@@ -72,7 +74,7 @@ fn cleaned(text: &str) -> String {
     clean + rest
 }
 
-const MARK: char = '\u{feff}';
+const BYTE_ORDER_MARK: char = '\u{feff}';
 const ESCAPE: char = '\x1b';
-/// What preallocation and DOS leave at the end of a file.
+/// The padding that preallocation and DOS leave at the end of a file.
 const PADDING: [char; 2] = ['\0', '\x1a'];

@@ -78,7 +78,7 @@ impl EventKind {
 }
 
 impl Event<'_> {
-    /// One of which no field was met yet.
+    /// An event with no fields set.
     pub(super) const fn blank(offset: usize) -> Self {
         Self {
             process: Value::Nil,

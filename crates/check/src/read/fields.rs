@@ -1,10 +1,10 @@
-//! The fields of an EDN or JSON event, and what stands between events.
+//! The fields of an EDN or JSON event, and the text between events.
 
 use std::borrow::Cow;
 
 use super::super::txn::Access;
 use super::super::value::Value;
-use super::cursor::{Cursor, Flaw};
+use super::cursor::{Cursor, OffsetError};
 use super::error::ReadErrorKind;
 use super::event::{Event, EventKind, Events, is_nemesis};
 
@@ -25,14 +25,14 @@ pub(super) enum Field {
     Unknown,
 }
 
-/// What was found while reading an event. The event itself is filled in place, because moving it takes as long as
-/// reading it.
+/// The parser's state within one event. The event itself is filled in place, because moving it takes as long as parsing
+/// it.
 #[derive(Default)]
-pub(super) struct Met {
+pub(super) struct ParsedFields {
     pub(super) kind: bool,
     has_result: bool,
     /// The first field that could not be read. It is an error only in a client's event.
-    flaw: Option<Flaw>,
+    error: Option<OffsetError>,
 }
 
 impl Field {
@@ -62,7 +62,7 @@ impl Field {
     }
 }
 
-impl Met {
+impl ParsedFields {
     /// Stores the value of a field that starts at `at`.
     pub(super) fn set(&mut self, event: &mut Event<'_>, field: Field, at: usize, value: Value) {
         let label = |value: &Value| match value {
@@ -92,21 +92,21 @@ impl Met {
             Some(kind) => return (event.kind, self.kind) = (kind, true),
             None => ReadErrorKind::UnknownType(name.to_owned()),
         };
-        self.flaw.get_or_insert(Flaw { at, kind });
+        self.error.get_or_insert(OffsetError { at, kind });
     }
 
-    /// Notes a field whose value, `text`, is not valid in the file's syntax.
-    pub(super) fn unreadable(&mut self, event: &mut Event<'_>, field: Field, text: &str, flaw: Flaw) {
+    /// Records a field whose value, `text`, is not valid in the file's syntax.
+    pub(super) fn unreadable(&mut self, event: &mut Event<'_>, field: Field, text: &str, error: OffsetError) {
         match field {
             Field::Error => event.error = text.into(),
             Field::Result => (event.has_unknown_field, self.has_result) = (true, true),
-            _ => _ = self.flaw.get_or_insert(flaw),
+            _ => _ = self.error.get_or_insert(error),
         }
     }
 
     /// Checks the last of `events`, which ends at `cursor`, and drops it unless it is a client's event.
     #[inline]
-    pub(super) fn finish(self, events: &mut Events<'_>, cursor: &Cursor<'_>) -> Result<(), Flaw> {
+    pub(super) fn finish(self, events: &mut Events<'_>, cursor: &Cursor<'_>) -> Result<(), OffsetError> {
         let Some(event) = events.list.last_mut() else { return Ok(()) };
         // A null value beside a result was only copied from the invocation.
         event.has_value &= !(self.has_result && event.kind == EventKind::Ok && event.value == Value::Nil);
@@ -122,9 +122,9 @@ impl Met {
             events.skipped += 1;
             return Ok(());
         }
-        let missing = |field| Err(Flaw { at, kind: ReadErrorKind::Missing(field) });
-        match self.flaw {
-            Some(flaw) => Err(flaw),
+        let missing = |field| Err(OffsetError { at, kind: ReadErrorKind::Missing(field) });
+        match self.error {
+            Some(error) => Err(error),
             // Elle needs no process for a completed transaction.
             None if is_anonymous && (event.kind == EventKind::Invoke || !is_transaction(&event.value)) => {
                 missing("process")
@@ -142,7 +142,7 @@ pub(super) fn is_transaction(value: &Value) -> bool {
 }
 
 /// Names the function of transactions that have none, as Elle allows. Other invocations need one.
-pub(super) fn name_functions(events: &mut [Event<'_>]) -> Result<(), Flaw> {
+pub(super) fn name_functions(events: &mut [Event<'_>]) -> Result<(), OffsetError> {
     let is_unnamed = |event: &Event<'_>| event.function.is_empty();
     if events.iter().any(|event| is_unnamed(event) && is_transaction(&event.value)) {
         for event in events.iter_mut().filter(|event| is_unnamed(event)) {
@@ -150,14 +150,14 @@ pub(super) fn name_functions(events: &mut [Event<'_>]) -> Result<(), Flaw> {
         }
     }
     match events.iter().find(|event| is_unnamed(event) && event.kind == EventKind::Invoke) {
-        Some(event) => Err(Flaw { at: event.offset as usize, kind: ReadErrorKind::Missing("f") }),
+        Some(event) => Err(OffsetError { at: event.offset as usize, kind: ReadErrorKind::Missing("f") }),
         None => Ok(()),
     }
 }
 
 /// Skips a line of other text between events. It fails if the line may be part of an event: if it names an event's
 /// field or type, or if the file ends in it with a brace unmatched.
-pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) -> Result<(), Flaw> {
+pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) -> Result<(), OffsetError> {
     let at = cursor.at;
     let line = cursor.take_while(|byte| byte != b'\n').to_ascii_lowercase();
     let is_suspect = ["process", "type", "value", "invoke", "ok", "fail"]
@@ -165,7 +165,7 @@ pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) 
         .any(|name| line.contains(&format!(":{name}")) || line.contains(&format!("\"{name}\"")));
     let is_cut = cursor.peek().is_none() && line.matches('{').count() != line.matches('}').count();
     if is_suspect || is_cut {
-        return Err(Flaw { at, kind: ReadErrorKind::Expected("an event in braces") });
+        return Err(OffsetError { at, kind: ReadErrorKind::Expected("an event in braces") });
     }
     events.skipped += 1;
     Ok(())

@@ -6,64 +6,68 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::super::value::Value;
-use super::cursor::{Cursor, DEPTH_MAX, Flaw, unfinished};
+use super::cursor::{Cursor, DEPTH_MAX, OffsetError, unfinished};
 use super::error::ReadErrorKind;
 use super::event::{Event, Events};
-use super::fields::{Field, Met, skip_other_line};
+use super::fields::{Field, ParsedFields, skip_other_line};
 use super::name::starts_events;
 use super::number;
 use super::texts::Texts;
 
-/// All events of a text: objects one after the other, or in one array.
-pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, Flaw> {
+/// Parses all events: a sequence of objects, or one array of them.
+pub(super) fn events<'a>(cursor: &mut Cursor<'a>) -> Result<Events<'a>, OffsetError> {
     let (mut events, mut texts) = (Events::default(), Texts::new());
-    let (mut array, mut anything, mut is_over) = (None, false, false);
+    let (mut array, mut has_content, mut is_closed) = (None, false, false);
     loop {
         // Lines cut from an array keep their commas.
         cursor.take_while(|byte| is_blank(byte) || byte == b',');
-        if cursor.skip_remark() {
+        if cursor.skip_comment() {
             continue;
         }
         match (cursor.peek(), array) {
             (None, Some(start)) => return Err(unfinished(start, "array")),
-            (None, None) if !anything => return Err(cursor.error(ReadErrorKind::NoEvents)),
+            (None, None) if !has_content => return Err(cursor.error(ReadErrorKind::NoEvents)),
             (None, None) => return Ok(events),
             (Some(_), None) if !starts_events(cursor.rest()) => {
                 skip_other_line(cursor, &mut events)?;
                 continue;
             }
-            _ if is_over => return cursor.expected("nothing more"),
+            _ if is_closed => return cursor.expected("nothing more"),
             (Some(b'{'), _) => event(cursor, &mut texts, &mut events)?,
             (Some(b'['), None) if events.list.is_empty() => {
                 array = Some(cursor.at);
                 cursor.skip(1);
             }
             (Some(b']'), Some(_)) => {
-                (array, is_over) = (None, true);
+                (array, is_closed) = (None, true);
                 cursor.skip(1);
             }
             _ => return cursor.expected("an event in braces"),
         }
-        anything = true;
+        has_content = true;
     }
 }
 
-fn event<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>, events: &mut Events<'a>) -> Result<(), Flaw> {
+fn event<'a>(
+    cursor: &mut Cursor<'a>,
+    texts: &mut Texts<'a>,
+    events: &mut Events<'a>,
+) -> Result<(), OffsetError> {
     let offset = cursor.at;
-    let (mut event, mut met) = (Event::blank(offset), Met::default());
+    let (mut event, mut parsed) = (Event::blank(offset), ParsedFields::default());
     let expected = |cursor: &Cursor<'_>, what| match cursor.peek() {
         Some(_) => cursor.expected(what),
         None => Err(unfinished(offset, "object")),
     };
     cursor.skip(1);
     skip_blank(cursor);
-    while !cursor.pass(b'}') {
+    while !cursor.consume(b'}') {
         if cursor.peek() != Some(b'"') {
             return expected(cursor, "a field name in double quotes");
         }
         let Value::Text(name) = shared(cursor, texts)? else { return expected(cursor, "a field name") };
         skip_blank(cursor);
-        if !cursor.pass(b':') {
+        if !cursor.consume(b':') {
             return expected(cursor, "`:`");
         }
         skip_blank(cursor);
@@ -74,36 +78,36 @@ fn event<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>, events: &mut Events
             Ok(skip_value(cursor).map(|()| Value::Nil)?)
         };
         match found {
-            Ok(found) => met.set(&mut event, field, at, found),
-            Err(flaw) => {
+            Ok(found) => parsed.set(&mut event, field, at, found),
+            Err(error) => {
                 cursor.at = at;
-                skip_value(cursor).map_err(|_| flaw.clone())?;
-                met.unreadable(&mut event, field, cursor.slice(at), flaw);
+                skip_value(cursor).map_err(|_| error.clone())?;
+                parsed.unreadable(&mut event, field, cursor.slice(at), error);
             }
         }
         skip_blank(cursor);
-        if !cursor.pass(b',') && cursor.peek() != Some(b'}') {
+        if !cursor.consume(b',') && cursor.peek() != Some(b'}') {
             return expected(cursor, "`,` or `}`");
         }
         skip_blank(cursor);
     }
     events.list.push(event);
-    met.finish(events, cursor)
+    parsed.finish(events, cursor)
 }
 
-/// A value, with shortcuts for plain strings and small integers.
-fn shared<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>) -> Result<Value, Flaw> {
-    let usual = texts.next(cursor).map(Value::Text).or_else(|| number::small(cursor).map(Value::Int));
-    usual.map_or_else(|| value(cursor), Ok)
+/// Parses a value, with fast paths for plain strings and small integers.
+fn shared<'a>(cursor: &mut Cursor<'a>, texts: &mut Texts<'a>) -> Result<Value, OffsetError> {
+    let fast_path = texts.next(cursor).map(Value::Text).or_else(|| number::small(cursor).map(Value::Int));
+    fast_path.map_or_else(|| value(cursor), Ok)
 }
 
-pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, Flaw> {
+pub(super) fn value(cursor: &mut Cursor<'_>) -> Result<Value, OffsetError> {
     skip_blank(cursor);
     Strict::scan(cursor).parse(cursor)
 }
 
-/// Passes a value that need not be valid JSON, as long as its brackets match.
-fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), Flaw> {
+/// Skips a value that need not be valid JSON, as long as its brackets match.
+fn skip_value(cursor: &mut Cursor<'_>) -> Result<(), OffsetError> {
     let (offset, mut depth) = (cursor.at, 0usize);
     loop {
         match cursor.peek() {
@@ -175,17 +179,17 @@ impl Strict {
         }
     }
 
-    fn parse(&self, cursor: &Cursor<'_>) -> Result<Value, Flaw> {
+    fn parse(&self, cursor: &Cursor<'_>) -> Result<Value, OffsetError> {
         let seed = Seed { numbers: &self.numbers };
         let mut json = serde_json::Deserializer::from_str(&self.json);
         seed.deserialize(&mut json).and_then(|value| json.end().map(|()| value)).map_err(|error| {
             if let (true, Some((at, kind))) = (error.is_eof(), &self.stop) {
-                return Flaw { at: *at, kind: kind.clone() };
+                return OffsetError { at: *at, kind: kind.clone() };
             }
             let message = error.to_string();
             let known = ["`:`", "`,` or `}`", "`,` or `]`"].into_iter().find(|what| message.contains(what));
             let at = self.offsets.get(error.column().saturating_sub(1)).copied().unwrap_or(cursor.at);
-            Flaw { at, kind: ReadErrorKind::Expected(known.unwrap_or("valid JSON")) }
+            OffsetError { at, kind: ReadErrorKind::Expected(known.unwrap_or("valid JSON")) }
         })
     }
 }
@@ -215,8 +219,8 @@ impl<'de> Visitor<'de> for Seed<'_> {
         Ok(Value::Nil)
     }
 
-    fn visit_bool<E>(self, truth: bool) -> Result<Value, E> {
-        Ok(truth.into())
+    fn visit_bool<E>(self, boolean: bool) -> Result<Value, E> {
+        Ok(boolean.into())
     }
 
     fn visit_u64<E>(self, index: u64) -> Result<Value, E> {

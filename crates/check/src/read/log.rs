@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::super::value::Value;
-use super::cursor::{Cursor, Flaw, starts_remark};
+use super::cursor::{Cursor, OffsetError, starts_comment};
 use super::edn;
 use super::error::ReadErrorKind;
 use super::event::{Event, EventKind, Events, is_nemesis};
 
 /// Parses a log. Lines without an event are skipped.
-pub(super) fn events(text: &str) -> Result<Events<'_>, Flaw> {
+pub(super) fn events(text: &str) -> Result<Events<'_>, OffsetError> {
     let mut events = Events { list: Vec::with_capacity(text.len() / 32), skipped: 0 };
     let (mut start, mut names) = (0, BTreeSet::new());
     for raw in text.split('\n') {
@@ -32,13 +32,13 @@ pub(super) fn events(text: &str) -> Result<Events<'_>, Flaw> {
                 events.list.push(line.event(process, kind, rest)?);
             }
             None => {
-                line.refuse_damaged(&names)?;
+                line.reject_malformed(&names)?;
                 events.skipped += 1;
             }
         }
     }
     if events.list.is_empty() && !text.contains("nemesis") {
-        return Err(Flaw { at: 0, kind: ReadErrorKind::NoEvents });
+        return Err(OffsetError { at: 0, kind: ReadErrorKind::NoEvents });
     }
     Ok(events)
 }
@@ -61,7 +61,7 @@ impl<'a> Line<'a> {
 
     fn is_blank(&self) -> bool {
         let line = self.whole().trim_start();
-        line.is_empty() || line.starts_with(';') || starts_remark(line)
+        line.is_empty() || line.starts_with(';') || starts_comment(line)
     }
 
     /// The line without the prefix of Jepsen's history logger.
@@ -69,9 +69,9 @@ impl<'a> Line<'a> {
         self.whole().split_once("jepsen.util - ").map_or(self.whole(), |(_, message)| message)
     }
 
-    /// A flaw at `rest`, which is an end of the line.
-    fn expected(&self, rest: &str, what: &'static str) -> Flaw {
-        Flaw { at: self.text.len() - rest.len(), kind: ReadErrorKind::Expected(what) }
+    /// An error at the start of `rest`, which is a suffix of the line.
+    fn expected(&self, rest: &str, what: &'static str) -> OffsetError {
+        OffsetError { at: self.text.len() - rest.len(), kind: ReadErrorKind::Expected(what) }
     }
 
     /// The process and type of the line's event, and the text after them. `names` are the named processes so far.
@@ -98,7 +98,7 @@ impl<'a> Line<'a> {
         None
     }
 
-    fn event(&self, process: Value, kind: EventKind, rest: &'a str) -> Result<Event<'a>, Flaw> {
+    fn event(&self, process: Value, kind: EventKind, rest: &'a str) -> Result<Event<'a>, OffsetError> {
         let (name, value) = word(rest);
         let Some(function) = name.strip_prefix(':').filter(|name| !name.is_empty()) else {
             return Err(self.expected(rest.trim_start(), "a function such as :read"));
@@ -117,7 +117,7 @@ impl<'a> Line<'a> {
     }
 
     /// The value at the start of `rest`, and the error after it.
-    fn value(&self, kind: EventKind, rest: &str) -> Result<(Value, Value), Flaw> {
+    fn value(&self, kind: EventKind, rest: &str) -> Result<(Value, Value), OffsetError> {
         let mut cursor = Cursor::new(self.text);
         cursor.skip(self.text.len() - rest.len());
         let is_failure = matches!(kind, EventKind::Fail | EventKind::Info);
@@ -136,7 +136,7 @@ impl<'a> Line<'a> {
     }
 
     /// Fails if this line, in which no event was found, looks like a damaged event or one of another format.
-    fn refuse_damaged(&self, names: &BTreeSet<&str>) -> Result<(), Flaw> {
+    fn reject_malformed(&self, names: &BTreeSet<&str>) -> Result<(), OffsetError> {
         let (line, (first, rest)) = (self.whole(), word(self.message()));
         let (second, after) = word(rest);
         let is_type = |word: &str| EventKind::of(word).is_some();

@@ -1,4 +1,4 @@
-use super::cursor::starts_remark;
+use super::cursor::starts_comment;
 use super::log;
 
 /// The format of a history file.
@@ -56,14 +56,14 @@ impl Format {
 
     /// Detects the format from the first events of a file.
     pub(super) fn of(text: &str) -> Self {
-        let mut start = skip_remarks(text);
+        let mut start = skip_comments(text);
         if !starts_events(start) && log::has_event(start) {
             return Self::JepsenLog;
         }
         while !start.is_empty() && !starts_events(start) {
-            start = skip_remarks(start.split_once('\n').map_or("", |(_, rest)| rest));
+            start = skip_comments(start.split_once('\n').map_or("", |(_, rest)| rest));
         }
-        let inner = start.strip_prefix('[').map_or(start, skip_remarks);
+        let inner = start.strip_prefix('[').map_or(start, skip_comments);
         match inner.strip_prefix('{').map(str::trim_start) {
             Some(field) if field.starts_with('"') || (field.starts_with('}') && inner == start) => {
                 Self::JsonLines
@@ -77,7 +77,7 @@ impl Format {
 
 /// Whether `text` starts with an EDN or JSON event, or a list of them, unlike a line such as `[main] started`.
 pub(super) fn starts_events(text: &str) -> bool {
-    let inner = text.strip_prefix(['[', '(']).map_or(text, skip_remarks);
+    let inner = text.strip_prefix(['[', '(']).map_or(text, skip_comments);
     match inner.as_bytes() {
         [b'{' | b'^', ..] | [b'#', b'_', ..] => true,
         [b'#', ..] => {
@@ -100,10 +100,10 @@ fn is_tag(c: char) -> bool {
 }
 
 /// The text from its first character that is neither blank nor in a comment line.
-fn skip_remarks(mut text: &str) -> &str {
+fn skip_comments(mut text: &str) -> &str {
     loop {
         text = text.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
-        if !(text.starts_with(';') || starts_remark(text)) {
+        if !(text.starts_with(';') || starts_comment(text)) {
             return text;
         }
         text = text.split_once('\n').map_or("", |(_, rest)| rest);

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use super::super::value::Value;
 use super::cursor::Cursor;
 
-/// The integer of a few digits that comes next, as most are; nothing is passed if something else does.
+/// The fast path for a short unsigned integer, which most numbers are. Consumes nothing if anything else comes next.
 #[inline]
 pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     let before = *cursor;
@@ -20,8 +20,8 @@ pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     None
 }
 
-/// A number of EDN. Integers of any length are equal however they are spelt (`+7`, `007`, `7N`), and so are
-/// others that differ in zeros at their ends only; but `1.0` is no integer, as in Clojure.
+/// Parses an EDN number. Integers of any length are equal however they are written (`+7`, `007`, `7N`). So are other
+/// numbers that differ only in leading or trailing zeros. As in Clojure, `1.0` is not an integer.
 pub(super) fn edn(text: &str) -> Value {
     if let Ok(number) = text.strip_suffix('N').unwrap_or(text).parse() {
         return Value::Int(number);
@@ -36,7 +36,7 @@ pub(super) fn edn(text: &str) -> Value {
     Value::Number(if text.contains(['.', 'e']) { text } else { text + ".0" }.into())
 }
 
-/// A number of JSON, which knows one kind: `1.0`, `10e-1` and `1` are equal.
+/// Parses a JSON number. JSON has one number type, so `1.0`, `10e-1` and `1` are equal.
 pub(super) fn json(text: &str) -> Value {
     if let Ok(number) = text.parse() {
         return Value::Int(number);
@@ -47,7 +47,7 @@ pub(super) fn json(text: &str) -> Value {
     }
 }
 
-/// `digits` times ten to the power of `exponent`, without zeros at either end.
+/// `digits` times ten to the power of `exponent`. The digits have no leading or trailing zeros.
 struct Decimal<'a> {
     sign: &'a str,
     digits: String,
@@ -63,7 +63,7 @@ impl<'a> Decimal<'a> {
             _ => ("", text),
         };
         let (mantissa, exponent) = match rest.split_once(['e', 'E']) {
-            // Beyond this a number is as it is spelt.
+            // A number with a larger exponent is kept as written.
             Some((mantissa, power)) => {
                 (mantissa, power.parse::<i64>().ok().filter(|power| power.unsigned_abs() < EXPONENT_MAX)?)
             }
@@ -89,7 +89,7 @@ impl<'a> Decimal<'a> {
         format!("{}{}{}", self.sign, self.digits, "0".repeat(self.exponent.max(0) as usize))
     }
 
-    /// As one spells it by hand, unless that takes many zeros.
+    /// Formats the number without an exponent, unless that takes many zeros.
     fn plain(&self) -> String {
         let Self { sign, digits, exponent, .. } = self;
         match *exponent {
@@ -105,8 +105,8 @@ impl<'a> Decimal<'a> {
     }
 }
 
-/// As many as any integer of 64 bits can hold.
+/// Any number with this many digits fits in an `i64`.
 const DIGITS_MAX: usize = 18;
 const EXPONENT_MAX: u64 = 1 << 32;
-/// Zeros that are written out.
+/// The maximum number of zeros to write out instead of an exponent.
 const ZEROS_MAX: i64 = 24;

@@ -1,7 +1,7 @@
 //! Pairs the events of single operations.
 
 use super::super::history::{History, Operation, Reply};
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::models::Call;
 use super::super::value::Value;
 use super::calls;
@@ -31,29 +31,30 @@ impl Recording<'_> {
     pub fn history(&self, model: ModelName) -> Result<Recorded, ReadError> {
         let shape = self.shape(model);
         let is_drain = |event: &Event<'_>| calls::is_drain(model, &event.function);
-        let scale = if model == ModelName::Queue && self.events.iter().any(is_drain) { MOMENTS } else { 1 };
+        let scale =
+            if model == ModelName::Queue && self.events.iter().any(is_drain) { TICKS_PER_EVENT } else { 1 };
         let has_values = self.events.iter().any(|event| event.value != Value::Nil);
         let mut processes = Processes::default();
         let pairs = self.pairs(&mut processes)?;
         let mut operations: Vec<Operation> = Vec::with_capacity(pairs.len());
         let mut offsets = Vec::with_capacity(pairs.len());
-        // What each addition to a counter was asked for.
-        let mut sums: Vec<(usize, Value)> = Vec::new();
+        // The argument of each counter increment.
+        let mut increments: Vec<(usize, Value)> = Vec::new();
         for Pair { process, begin, invoked, end } in pairs {
-            let (key, function, mut value) = self.asked(model, shape, begin)?;
-            let told = match end {
+            let (key, function, mut value) = self.request(model, shape, begin)?;
+            let completion = match end {
                 Some((end, _)) if end.kind == EventKind::Ok => {
-                    Some(self.told(model, shape, (begin, end), &key)?)
+                    Some(self.response_value(model, shape, (begin, end), &key)?)
                 }
                 _ => None,
             };
             let ended = end.map(|(end, _)| end);
-            let late = ended
+            let info_value = ended
                 .filter(|end| end.kind == EventKind::Info && shape == Shape::Plain)
                 .map(|end| &end.value);
-            if let Some(told) = told.as_ref().or(late.filter(|_| value == Value::Nil)) {
-                if calls::replaces(model, function, &value, told) {
-                    value = told.clone();
+            if let Some(completion) = completion.as_ref().or(info_value.filter(|_| value == Value::Nil)) {
+                if calls::replaces(model, function, &value, completion) {
+                    value = completion.clone();
                 }
             }
             if let Some(event) = calls::lacks_value(model, (function, &value), (begin, ended), has_values) {
@@ -61,40 +62,40 @@ impl Recording<'_> {
             }
             let call = calls::call(model, function, &value).map_err(|kind| self.error(begin, kind))?;
             if matches!(call, Call::Increment(_)) {
-                sums.push((operations.len(), value));
+                increments.push((operations.len(), value));
             }
             let mut operation =
                 Operation { process, key, call, invoked: invoked * scale, reply: Reply::Unknown };
             if let Some((end, at)) = end {
                 operation.reply =
-                    self.reply(model, (begin, end), told.as_ref(), &operation.call, at * scale)?;
+                    self.reply(model, (begin, end), completion.as_ref(), &operation.call, at * scale)?;
             }
-            if scale == MOMENTS && is_drain(begin) {
-                operations.extend(self.drained(ended.unwrap_or(begin), operation)?);
+            if scale == TICKS_PER_EVENT && is_drain(begin) {
+                operations.extend(self.expand_drain(ended.unwrap_or(begin), operation)?);
             } else {
                 operations.push(operation);
             }
             offsets.resize(operations.len(), begin.offset);
         }
-        calls::settle_sums(&mut operations, &sums);
+        calls::resolve_increment_outputs(&mut operations, &increments);
         let history = operations.into_iter().collect();
         Ok(Recorded { history, lines: self.lines(&offsets), names: processes.names })
     }
 
     fn pairs(&self, processes: &mut Processes) -> Result<Vec<Pair<'_>>, ReadError> {
         let mut pairs: Vec<Pair<'_>> = Vec::with_capacity(self.events.len() / 2 + 1);
-        for (moment, event) in (1..).zip(self.ordered()?) {
+        for (time, event) in (1..).zip(self.ordered()?) {
             let process = processes.number(&event.process);
             if event.kind == EventKind::Invoke {
                 processes.begin(process, pairs.len());
-                pairs.push(Pair { process, begin: event, invoked: moment, end: None });
+                pairs.push(Pair { process, begin: event, invoked: time, end: None });
                 continue;
             }
             match processes.end(process).map(|id| &mut pairs[id]) {
                 Some(pair) if event.function.is_empty() || event.function == pair.begin.function => {
-                    pair.end = Some((event, moment));
+                    pair.end = Some((event, time));
                 }
-                // What is unknown already stays so.
+                // The operation is already unknown, so this `info` adds nothing.
                 None if event.kind == EventKind::Info => {}
                 _ => return Err(self.error(event, ReadErrorKind::Orphan)),
             }
@@ -103,44 +104,44 @@ impl Recording<'_> {
     }
 
     /// Expands a drain into dequeues: sequential if it ran alone, otherwise mutually concurrent.
-    fn drained(&self, event: &Event<'_>, asked: Operation) -> Result<Vec<Operation>, ReadError> {
-        let (at, told) = match &asked.reply {
+    fn expand_drain(&self, event: &Event<'_>, invocation: Operation) -> Result<Vec<Operation>, ReadError> {
+        let (at, completion) = match &invocation.reply {
             Reply::Returned { at, output } => (*at, output),
-            Reply::Failed => return Ok(vec![asked]),
+            Reply::Failed => return Ok(vec![invocation]),
             Reply::Unknown => {
                 let value = Value::Word("unknown".into());
                 return Err(self.bad(event, &value, "a list, because it may have taken any number of items"));
             }
         };
-        let items = match told {
+        let items = match completion {
             Value::Nil => &[][..],
-            told => told.items().unwrap_or(std::slice::from_ref(told)),
+            completion => completion.items().unwrap_or(std::slice::from_ref(completion)),
         };
-        let alone = at == asked.invoked + MOMENTS && (items.len() as u64) < MOMENTS / 2;
+        let alone = at == invocation.invoked + TICKS_PER_EVENT && (items.len() as u64) < TICKS_PER_EVENT / 2;
         let dequeue = |(place, item): (u64, &Value)| {
             let (invoked, at) = if alone {
-                (asked.invoked + 2 * place, asked.invoked + 2 * place + 1)
+                (invocation.invoked + 2 * place, invocation.invoked + 2 * place + 1)
             } else {
-                (asked.invoked, at)
+                (invocation.invoked, at)
             };
-            Operation { invoked, reply: Reply::Returned { at, output: item.clone() }, ..asked.clone() }
+            Operation { invoked, reply: Reply::Returned { at, output: item.clone() }, ..invocation.clone() }
         };
         if items.contains(&Value::Nil) {
-            return Err(self.bad(event, told, "a list of items"));
+            return Err(self.bad(event, completion, "a list of items"));
         }
         if items.is_empty() {
-            return Ok(vec![Operation { reply: Reply::Failed, ..asked }]);
+            return Ok(vec![Operation { reply: Reply::Failed, ..invocation }]);
         }
         Ok((0..).zip(items).map(dequeue).collect())
     }
 
-    /// Where the events name their objects.
+    /// Detects where the events hold their keys.
     fn shape(&self, model: ModelName) -> Shape {
         let mut invocations = self.events.iter().filter(|event| event.kind == EventKind::Invoke).peekable();
         if invocations.peek().is_some_and(|event| event.function == "txn") {
             return Shape::Single;
         }
-        // A map has no operation without a key.
+        // Every key-value operation has a key.
         if model == ModelName::Kv {
             return Shape::Pairs;
         }
@@ -151,8 +152,8 @@ impl Recording<'_> {
         if in_pairs { Shape::Pairs } else { Shape::Plain }
     }
 
-    /// The object, the function and the argument of an invocation.
-    fn asked<'e>(
+    /// The key, function and argument of an invocation.
+    fn request<'e>(
         &self,
         model: ModelName,
         shape: Shape,
@@ -182,51 +183,60 @@ impl Recording<'_> {
     }
 
     /// The value of a successful completion, without its key.
-    fn told(
+    fn response_value(
         &self,
         model: ModelName,
         shape: Shape,
-        (asked, event): (&Event<'_>, &Event<'_>),
+        (invocation, event): (&Event<'_>, &Event<'_>),
         own: &Value,
     ) -> Result<Value, ReadError> {
-        let (key, told) = match (&event.key, shape, event.value.pair()) {
+        let (key, completion) = match (&event.key, shape, event.value.pair()) {
             (Some(key), _, _) => (key.clone(), event.value.clone()),
-            (None, Shape::Single, _) => self.asked(model, shape, event).map(|(key, _, told)| (key, told))?,
-            (None, Shape::Pairs, Some((key, told))) if key == own || asked.value.pair().is_some() => {
-                (key.clone(), told.clone())
+            (None, Shape::Single, _) => {
+                self.request(model, shape, event).map(|(key, _, completion)| (key, completion))?
             }
-            // What was answered may stand without its key.
+            (None, Shape::Pairs, Some((key, completion)))
+                if key == own || invocation.value.pair().is_some() =>
+            {
+                (key.clone(), completion.clone())
+            }
+            // A response may omit its key.
             _ => return Ok(event.value.clone()),
         };
-        if key == *own { Ok(told) } else { Err(self.error(event, ReadErrorKind::Orphan)) }
+        if key == *own { Ok(completion) } else { Err(self.error(event, ReadErrorKind::Orphan)) }
     }
 
-    /// The outcome of `call`. `told` is the value of a successful completion.
+    /// The outcome of `call`. `completion` is the value of a successful completion.
     fn reply(
         &self,
         model: ModelName,
-        (asked, event): (&Event<'_>, &Event<'_>),
-        told: Option<&Value>,
+        (invocation, event): (&Event<'_>, &Event<'_>),
+        completion: Option<&Value>,
         call: &Call,
         at: u64,
     ) -> Result<Reply, ReadError> {
-        match told {
-            Some(told) => {
-                if self.nil_read == NilRead::Nothing && *told == Value::Nil && calls::is_value(model, call) {
+        match completion {
+            Some(completion) => {
+                if self.nil_read == NilRead::Nothing
+                    && *completion == Value::Nil
+                    && calls::is_single_value_read(model, call)
+                {
                     return Ok(Reply::Unknown);
                 }
-                match calls::output(model, call, told) {
+                match calls::output(model, call, completion) {
                     Ok(output) => Ok(Reply::Returned { at, output }),
-                    Err(expected) => Err(self.bad(event, told, expected)),
+                    Err(expected) => Err(self.bad(event, completion, expected)),
                 }
             }
-            None if event.kind == EventKind::Info || calls::is_timeout(asked, event) => Ok(Reply::Unknown),
+            None if event.kind == EventKind::Info || calls::is_timeout(invocation, event) => {
+                Ok(Reply::Unknown)
+            }
             None => {
                 // A failure with another cause says nothing about the value.
-                let is_plain = event.error == Value::Nil && event.value == asked.value;
+                let is_plain = event.error == Value::Nil && event.value == invocation.value;
                 Ok(
                     if is_plain
-                        && calls::is_cas(model, &asked.function)
+                        && calls::is_cas(model, &invocation.function)
                         && self.failed_cas == FailedCas::Mismatch
                     {
                         Reply::Returned { at, output: Value::Bool(false) }
@@ -247,12 +257,12 @@ struct Pair<'e> {
     end: Option<(&'e Event<'e>, u64)>,
 }
 
-/// Where the events name their objects.
+/// Where the events hold their keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
-    /// In a field of its own, or there is but one object.
+    /// In a `key` field, or nowhere if there is only one object.
     Plain,
-    /// As the first of a pair.
+    /// As the first element of a pair.
     Pairs,
     /// Inside a transaction of one operation.
     Single,
@@ -261,8 +271,8 @@ enum Shape {
 /// Each process's operation in flight.
 #[derive(Default)]
 pub(super) struct Processes {
-    open: QuickMap<u64, usize>,
-    numbers: QuickMap<Value, u64>,
+    open: FastMap<u64, usize>,
+    numbers: FastMap<Value, u64>,
     names: Vec<(u64, String)>,
 }
 
@@ -289,7 +299,7 @@ impl Processes {
     }
 }
 
-/// Above every number that a process can have of its own.
+/// The first ID for named processes. It is above every numeric process ID.
 const NAMED_FIRST: u64 = 1 << 63;
-/// Moments for each event, where one may stand for several operations.
-const MOMENTS: u64 = 1 << 31;
+/// The time scale for histories with drains, in which one event can stand for many operations.
+const TICKS_PER_EVENT: u64 = 1 << 31;

@@ -1,9 +1,9 @@
 use std::borrow::Cow;
 
 use super::super::history::Counts;
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
-use super::cursor::Flaw;
+use super::cursor::OffsetError;
 use super::error::{ReadError, ReadErrorKind};
 use super::event::{Event, EventKind, Events, FailedCas, NilRead};
 use super::name::Format;
@@ -63,7 +63,7 @@ impl<'a> Recording<'a> {
     /// Counts the operations by their recorded outcome, and what was skipped.
     pub fn counts(&self) -> Counts {
         let mut counts = Counts { skipped: self.skipped, ..Counts::default() };
-        let mut open: QuickMap<&Value, &Event<'_>> = QuickMap::default();
+        let mut open: FastMap<&Value, &Event<'_>> = FastMap::default();
         let is_paired = self.has_invocations();
         for event in &self.events {
             if event.kind == EventKind::Invoke {
@@ -72,7 +72,7 @@ impl<'a> Recording<'a> {
             }
             match (event.kind, open.remove(&event.process)) {
                 (EventKind::Ok, _) => counts.ok += 1,
-                (EventKind::Fail, asked) if !calls::is_timeout(asked.unwrap_or(event), event) => {
+                (EventKind::Fail, invocation) if !calls::is_timeout(invocation.unwrap_or(event), event) => {
                     counts.failed += 1
                 }
                 (_, None) if is_paired => counts.skipped += 1,
@@ -92,7 +92,7 @@ impl<'a> Recording<'a> {
         if self.ignores_times {
             return Ok(self.events.iter().collect());
         }
-        time::ordered(&self.events, self.format, &self.text).map_err(|flaw| flaw.locate(&self.text))
+        time::ordered(&self.events, self.format, &self.text).map_err(|error| error.locate(&self.text))
     }
 
     pub(super) fn lines(&self, offsets: &[u32]) -> Vec<u32> {
@@ -102,7 +102,7 @@ impl<'a> Recording<'a> {
         for offset in offsets {
             let at = *offset as usize;
             if at >= from {
-                // Sums that fit a byte are made many at a time.
+                // A chunk's count fits in a byte, which lets the compiler vectorize the sum.
                 let passed = self.text.as_bytes()[from..at].chunks(255);
                 let ends = |bytes: &[u8]| bytes.iter().map(|byte| u8::from(*byte == b'\n')).sum::<u8>();
                 line += passed.map(|bytes| u32::from(ends(bytes))).sum::<u32>();
@@ -110,7 +110,7 @@ impl<'a> Recording<'a> {
                 lines.push(line);
                 continue;
             }
-            // A part of a drain, or an event that was sorted by time.
+            // The offset went backwards, as for part of a drain or an event that was sorted by time.
             if ends.is_empty() {
                 ends.extend(self.text.match_indices('\n').map(|(end, _)| end as u32));
             }
@@ -120,7 +120,7 @@ impl<'a> Recording<'a> {
     }
 
     pub(super) fn error(&self, event: &Event<'_>, kind: ReadErrorKind) -> ReadError {
-        Flaw { at: event.offset as usize, kind }.locate(&self.text)
+        OffsetError { at: event.offset as usize, kind }.locate(&self.text)
     }
 
     pub(super) fn bad(&self, event: &Event<'_>, value: &Value, expected: &'static str) -> ReadError {

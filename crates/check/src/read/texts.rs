@@ -1,11 +1,11 @@
 use std::hash::Hasher;
 use std::sync::Arc;
 
-use super::super::linear::intern::Quick;
+use super::super::linear::intern::FastHasher;
 use super::cursor::Cursor;
 
-/// Texts that were read lately, to be shared: a history says most of them twice, when an operation begins and when it ends, and
-/// its keys all the time.
+/// A cache that shares recently parsed strings. Most values appear twice, in an invocation and its completion, and keys
+/// repeat throughout.
 pub(super) struct Texts<'a>(Vec<Option<(&'a str, Arc<str>)>>);
 
 impl<'a> Texts<'a> {
@@ -13,13 +13,14 @@ impl<'a> Texts<'a> {
         Self(vec![None; SLOTS])
     }
 
-    /// The text in quotes that comes next. `None`, and nothing is passed, if something else does, or if it has escapes.
+    /// Parses the quoted string that comes next. Returns `None` and consumes nothing if there is none, or if it has
+    /// escapes.
     #[inline]
     pub(super) fn next(&mut self, cursor: &mut Cursor<'a>) -> Option<Arc<str>> {
         let before = *cursor;
-        if cursor.pass(b'"') {
+        if cursor.consume(b'"') {
             let plain = cursor.take_plain();
-            if cursor.pass(b'"') {
+            if cursor.consume(b'"') {
                 return Some(self.share(plain));
             }
         }
@@ -31,7 +32,7 @@ impl<'a> Texts<'a> {
         if plain.len() > LENGTH_MAX {
             return plain.into();
         }
-        let mut hasher = Quick::default();
+        let mut hasher = FastHasher::default();
         hasher.write(plain.as_bytes());
         let slot = &mut self.0[hasher.finish() as usize % SLOTS];
         match slot {
@@ -42,5 +43,5 @@ impl<'a> Texts<'a> {
 }
 
 const SLOTS: usize = 128;
-/// Longer ones are seldom said again.
+/// Longer strings rarely repeat, so they are not cached.
 const LENGTH_MAX: usize = 32;

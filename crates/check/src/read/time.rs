@@ -1,8 +1,8 @@
 //! Puts events into real-time order when their timestamps contradict the order of the file.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
-use super::cursor::Flaw;
+use super::cursor::OffsetError;
 use super::error::ReadErrorKind;
 use super::event::{Event, EventKind};
 use super::name::Format;
@@ -12,7 +12,7 @@ pub(super) fn ordered<'e, 'a>(
     events: &'e [Event<'a>],
     format: Format,
     text: &str,
-) -> Result<Vec<&'e Event<'a>>, Flaw> {
+) -> Result<Vec<&'e Event<'a>>, OffsetError> {
     let is_log = format == Format::JepsenLog;
     let time = |event: &Event<'_>| match &event.time {
         _ if is_log => date(text[event.offset as usize..].trim_start_matches('[')),
@@ -32,7 +32,7 @@ type Timed<'e, 'a> = (Option<i128>, &'e Event<'a>);
 /// Whether a log's times step back only because threads stamp a line before they write it. A longer step, or one that
 /// no process spans, is the start of another file.
 fn is_jitter(timed: &[Timed<'_, '_>]) -> bool {
-    let last: QuickMap<&Value, usize> = timed.iter().map(|(_, event)| &event.process).zip(0..).collect();
+    let last: FastMap<&Value, usize> = timed.iter().map(|(_, event)| &event.process).zip(0..).collect();
     let (mut before, mut spanned) = (None, 0);
     timed.iter().enumerate().all(|(place, (time, event))| {
         let step = before.zip(*time).map_or(0, |(before, time)| before - time);
@@ -42,17 +42,19 @@ fn is_jitter(timed: &[Timed<'_, '_>]) -> bool {
     })
 }
 
-fn sorted<'e, 'a>(mut timed: Vec<Timed<'e, 'a>>) -> Result<Vec<&'e Event<'a>>, Flaw> {
-    let flaw =
-        |event: &Event<'_>, why| Flaw { at: event.offset as usize, kind: ReadErrorKind::Unordered(why) };
-    let mut latest: QuickMap<&Value, Option<i128>> = QuickMap::default();
+fn sorted<'e, 'a>(mut timed: Vec<Timed<'e, 'a>>) -> Result<Vec<&'e Event<'a>>, OffsetError> {
+    let unordered = |event: &Event<'_>, why| OffsetError {
+        at: event.offset as usize,
+        kind: ReadErrorKind::Unordered(why),
+    };
+    let mut latest: FastMap<&Value, Option<i128>> = FastMap::default();
     for (time, event) in &mut timed {
         let latest = latest.entry(&event.process).or_default();
         match (*time, event.kind) {
             (None, EventKind::Info | EventKind::Fail) => *time = *latest,
-            (None, _) => return Err(flaw(event, "this event has no time")),
+            (None, _) => return Err(unordered(event, "this event has no time")),
             _ if *time < *latest => {
-                return Err(flaw(event, "this event is earlier than its process's last one"));
+                return Err(unordered(event, "this event is earlier than its process's last one"));
             }
             _ => *latest = *time,
         }
@@ -61,13 +63,13 @@ fn sorted<'e, 'a>(mut timed: Vec<Timed<'e, 'a>>) -> Result<Vec<&'e Event<'a>>, F
     for tie in timed.chunk_by_mut(|a, b| a.0 == b.0).filter(|tie| tie.len() > 1) {
         // Operations that meet at one time overlap, so invocations go first. A process that completes one operation
         // and invokes another must keep its order, and there is room for only one such process in the middle.
-        let (mut completed, mut middle) = (QuickMap::default(), None);
+        let (mut completed, mut middle) = (FastMap::default(), None);
         for (_, event) in &*tie {
             let process = &event.process;
             if event.kind != EventKind::Invoke {
                 completed.insert(process, ());
             } else if completed.contains_key(process) && *middle.get_or_insert(process) != process {
-                return Err(flaw(event, "the times are too coarse to order this event"));
+                return Err(unordered(event, "the times are too coarse to order this event"));
             }
         }
         tie.sort_by_key(|(_, event)| match event.kind {

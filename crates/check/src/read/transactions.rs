@@ -1,6 +1,6 @@
 //! Pairs the events of transactions.
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::txn::{Access, Status, Transaction, Workload};
 use super::super::value::Value;
 use super::error::{ReadError, ReadErrorKind};
@@ -43,14 +43,13 @@ impl Recording<'_> {
         let (mut transactions, mut offsets) = (Vec::new(), Vec::new());
         let mut begun: Vec<&Event<'_>> = Vec::new();
         let is_paired = self.has_invocations();
-        let mut completed: QuickMap<u64, u64> = QuickMap::default();
-        for (moment, event) in (1u64..).zip(self.ordered()?) {
+        let mut completed: FastMap<u64, u64> = FastMap::default();
+        for (time, event) in (1u64..).zip(self.ordered()?) {
             let process = processes.number(&event.process);
-            // Without invocations, odd moments are left for them.
-            let moment = if is_paired { moment } else { 2 * moment };
+            // Without invocation events, odd times are reserved for the implied invocations.
+            let time = if is_paired { time } else { 2 * time };
             if event.kind == EventKind::Invoke || !is_paired {
-                let invoked =
-                    if is_paired { moment } else { completed.insert(process, moment).unwrap_or(0) + 1 };
+                let invoked = if is_paired { time } else { completed.insert(process, time).unwrap_or(0) + 1 };
                 let is_later = event.value == Value::Nil && event.key.is_none();
                 let accesses = if is_later { Vec::new() } else { self.requested(event, workload)? };
                 processes.begin(process, transactions.len());
@@ -64,9 +63,7 @@ impl Recording<'_> {
             match (event.kind, processes.end(process)) {
                 (EventKind::Info, None) => {}
                 (_, None) => return Err(self.error(event, ReadErrorKind::Orphan)),
-                (_, Some(id)) => {
-                    self.complete(&mut transactions[id], (begun[id], event), workload, moment)?
-                }
+                (_, Some(id)) => self.complete(&mut transactions[id], (begun[id], event), workload, time)?,
             }
         }
         Ok(Transactions { transactions, lines: self.lines(&offsets) })
@@ -75,23 +72,24 @@ impl Recording<'_> {
     fn complete(
         &self,
         transaction: &mut Transaction,
-        (asked, event): (&Event<'_>, &Event<'_>),
+        (invocation, event): (&Event<'_>, &Event<'_>),
         workload: Workload,
         at: u64,
     ) -> Result<(), ReadError> {
-        // A completion may fill in values and add operations, but one that lacks some is of another transaction.
+        // A completion may fill in values and add operations. One that lacks an invoked operation belongs to another
+        // transaction.
         let is_same = |accesses: &[Access]| {
             let mut rest = accesses.iter();
-            transaction.accesses.iter().all(|asked| rest.any(|done| done.answers(asked)))
+            transaction.accesses.iter().all(|invocation| rest.any(|done| done.completes(invocation)))
         };
         if event.kind != EventKind::Ok {
-            if event.value != asked.value && fields::is_transaction(&event.value) {
+            if event.value != invocation.value && fields::is_transaction(&event.value) {
                 let accesses = self.requested(event, workload)?;
                 if is_same(&accesses) {
                     transaction.accesses = accesses;
                 }
             }
-            if event.kind == EventKind::Fail && !calls::is_timeout(asked, event) {
+            if event.kind == EventKind::Fail && !calls::is_timeout(invocation, event) {
                 transaction.status = Status::Aborted;
             }
             return Ok(());
@@ -100,7 +98,7 @@ impl Recording<'_> {
         if !is_same(&accesses) {
             return Err(self.error(event, ReadErrorKind::Orphan));
         }
-        if !accesses.iter().all(|access| workload.answers(access)) {
+        if !accesses.iter().all(|access| workload.allows_response(access)) {
             return Err(self.bad(event, &event.value, "a list wherever it was read"));
         }
         if self.nil_read == NilRead::Nothing && workload == Workload::RwRegister {
@@ -113,7 +111,7 @@ impl Recording<'_> {
     /// The operations of an event, if they belong to `workload`.
     fn requested(&self, event: &Event<'_>, workload: Workload) -> Result<Vec<Access>, ReadError> {
         let accesses = self.accesses(event)?;
-        if accesses.iter().all(|access| workload.asks(access)) {
+        if accesses.iter().all(|access| workload.allows_request(access)) {
             return Ok(accesses);
         }
         Err(self.bad(event, &event.value, workload.accesses()))
@@ -126,7 +124,7 @@ impl Recording<'_> {
         if !event.has_value && (event.kind == EventKind::Ok || event.has_unknown_field) {
             return Err(self.error(event, ReadErrorKind::Missing("value")));
         }
-        // A single operation may stand without the list around it.
+        // A single operation may appear without a list around it.
         if event.function != "txn" && (event.key.is_some() || !fields::is_transaction(&event.value)) {
             let (key, value) = match (&event.key, event.value.pair()) {
                 (Some(key), _) => (key, &event.value),
@@ -137,7 +135,7 @@ impl Recording<'_> {
             return Ok(vec![access.ok_or_else(|| bad(&event.value))?]);
         }
         let Value::List(items) = &event.value else { return Err(bad(&event.value)) };
-        // Only a request may leave out the value of a read.
+        // A successful completion must give the value of each read.
         let is_whole = |item: &Value| event.kind != EventKind::Ok || item.pair().is_none();
         items
             .iter()

@@ -1,7 +1,7 @@
 use super::super::history::{History, Operation, OperationId, Reply};
 use super::super::linear::{Budget, Item, Minimal, Verdict, Violation};
+use super::super::minimization::{Minimizer, effort_max};
 use super::super::model::{Effect, Model};
-use super::super::thinning::{Thinning, effort_max};
 use super::{Search, decide};
 
 /// Minimizes a [sequential consistency](super::sequential()) violation, as [`minimal`](super::super::minimal) does for
@@ -17,19 +17,19 @@ pub fn minimal_sequential<M: Model>(
     let operations = history.operations();
     let effort = effort.min(effort_max(operations.len()));
     let mut shrink = Shrink { model, operations, effort, complete: true, blocked: violation.blocked };
-    let tells = |id: &OperationId| match &operations[*id].reply {
+    let is_relevant = |id: &OperationId| match &operations[*id].reply {
         Reply::Returned { .. } => true,
         Reply::Failed => false,
         Reply::Unknown => model.effect(&operations[*id].call, None) != Effect::Observe,
     };
-    let mut items: Vec<Item> = (0..operations.len()).filter(tells).map(Item::whole).collect();
+    let mut items: Vec<Item> = (0..operations.len()).filter(is_relevant).map(Item::whole).collect();
     items = shrink.without_unread(items);
     if shrink.has_order(&items) != Some(false) {
         return Minimal::whole(violation);
     }
     shrink.complete &= shrink.relax(&mut items, None);
     let blocked = shrink.blocked;
-    let complete = shrink.drop_optional(&mut items, blocked) && shrink.complete && !shrink.is_spent();
+    let complete = shrink.drop_optional(&mut items, blocked) && shrink.complete && !shrink.is_exhausted();
     let optional = items.iter().filter(|item| !shrink.is_needed(**item)).map(|item| item.id).collect();
     let mut left: Vec<OperationId> = items.into_iter().map(|item| item.id).collect();
     left.sort_by_key(|id| (*id == blocked, operations[*id].invoked, *id));
@@ -41,11 +41,11 @@ struct Shrink<'a, M: Model> {
     operations: &'a [Operation<M::Input, M::Output>],
     effort: u64,
     complete: bool,
-    /// What had no place in the last part that was violated.
+    /// The operation that could not be ordered in the last invalid subhistory.
     blocked: OperationId,
 }
 
-impl<M: Model> Thinning<M> for Shrink<'_, M> {
+impl<M: Model> Minimizer<M> for Shrink<'_, M> {
     fn model(&self) -> &M {
         self.model
     }
@@ -54,7 +54,7 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
         &self.operations[id]
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         self.effort == 0
     }
 
@@ -86,5 +86,5 @@ impl<M: Model> Thinning<M> for Shrink<'_, M> {
     }
 }
 
-/// Configurations that one search of a part may look at.
+/// The configuration limit for one search of a subhistory.
 const SEARCH_MAX: u64 = 20_000;

@@ -2,31 +2,31 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
-use super::demands::{Demand, Demands, Ranked};
+use super::constraints::{Constraint, Constraints, Ranked};
 use super::{BrokenGuarantee, Guarantee, Log, SessionError, Step};
 
-/// The versions in a reference order, which keeps each write after what its session had read and written. A session's
-/// demands can be met unless they close a cycle with those common edges.
+/// The versions in a reference order, which keeps each write after its session's earlier reads and writes. A session's
+/// constraints are satisfiable unless they close a cycle with those common edges.
 ///
 /// Each cycle lies within the spans of edges that point backward in the reference order, so only those are searched.
 pub(super) struct Order<'a> {
     /// The position of each version.
-    versions: QuickMap<(usize, &'a Value), usize>,
+    versions: FastMap<(usize, &'a Value), usize>,
     /// For each position, those that directly precede it for all sessions.
     common: Vec<Vec<usize>>,
     broken: Vec<BrokenGuarantee>,
     cycles: usize,
 }
 
-/// From the position of a version to that of one that must be later.
-type Edge<'a> = (usize, usize, Demand<'a>);
+/// An edge from the position of a version to that of one that must be later.
+type Edge<'a> = (usize, usize, Constraint<'a>);
 
 impl<'a> Order<'a> {
     pub(super) fn new(log: &'a Log<'a>) -> Result<Self, SessionError> {
         let mut this =
-            Self { versions: QuickMap::default(), common: Vec::new(), broken: Vec::new(), cycles: 0 };
+            Self { versions: FastMap::default(), common: Vec::new(), broken: Vec::new(), cycles: 0 };
         let steps = log.sessions.iter().flatten();
         let writes: Vec<&Step<'a>> = steps.clone().filter(|step| step.is_write).collect();
         for (number, write) in writes.iter().enumerate() {
@@ -66,8 +66,8 @@ impl<'a> Order<'a> {
             for newer in steps {
                 let Some(to) = self.position(newer).filter(|to| seen[*to] != NEVER) else { continue };
                 if newer.is_write {
-                    let demand = |older| Demand { older, newer, through: None };
-                    edges.extend(before.iter().map(|(from, older)| (*from, to, demand(*older))));
+                    let constraint = |older| Constraint { older, newer, through: None };
+                    edges.extend(before.iter().map(|(from, older)| (*from, to, constraint(*older))));
                 }
                 match (newer.is_known, newer.is_write) {
                     (true, true) => before = BTreeMap::from([(to, newer)]),
@@ -80,37 +80,42 @@ impl<'a> Order<'a> {
     }
 
     /// Finds all broken guarantees.
-    pub(super) fn breaches(mut self, log: &'a Log<'a>) -> Vec<BrokenGuarantee> {
+    pub(super) fn violations(mut self, log: &'a Log<'a>) -> Vec<BrokenGuarantee> {
         let ranked = Ranked::new(log, |step| self.position(step));
         for session in 0..log.sessions.len() {
             let mut spans: Vec<Range<usize>> = Vec::new();
-            let mut demands = ranked.demands(session);
-            demands.retain(|demands| !demands.newer.is_write);
-            for demands in &demands {
-                match (self.position(demands.newer), demands.highest().flatten()) {
+            let mut constraints = ranked.constraints(session);
+            constraints.retain(|constraints| !constraints.newer.is_write);
+            for constraints in &constraints {
+                match (self.position(constraints.newer), constraints.highest().flatten()) {
                     (Some(to), Some(from)) if to < from => spans.push(to..from + 1),
-                    (None, _) if *demands.newer.value == Value::Nil => {
-                        self.broken
-                            .extend(demands.at_least(Some(0)).next().map(|(_, demand)| demand.breach()));
+                    (None, _) if *constraints.newer.value == Value::Nil => {
+                        self.broken.extend(
+                            constraints
+                                .at_least(Some(0))
+                                .next()
+                                .map(|(_, constraint)| constraint.violation()),
+                        );
                     }
                     _ => {}
                 }
             }
             if self.cycles < CYCLES_MAX {
-                self.check_spans(merged(spans), &demands);
+                self.check_spans(merged(spans), &constraints);
             }
         }
         self.broken
     }
 
-    fn check_spans(&mut self, spans: Vec<Range<usize>>, demands: &[Demands<'_, 'a, Option<usize>>]) {
+    fn check_spans(&mut self, spans: Vec<Range<usize>>, constraints: &[Constraints<'_, 'a, Option<usize>>]) {
         let mut edges: Vec<Vec<Edge<'a>>> = vec![Vec::new(); spans.len()];
-        for demands in demands {
-            let Some(to) = self.position(demands.newer) else { continue };
+        for constraints in constraints {
+            let Some(to) = self.position(constraints.newer) else { continue };
             let place = spans.partition_point(|span| span.end <= to);
             let Some(span) = spans.get(place).filter(|span| span.contains(&to)) else { continue };
-            let inside =
-                demands.at_least(Some(span.start)).filter_map(|(from, demand)| Some((from?, to, demand)));
+            let inside = constraints
+                .at_least(Some(span.start))
+                .filter_map(|(from, constraint)| Some((from?, to, constraint)));
             edges[place].extend(inside.filter(|(from, ..)| *from != to));
         }
         for (span, edges) in spans.into_iter().zip(edges) {
@@ -124,17 +129,20 @@ impl<'a> Order<'a> {
 
     /// Blames and removes each edge that closes a cycle with those of earlier operations. Returns the other edges.
     fn break_cycles(&mut self, span: Range<usize>, mut edges: Vec<Edge<'a>>) -> Vec<Edge<'a>> {
-        edges.sort_by_key(|(_, _, demand)| demand.newer.id);
-        let mut sound = 0;
+        edges.sort_by_key(|(_, _, constraint)| constraint.newer.id);
+        let mut acyclic = 0;
         while self.cycles < CYCLES_MAX && self.has_cycle(&span, &edges) {
-            let suspects: Vec<usize> = (sound..edges.len()).collect();
-            sound += suspects.partition_point(|last| !self.has_cycle(&span, &edges[..=*last]));
-            let (_, _, guilty) = edges.remove(sound);
-            // The same operation may break the same guarantee by many more.
-            let told = |demand: &Demand<'_>| (demand.newer.id, demand.breach().guarantee);
-            let later = edges.split_off(sound);
-            edges.extend(later.into_iter().filter(|(_, _, demand)| told(demand) != told(&guilty)));
-            self.broken.push(guilty.breach());
+            let suspects: Vec<usize> = (acyclic..edges.len()).collect();
+            acyclic += suspects.partition_point(|last| !self.has_cycle(&span, &edges[..=*last]));
+            let (_, _, blamed) = edges.remove(acyclic);
+            // Other edges may blame the same operation for the same guarantee, so drop those too.
+            let identity =
+                |constraint: &Constraint<'_>| (constraint.newer.id, constraint.violation().guarantee);
+            let later = edges.split_off(acyclic);
+            edges.extend(
+                later.into_iter().filter(|(_, _, constraint)| identity(constraint) != identity(&blamed)),
+            );
+            self.broken.push(blamed.violation());
             self.cycles += 1;
         }
         edges

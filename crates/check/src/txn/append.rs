@@ -1,12 +1,12 @@
 mod aborted;
 mod internal;
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
 use super::graph::{Graph, Kind};
 use super::{
-    Access, Anomaly, AnomalyKind, Edge, Isolation, Ordering, Report, Status, TOLD_MAX, Transaction, cycle,
-    report,
+    Access, Anomaly, AnomalyKind, Edge, Isolation, Ordering, REPORTED_MAX, Report, Status, Transaction,
+    cycle, report,
 };
 
 /// Finds anomalies in transactions that append to and read lists.
@@ -61,14 +61,14 @@ struct Lists<'a> {
 
 #[derive(Default)]
 struct List<'a> {
-    /// Who appended each item, and whether it was their last to this list.
-    writers: QuickMap<&'a Value, Writer>,
-    /// The longest list that was read, and by whom.
+    /// The writer of each item.
+    writers: FastMap<&'a Value, Writer>,
+    /// The longest read of the list: its transaction and its items.
     longest: Option<(usize, &'a [Value])>,
-    /// Committed reads of what others did: reader and how many items were there.
+    /// The external reads of committed transactions: the reader, and the length without its own trailing appends.
     reads: Vec<(usize, usize)>,
-    /// Whether its versions have no order that could be relied on.
-    is_broken: bool,
+    /// Whether the list has no reliable version order.
+    is_unordered: bool,
     /// Whether an item was appended more than once.
     is_repeated: bool,
 }
@@ -77,7 +77,7 @@ struct List<'a> {
 struct Writer {
     transaction: usize,
     is_last: bool,
-    /// Where the item stands in the longest list that was read; past its end if it was not read.
+    /// The item's index in the longest read, or `usize::MAX` if it was not read.
     place: usize,
 }
 
@@ -91,7 +91,7 @@ fn items(value: &Value) -> &[Value] {
 impl<'a> Lists<'a> {
     fn gather(&mut self, graph: &mut Graph) {
         for (id, transaction) in self.transactions.iter().enumerate() {
-            let mut last: QuickMap<u32, &Value> = QuickMap::default();
+            let mut last: FastMap<u32, &Value> = FastMap::default();
             for access in &transaction.accesses {
                 let (Access::Append { key, .. } | Access::Read { key, .. } | Access::Write { key, .. }) =
                     access;
@@ -104,7 +104,7 @@ impl<'a> Lists<'a> {
                     Access::Append { value, .. } | Access::Write { value, .. } => {
                         let writer = Writer { transaction: id, is_last: true, place: usize::MAX };
                         if list.writers.insert(value, writer).is_some() {
-                            (list.is_broken, list.is_repeated) = (true, true);
+                            (list.is_unordered, list.is_repeated) = (true, true);
                         } else if let Some(before) = last.insert(number, value) {
                             if let Some(writer) = list.writers.get_mut(before) {
                                 writer.is_last = false;
@@ -123,9 +123,9 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Holds every read against the longest of its list; the lists by their names.
-    fn order_versions<'g>(&mut self, graph: &'g Graph) -> QuickMap<&'g Value, u32> {
-        let mut numbers: QuickMap<&Value, u32> = QuickMap::default();
+    /// Checks each read against the longest read of its list. Returns each key's list number.
+    fn order_versions<'g>(&mut self, graph: &'g Graph) -> FastMap<&'g Value, u32> {
+        let mut numbers: FastMap<&Value, u32> = FastMap::default();
         for number in 0..self.lists.len() as u32 {
             numbers.insert(graph.key_value(number), number);
             self.check_longest(number, graph);
@@ -134,8 +134,8 @@ impl<'a> Lists<'a> {
             if !transaction.is_committed() {
                 continue;
             }
-            // How much of each list was there by others when the transaction looked last.
-            let mut seen: QuickMap<u32, usize> = QuickMap::default();
+            // The length of each list at the transaction's last read, without its own trailing appends.
+            let mut seen: FastMap<u32, usize> = FastMap::default();
             for access in &transaction.accesses {
                 match access {
                     Access::Read { key, value } => {
@@ -159,13 +159,13 @@ impl<'a> Lists<'a> {
     fn check_longest(&mut self, number: u32, graph: &Graph) {
         let list = &mut self.lists[number as usize];
         let Some((reader, longest)) = list.longest.filter(|_| !list.is_repeated) else { return };
-        let mut twice: QuickMap<&Value, ()> = QuickMap::default();
+        let mut items_seen: FastMap<&Value, ()> = FastMap::default();
         for (place, item) in longest.iter().enumerate() {
             if let Some(writer) = list.writers.get_mut(item) {
                 writer.place = place;
             }
-            if twice.insert(item, ()).is_some() {
-                self.lists[number as usize].is_broken = true;
+            if items_seen.insert(item, ()).is_some() {
+                self.lists[number as usize].is_unordered = true;
                 let detail = format!("T{reader} read {item} in {} more than once", graph.key_value(number));
                 report(&mut self.anomalies, AnomalyKind::Duplicate, vec![reader], detail);
                 return;
@@ -180,7 +180,7 @@ impl<'a> Lists<'a> {
                 let detail = format!(
                     "T{id} and T{other} read versions of {key} where neither is a prefix of the other"
                 );
-                self.lists[number as usize].is_broken = true;
+                self.lists[number as usize].is_unordered = true;
                 report(&mut self.anomalies, AnomalyKind::IncompatibleOrder, vec![id, other], detail);
                 return;
             }
@@ -195,48 +195,48 @@ impl<'a> Lists<'a> {
                 report(&mut self.anomalies, AnomalyKind::G1b, vec![id, by], detail);
             }
         }
-        // Of a prefix of the longest read only the reads of the longest are looked through item by item.
+        // Only the longest reads are checked item by item. A shorter read is a prefix of them.
         let list = &self.lists[number as usize];
         let is_longest = list.longest.is_some_and(|(_, longest)| longest.len() == read.len());
-        let looked: &[Value] = if is_longest { read } else { std::slice::from_ref(last) };
-        if let Some(item) = looked.iter().find(|item| !list.writers.contains_key(item)) {
+        let checked: &[Value] = if is_longest { read } else { std::slice::from_ref(last) };
+        if let Some(item) = checked.iter().find(|item| !list.writers.contains_key(item)) {
             let detail = format!("T{id} read {item} in {key}, which was never appended");
             report(&mut self.anomalies, AnomalyKind::ThinAirRead, vec![id], detail);
         }
     }
 
     fn connect(&mut self, graph: &mut Graph) {
-        let happened = self.happened();
+        let committed = self.committed();
         for number in 0..self.lists.len() {
-            if !self.lists[number].is_broken {
-                self.connect_list(number, &happened, graph);
+            if !self.lists[number].is_unordered {
+                self.connect_list(number, &committed, graph);
             }
         }
     }
 
     /// Whether each transaction is known to have committed: it was acknowledged, or its write was read.
-    fn happened(&self) -> Vec<bool> {
-        let mut happened: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
-        for list in self.lists.iter().filter(|list| !list.is_broken) {
+    fn committed(&self) -> Vec<bool> {
+        let mut committed: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
+        for list in self.lists.iter().filter(|list| !list.is_unordered) {
             let read = list.longest.map_or(&[][..], |(_, longest)| longest);
             for writer in read.iter().filter_map(|item| list.writers.get(item)) {
-                happened[writer.transaction] |=
+                committed[writer.transaction] |=
                     self.transactions[writer.transaction].status == Status::Unknown;
             }
         }
-        happened
+        committed
     }
 
     /// Whether two transactions on one cycle made unread appends to one list. That may be a write conflict, which
     /// snapshot isolation forbids. Other pairs can be ordered without adding a cycle.
     fn may_hide_conflicts(&self, components: &[u32]) -> bool {
         self.unseen.iter().any(|writers| {
-            let mut met: QuickMap<u32, ()> = QuickMap::default();
-            writers.iter().any(|writer| met.insert(components[*writer], ()).is_some())
+            let mut seen_components: FastMap<u32, ()> = FastMap::default();
+            writers.iter().any(|writer| seen_components.insert(components[*writer], ()).is_some())
         })
     }
 
-    fn connect_list(&mut self, number: usize, happened: &[bool], graph: &mut Graph) {
+    fn connect_list(&mut self, number: usize, committed: &[bool], graph: &mut Graph) {
         let list = &self.lists[number];
         let key = number as u32;
         let versions = list.longest.map_or(&[][..], |(_, longest)| longest);
@@ -247,11 +247,11 @@ impl<'a> Lists<'a> {
                 graph.add(*before, *after, Kind::WriteWrite, key);
             }
         }
-        let shown: QuickMap<&Value, ()> = versions.iter().map(|item| (item, ())).collect();
+        let shown: FastMap<&Value, ()> = versions.iter().map(|item| (item, ())).collect();
         let mut unseen: Vec<usize> = list
             .writers
             .iter()
-            .filter(|(item, writer)| !shown.contains_key(*item) && happened[writer.transaction])
+            .filter(|(item, writer)| !shown.contains_key(*item) && committed[writer.transaction])
             .map(|(_, writer)| writer.transaction)
             .collect();
         unseen.sort_unstable();
@@ -267,7 +267,7 @@ impl<'a> Lists<'a> {
             match writers.get(length) {
                 Some(Some(after)) => self.read_write(graph, *reader, *after, &writers[length..], key),
                 Some(None) => {}
-                // Whatever was appended and not seen was appended later.
+                // The reader saw the last observed version, so it precedes all unobserved appends.
                 None => latest.push((*reader, Kind::ReadWrite)),
             }
             if appends(&self.transactions[*reader], graph.key_value(key)) {
@@ -282,8 +282,8 @@ impl<'a> Lists<'a> {
         let lost: Vec<Vec<usize>> = updates
             .chunk_by(|a, b| a.0 == b.0)
             .filter(|group| group.len() > 1)
-            .take(TOLD_MAX)
-            .map(|group| group.iter().map(|(_, reader)| *reader).take(TOLD_MAX).collect())
+            .take(REPORTED_MAX)
+            .map(|group| group.iter().map(|(_, reader)| *reader).take(REPORTED_MAX).collect())
             .collect();
         for readers in lost {
             let detail = format!(
@@ -295,7 +295,8 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Who saw that `first` appended to a list before `second` did, and what it saw.
+    /// Finds the read that shows that `first` appended to a list before `second`. Returns its transaction and a
+    /// description.
     fn proof(&self, number: u32, key: &Value, first: usize, second: usize) -> Option<(usize, String)> {
         let list = &self.lists[number as usize];
         let (reader, longest) = list.longest?;

@@ -7,10 +7,11 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// The components of a graph whose nodes have their edges in a range each, and lead along an edge to
-    /// another node or, if the edge is not to be followed, nowhere (Tarjan, "Depth-First Search and Linear
-    /// Graph Algorithms", SIAM J. Comput. 1972). The stack is the function's own, because a history may be one
-    /// long path.
+    /// Finds the strongly connected components (Tarjan, "Depth-First Search and Linear Graph Algorithms", SIAM J.
+    /// Comput. 1972). `edges` gives a node's range of edges. `next` gives an edge's target, or `None` to ignore the
+    /// edge.
+    ///
+    /// The stack is explicit, because a history can be one long path.
     pub(super) fn new(
         nodes: usize,
         edges: impl Fn(u32) -> Range<usize>,
@@ -40,7 +41,7 @@ impl Components {
                     let Some(target) = next(node, edge) else { continue };
                     let target_at = target as usize;
                     if order[target_at] == UNSEEN {
-                        // Comes back to this edge, to take over what was found.
+                        // Resume at this edge afterwards, to pick up the target's low-link.
                         deeper = Some((edge, target));
                         break;
                     }
@@ -72,7 +73,7 @@ impl Components {
         self.sizes.push(size);
     }
 
-    /// The nodes of every component of more than one.
+    /// The nodes of each component that has more than one.
     pub(super) fn groups(&self) -> Vec<Vec<u32>> {
         let mut places: Vec<Option<u32>> = vec![None; self.sizes.len()];
         let mut groups: Vec<Vec<u32>> = Vec::new();

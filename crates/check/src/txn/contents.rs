@@ -2,55 +2,54 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::super::linear::intern::Quick;
+use super::super::linear::intern::FastHasher;
 use super::super::model::Model;
 use super::super::models::{AppendList, Call};
 use super::super::value::Value;
 use super::{Access, Workload};
 
-/// What the objects of a group hold. It shares with the contents that it was made from all but the pages that changed, and
-/// knows its hash.
+/// The state of a group of objects. It is copy-on-write by page, and its hash is updated incrementally.
 #[derive(Clone, Debug)]
 pub(super) struct Contents {
-    pages: Vec<Arc<Vec<Held>>>,
+    pages: Vec<Arc<Vec<ObjectState>>>,
     hash: u64,
-    /// The bytes that it does not share with the contents that it was made from.
+    /// The bytes that this state does not share with its predecessor.
     weight: usize,
 }
 
-/// What one object holds.
+/// The state of one object.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Held {
+pub(super) enum ObjectState {
     Value(Value),
     List(<AppendList as Model>::State),
 }
 
 impl Contents {
-    /// So many objects before anything was written.
+    /// Creates `width` objects in their initial state.
     pub(super) fn new(workload: Workload, width: usize) -> Self {
-        let held = match workload {
-            Workload::ListAppend => Held::List(AppendList.initial()),
-            Workload::RwRegister => Held::Value(Value::Nil),
+        let state = match workload {
+            Workload::ListAppend => ObjectState::List(AppendList.initial()),
+            Workload::RwRegister => ObjectState::Value(Value::Nil),
         };
-        let page = Arc::new(vec![held; width.min(PAGE)]);
+        let page = Arc::new(vec![state; width.min(PAGE)]);
         Self { pages: vec![page; width.div_ceil(PAGE)], hash: 0, weight: 0 }
     }
 
-    pub(super) fn of(&self, object: usize) -> &Held {
+    pub(super) fn of(&self, object: usize) -> &ObjectState {
         &self.pages[object / PAGE][object % PAGE]
     }
 
-    pub(super) fn set(&mut self, object: usize, held: Held) {
+    pub(super) fn set(&mut self, object: usize, state: ObjectState) {
         let before = hash_of(object, self.of(object));
-        self.hash = self.hash.wrapping_sub(before).wrapping_add(hash_of(object, &held));
+        self.hash = self.hash.wrapping_sub(before).wrapping_add(hash_of(object, &state));
         let page = &mut self.pages[object / PAGE];
         if Arc::strong_count(page) > 1 {
             self.weight += size_of_val(&page[..]) + ACCESS_BYTES;
         }
-        Arc::make_mut(page)[object % PAGE] = held;
+        Arc::make_mut(page)[object % PAGE] = state;
     }
 
-    /// A copy for a transaction of so many accesses to change.
+    /// Returns a copy for a transaction with this many accesses to modify.
     pub(super) fn successor(&self, accesses: usize) -> Self {
         Self { weight: size_of_val(&self.pages[..]) + accesses * ACCESS_BYTES, ..self.clone() }
     }
@@ -74,18 +73,20 @@ impl Hash for Contents {
     }
 }
 
-fn hash_of(object: usize, held: &Held) -> u64 {
-    let mut hasher = Quick::default();
-    (object, held).hash(&mut hasher);
+fn hash_of(object: usize, state: &ObjectState) -> u64 {
+    let mut hasher = FastHasher::default();
+    (object, state).hash(&mut hasher);
     hasher.finish()
 }
 
-impl Held {
+impl ObjectState {
     /// The contents after an access, or `None` if its result is illegal. An unknown result is always legal.
-    pub(super) fn after(&self, access: &Access, is_told: bool) -> Option<Self> {
+    pub(super) fn after(&self, access: &Access, is_known: bool) -> Option<Self> {
         Some(match (self, access) {
-            (_, Access::Read { .. }) if !is_told => self.clone(),
-            (Self::Value(held), Access::Read { value, .. }) => return (held == value).then(|| self.clone()),
+            (_, Access::Read { .. }) if !is_known => self.clone(),
+            (Self::Value(state), Access::Read { value, .. }) => {
+                return (state == value).then(|| self.clone());
+            }
             (Self::Value(_), Access::Write { value, .. } | Access::Append { value, .. }) => {
                 Self::Value(value.clone())
             }
@@ -99,7 +100,7 @@ impl Held {
     }
 }
 
-impl fmt::Display for Held {
+impl fmt::Display for ObjectState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Value(value) => value.fmt(f),
@@ -108,7 +109,7 @@ impl fmt::Display for Held {
     }
 }
 
-/// Objects that are copied together when one of them changes.
+/// The number of objects in a copy-on-write page.
 const PAGE: usize = 32;
 /// A small allocation, such as the link of an appended item.
 const ACCESS_BYTES: usize = 80;

@@ -1,28 +1,29 @@
 use std::collections::VecDeque;
 
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::components::Components;
 use super::graph::{Adjacency, Graph, Kind, Label};
 use super::{Anomaly, AnomalyKind, Edge};
 
-/// What [`cycles`] found.
+/// The result of [`cycles`].
 pub(super) struct Cycles {
     /// At most a few of each kind.
     pub(super) anomalies: Vec<Anomaly>,
     /// Whether all cycles were classified within the effort limit.
     pub(super) complete: bool,
-    /// For each transaction a number that it shares with those with which it lies on a cycle.
+    /// The strongly connected component of each transaction.
     pub(super) components: Vec<u32>,
 }
 
-/// The cycles of a graph. Whether there is a cycle that a kind stands for is always found out.
+/// Finds dependency cycles and classifies them as Adya's anomalies. The effort limit can leave a G-single unclassified,
+/// but it never hides a cycle.
 pub(super) fn cycles(graph: &mut Graph) -> Cycles {
     let adjacency = graph.adjacency();
     let mut anomalies: Vec<Anomaly> = Vec::new();
     let mut effort = EFFORT;
     let mut last = Vec::new();
     for (kind, marked) in LEVELS {
-        // One G-single lies where anti-dependencies that do not meet lie on cycles.
+        // A G-single is a special case of G-nonadjacent, so it lies in the same components.
         let shape = if kind == AnomalyKind::GSingle { AnomalyKind::GNonAdjacent } else { kind };
         let view = View { adjacency: &adjacency, kind: shape };
         let components = Components::new(
@@ -39,9 +40,9 @@ pub(super) fn cycles(graph: &mut Graph) -> Cycles {
                 search.any(&component)
             };
             let Some(cycle) = cycle else { continue };
-            let anomaly = told(graph, &cycle);
+            let anomaly = to_anomaly(graph, &cycle);
             if marked == Kind::ReadWrite && !anomaly.edges.iter().any(is_read_write) {
-                // What is left of a cycle that was cut is of a kind that was looked for already.
+                // Splitting the cycle left no anti-dependency, and such cycles were already searched for.
                 continue;
             }
             if !anomalies.contains(&anomaly) {
@@ -57,9 +58,9 @@ pub(super) fn cycles(graph: &mut Graph) -> Cycles {
     Cycles { anomalies, complete: effort > 0, components: last }
 }
 
-/// The kinds of cycles, and an edge that each must have. In a component of the edges that a kind allows every
-/// edge lies on a cycle, so the first one that is marked is enough. Only for G-single, whose cycles have one
-/// anti-dependency and no more, several may have to be tried. The last allows all edges.
+/// The kinds of cycle, each with the edge that it must contain. Within a component of the edges that a kind allows,
+/// every edge lies on a cycle, so the first marked edge is enough. Only G-single, which has exactly one
+/// anti-dependency, may need several tries. The last kind allows all edges.
 const LEVELS: [(AnomalyKind, Kind); 5] = [
     (AnomalyKind::G0, Kind::WriteWrite),
     (AnomalyKind::G1c, Kind::WriteRead),
@@ -68,10 +69,10 @@ const LEVELS: [(AnomalyKind, Kind); 5] = [
     (AnomalyKind::G2, Kind::ReadWrite),
 ];
 
-/// A graph as a kind of cycle sees it.
+/// The graph, restricted to the paths that one kind of cycle allows.
 ///
-/// For G-nonadjacent each node is there twice, as one that an anti-dependency led to and as one that another edge
-/// led to: from the former no anti-dependency leads on. A hub only passes on what led into it.
+/// For G-nonadjacent, each node has two copies: one is entered by anti-dependencies, and one by other edges. No
+/// anti-dependency leaves the former. An edge out of a hub counts as the edge that entered it.
 #[derive(Clone, Copy)]
 struct View<'a> {
     adjacency: &'a Adjacency,
@@ -106,7 +107,7 @@ impl View<'_> {
     }
 }
 
-/// Whether such an edge may lie on a path that closes a cycle of the kind.
+/// Whether this edge may be on the path that closes a cycle of `kind`.
 fn allows(kind: AnomalyKind, label: Label) -> bool {
     match kind {
         AnomalyKind::G0 => !matches!(label.kind, Kind::WriteRead | Kind::ReadWrite),
@@ -124,7 +125,7 @@ struct Search<'a> {
 type Step = (u32, Label);
 
 impl Search<'_> {
-    /// The marked edges inside a component: from which state, by which edge, to which.
+    /// The marked edges inside a component, as (source state, edge, target state).
     fn marked<'s>(&'s self, component: &'s [u32]) -> impl Iterator<Item = (u32, usize, u32)> + 's {
         component.iter().flat_map(move |&from| {
             self.view.adjacency.range(self.view.node(from)).filter_map(move |edge| {
@@ -136,18 +137,18 @@ impl Search<'_> {
         })
     }
 
-    /// A cycle through a marked edge: each node with the edge out of it.
+    /// Finds a cycle through a marked edge, as nodes with their outgoing edges.
     fn any(&self, component: &[u32]) -> Option<Vec<Step>> {
         let mut all = u64::MAX;
-        self.closed(self.view, self.marked(component).next()?, &mut all)
+        self.close_cycle(self.view, self.marked(component).next()?, &mut all)
     }
 
-    /// A cycle through a marked edge and no other of its kind.
+    /// Finds a cycle with exactly one marked edge.
     fn single(&self, component: &[u32], effort: &mut u64) -> Option<Vec<Step>> {
         let plain = View { kind: AnomalyKind::GSingle, ..self.view };
         for (from, edge, to) in self.marked(component) {
             let (from, to) = (self.view.node(from), self.view.node(to));
-            let cycle = self.closed(plain, (from, edge, to), effort);
+            let cycle = self.close_cycle(plain, (from, edge, to), effort);
             if cycle.is_some() || *effort == 0 {
                 return cycle;
             }
@@ -155,16 +156,16 @@ impl Search<'_> {
         None
     }
 
-    /// The edge with a shortest path back, breadth first.
-    fn closed(
+    /// Closes a cycle through an edge with the shortest path back, found by breadth-first search.
+    fn close_cycle(
         &self,
         view: View<'_>,
         (from, edge, to): (u32, usize, u32),
         effort: &mut u64,
     ) -> Option<Vec<Step>> {
-        let mut before: QuickMap<u32, Step> = QuickMap::default();
-        let mut waiting = VecDeque::from([to]);
-        while let Some(state) = waiting.pop_front() {
+        let mut before: FastMap<u32, Step> = FastMap::default();
+        let mut queue = VecDeque::from([to]);
+        while let Some(state) = queue.pop_front() {
             if state == from {
                 let mut cycle = Vec::new();
                 let mut at = from;
@@ -180,9 +181,9 @@ impl Search<'_> {
             for edge in view.adjacency.range(view.node(state)) {
                 *effort = effort.saturating_sub(1);
                 let Some(next) = view.next(state, edge) else { continue };
-                if self.is_near(view, next, from) && next != to && !before.contains_key(&next) {
+                if self.shares_component(view, next, from) && next != to && !before.contains_key(&next) {
                     before.insert(next, (state, view.adjacency.target(edge).1));
-                    waiting.push_back(next);
+                    queue.push_back(next);
                 }
             }
             if *effort == 0 {
@@ -192,20 +193,20 @@ impl Search<'_> {
         None
     }
 
-    /// Whether any copy of the first belongs to the component of the second. A path without anti-dependencies leads
-    /// to no other copy of a node than the first, but for a hub: what an anti-dependency led to is its other one,
-    /// and so it is with what that leads to.
-    fn is_near(&self, view: View<'_>, a: u32, b: u32) -> bool {
+    /// Whether any copy of `a` is in the component of `b`. A path without anti-dependencies enters only the first copy
+    /// of a node, unless it starts at a hub. An anti-dependency enters a hub's second copy, which leads to the second
+    /// copies of the hub's successors.
+    fn shares_component(&self, view: View<'_>, a: u32, b: u32) -> bool {
         let scale = (self.view.copies() / view.copies()) as usize;
         let home = self.components[b as usize * scale];
         (0..scale).any(|copy| self.components[a as usize * scale + copy] == home)
     }
 }
 
-fn told(graph: &Graph, cycle: &[Step]) -> Anomaly {
+fn to_anomaly(graph: &Graph, cycle: &[Step]) -> Anomaly {
     let mut transactions = Vec::new();
     let mut edges = Vec::new();
-    // A hub only passes on what led into it.
+    // Hubs are left out: the edge into a hub carries the dependency.
     let first = cycle.iter().position(|(node, _)| (*node as usize) < graph.transactions).unwrap_or(0);
     for index in 0..cycle.len() {
         let (node, label) = cycle[(first + index) % cycle.len()];
@@ -214,23 +215,23 @@ fn told(graph: &Graph, cycle: &[Step]) -> Anomaly {
             edges.push(graph.edge(label));
         }
     }
-    while cut(&mut transactions, &mut edges) {}
+    while split_at_repeat(&mut transactions, &mut edges) {}
     let detail = format!("a cycle of {} transactions", transactions.len());
-    Anomaly { kind: named(&edges), transactions, edges, proofs: Vec::new(), detail }
+    Anomaly { kind: classify(&edges), transactions, edges, proofs: Vec::new(), detail }
 }
 
-/// Makes two cycles of one that passes a transaction twice, which it may do where transactions have two copies, and
-/// keeps one in which anti-dependencies do not meet there, either. False if there is no such transaction.
-fn cut(transactions: &mut Vec<usize>, edges: &mut Vec<Edge>) -> bool {
-    let mut places = QuickMap::default();
+/// Splits a cycle that visits a transaction twice, which can happen when nodes have two copies. Keeps a half that has
+/// no adjacent anti-dependencies at the split. Returns false if no transaction repeats.
+fn split_at_repeat(transactions: &mut Vec<usize>, edges: &mut Vec<Edge>) -> bool {
+    let mut places = FastMap::default();
     let repeat = transactions.iter().enumerate().find_map(|(at, id)| Some((places.insert(*id, at)?, at)));
     let Some((first, second)) = repeat else { return false };
     let inner = &edges[first..second];
-    let meet = inner.first().is_some_and(is_read_write) && inner.last().is_some_and(is_read_write);
-    let outer_meets =
+    let adjacent = inner.first().is_some_and(is_read_write) && inner.last().is_some_and(is_read_write);
+    let outer_adjacent =
         is_read_write(&edges[second]) && is_read_write(&edges[(first + edges.len() - 1) % edges.len()]);
-    // Where either will do, the one that still is what was looked for.
-    if !meet && (outer_meets || inner.iter().any(is_read_write)) {
+    // If both halves qualify, prefer one that still has an anti-dependency.
+    if !adjacent && (outer_adjacent || inner.iter().any(is_read_write)) {
         transactions.truncate(second);
         transactions.drain(..first);
         edges.truncate(second);
@@ -246,9 +247,9 @@ fn is_read_write(edge: &Edge) -> bool {
     matches!(edge, Edge::ReadWrite(_))
 }
 
-/// The worst kind that the cycle is an example of, which may be another than it was looked for by.
-fn named(edges: &[Edge]) -> AnomalyKind {
-    let meet = edges
+/// The most severe anomaly that the cycle shows, which can differ from the kind that was searched for.
+fn classify(edges: &[Edge]) -> AnomalyKind {
+    let adjacent = edges
         .iter()
         .zip(edges.iter().cycle().skip(1))
         .any(|(edge, next)| is_read_write(edge) && is_read_write(next));
@@ -256,12 +257,12 @@ fn named(edges: &[Edge]) -> AnomalyKind {
         0 if edges.iter().any(|edge| matches!(edge, Edge::WriteRead(_))) => AnomalyKind::G1c,
         0 => AnomalyKind::G0,
         1 => AnomalyKind::GSingle,
-        _ if meet => AnomalyKind::G2,
+        _ if adjacent => AnomalyKind::G2,
         _ => AnomalyKind::GNonAdjacent,
     }
 }
 
 /// The maximum number reported per kind of anomaly.
 const CYCLES_MAX: usize = 16;
-/// Edges that the searches for G-singles may walk over together.
+/// The maximum number of edges that all G-single searches together may visit.
 const EFFORT: u64 = 50_000_000;

@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 
-use super::super::linear::intern::{Interner, QuickMap};
+use super::super::linear::intern::{FastMap, Interner};
 use super::super::value::Value;
 use super::{Edge, Ordering, Status, Transaction};
 
@@ -13,17 +13,17 @@ pub(super) struct Graph {
     keys: Interner<Value>,
 }
 
-/// Why one node comes before another.
+/// The dependency that an edge stands for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Label {
     pub(super) kind: Kind,
     pub(super) key: u32,
 }
 
-/// The strongest first: the shortest explanation of a cycle prefers them.
+/// The kinds of edge, strongest first. The shortest explanation of a cycle prefers the stronger ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Kind {
-    /// Out of a hub.
+    /// An edge out of a hub.
     Hub,
     WriteWrite,
     WriteRead,
@@ -32,7 +32,7 @@ pub(super) enum Kind {
     ReadWrite,
 }
 
-/// The graph with the edges of each node together.
+/// The graph in compressed sparse row form.
 pub(super) struct Adjacency {
     starts: Vec<u32>,
     targets: Vec<(u32, Label)>,
@@ -57,7 +57,7 @@ impl Graph {
         }
     }
 
-    /// Edges from each of `before` to each of `after` but itself. Makes no more than a few edges and hubs for each.
+    /// Connects each of `before` to each of `after` except itself, using a linear number of edges and hubs.
     pub(super) fn fan(&mut self, before: &[(usize, Kind)], after: &[usize], key: u32) {
         if before.len() * after.len() <= before.len() + after.len() {
             self.pair(before, after, key);
@@ -77,7 +77,8 @@ impl Graph {
                 self.add(others, *node, Kind::Hub, key);
             }
         }
-        // Of those on both sides each leads to all that are left of it and to all that are right of it.
+        // A node on both sides must not reach itself. Two chains of hubs connect it to the others on its left and on
+        // its right.
         let (left, right) = (self.hubs(both.len()), self.hubs(both.len()));
         for (place, node) in both.iter().enumerate() {
             self.add(left + place, *node, Kind::Hub, key);
@@ -102,7 +103,7 @@ impl Graph {
         }
     }
 
-    /// The first of so many new hubs.
+    /// Adds `count` hubs and returns the first.
     fn hubs(&mut self, count: usize) -> usize {
         self.nodes += count;
         self.nodes - count
@@ -116,7 +117,7 @@ impl Graph {
         }
     }
 
-    /// The edges that the order in time demands.
+    /// Adds the process or real-time edges that `ordering` requires.
     pub(super) fn order(&mut self, transactions: &[Transaction], ordering: Ordering) {
         match ordering {
             Ordering::Free => {}
@@ -174,17 +175,17 @@ impl Adjacency {
     }
 }
 
-/// Transactions of each process with the last of it before them that committed.
+/// The process order: pairs each transaction that did not abort with the last committed one before it in its process.
 pub(super) fn process_pairs(transactions: &[Transaction]) -> Vec<(usize, usize)> {
     let mut order: Vec<usize> = (0..transactions.len()).collect();
     order.sort_by_key(|id| transactions[*id].invoked);
-    let mut last: QuickMap<u64, usize> = QuickMap::default();
+    let mut last: FastMap<u64, usize> = FastMap::default();
     let mut pairs = Vec::new();
     for id in order {
         let transaction = &transactions[id];
         let before = match transaction.status {
             Status::Committed { .. } => last.insert(transaction.process, id),
-            // It comes after what its process did before, but maybe also after what it did next.
+            // An unknown transaction follows its process's earlier ones, but it may commit after the later ones.
             Status::Unknown => last.get(&transaction.process).copied(),
             Status::Aborted => None,
         };
@@ -210,11 +211,11 @@ pub(super) fn real_time_pairs(transactions: &[Transaction], ids: &[usize]) -> Ve
     // The latest completed transactions. Earlier ones follow by transitivity.
     let mut frontier: VecDeque<(u64, usize)> = VecDeque::new();
     let mut pairs = Vec::new();
-    for (moment, is_end, id) in events {
+    for (time, is_end, id) in events {
         if is_end {
             let invoked = transactions[id].invoked;
             frontier.drain(..frontier.partition_point(|(end, _)| *end < invoked));
-            frontier.push_back((moment, id));
+            frontier.push_back((time, id));
         } else {
             pairs.extend(frontier.iter().map(|(_, before)| (*before, id)));
         }

@@ -110,7 +110,7 @@ pub(super) fn unique(
     }
     // Real time narrows the search, and most stores respect it, at least for writes. A violation must hold without it.
     let share = Budget { configurations: budget.configurations / 3, ..*budget };
-    for hint in [Some(Hint::Timely), Some(Hint::TimelyWrites)] {
+    for hint in [Some(Hint::RealTime), Some(Hint::RealTimeWrites)] {
         if matches!(search(transactions, workload, Rules { hint, ..rules }, &share), Found::Order) {
             return Found::Order;
         }

@@ -1,8 +1,9 @@
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
 use super::graph::{Graph, Kind, process_pairs, real_time_pairs};
 use super::{
-    Access, Anomaly, AnomalyKind, Isolation, Ordering, Report, Status, TOLD_MAX, Transaction, cycle, report,
+    Access, Anomaly, AnomalyKind, Isolation, Ordering, REPORTED_MAX, Report, Status, Transaction, cycle,
+    report,
 };
 
 /// Finds anomalies in transactions that write and read registers.
@@ -17,18 +18,18 @@ pub fn rw_register(transactions: &[Transaction], ordering: Ordering) -> Report {
     registers.gather(&mut graph);
     registers.read(&mut graph);
     registers.order(ordering);
-    let happened = registers.happened();
-    registers.connect(&happened, &mut graph);
+    let committed = registers.committed();
+    registers.connect(&committed, &mut graph);
     graph.order(transactions, ordering);
     let found = cycle::cycles(&mut graph);
     let repeated = (0..).zip(&registers.registers).filter(|(_, register)| register.is_repeated);
     let repeated: Vec<Value> = repeated.map(|(number, _)| graph.key_value(number).clone()).collect();
     let hidden = if !repeated.is_empty() {
         Some(Isolation::ReadUncommitted)
-    } else if registers.registers.iter().all(|register| register.is_ordered(&happened)) {
+    } else if registers.registers.iter().all(|register| register.is_ordered(&committed)) {
         None
     } else {
-        // Whatever order the versions had, it adds no cycle without anti-dependencies.
+        // No version order can add a cycle without anti-dependencies.
         Some(Isolation::SnapshotIsolation)
     };
     let mut anomalies = registers.anomalies;
@@ -46,41 +47,41 @@ struct Registers<'a> {
 
 #[derive(Default)]
 struct Register<'a> {
-    /// Which version each value is; the initial one is version zero.
-    numbers: QuickMap<&'a Value, usize>,
+    /// The version of each value. Version 0 is the initial one.
+    numbers: FastMap<&'a Value, usize>,
     versions: Vec<Version>,
-    /// Pairs of versions the first of which comes earlier.
+    /// The known version order, as (earlier, later) pairs.
     order: Vec<(usize, usize)>,
-    /// Whether it was set to a value more than once.
+    /// Whether a value was written more than once.
     is_repeated: bool,
 }
 
 #[derive(Clone, Default)]
 struct Version {
     writer: Option<usize>,
-    /// Whether its writer went on to write another.
+    /// Whether the writer overwrote it in the same transaction.
     is_intermediate: bool,
     readers: Vec<usize>,
-    /// Who read it and wrote the register.
+    /// The transactions that read this version and then wrote the register.
     updaters: Vec<usize>,
 }
 
-/// What a transaction knows of a register.
+/// A transaction's view of a register.
 #[derive(Clone, Copy)]
-struct Held<'a> {
+struct KnownValue<'a> {
     value: &'a Value,
-    /// The version that it read from others.
+    /// The version of the transaction's last external read.
     version: Option<usize>,
-    /// Whether it wrote the value itself.
+    /// Whether the transaction wrote the value itself.
     is_own: bool,
 }
 
 impl Register<'_> {
     /// Whether the version order is fully known: committed writes form one read-modify-write chain, or a cycle that is
     /// reported.
-    fn is_ordered(&self, happened: &[bool]) -> bool {
+    fn is_ordered(&self, committed: &[bool]) -> bool {
         let is_last = |version: &&Version| {
-            !version.is_intermediate && version.writer.is_some_and(|writer| happened[writer])
+            !version.is_intermediate && version.writer.is_some_and(|writer| committed[writer])
         };
         let writers = self.versions.iter().filter(is_last).count();
         let updaters: usize = self.versions.iter().map(|version| version.updaters.len()).sum();
@@ -93,7 +94,7 @@ impl Register<'_> {
 impl<'a> Registers<'a> {
     fn gather(&mut self, graph: &mut Graph) {
         for (id, transaction) in self.transactions.iter().enumerate() {
-            let mut last: QuickMap<u32, usize> = QuickMap::default();
+            let mut last: FastMap<u32, usize> = FastMap::default();
             for access in &transaction.accesses {
                 let (Access::Append { key, .. } | Access::Read { key, .. } | Access::Write { key, .. }) =
                     access;
@@ -127,9 +128,9 @@ impl<'a> Registers<'a> {
                 continue;
             }
             // What the transaction knows each register to hold, and the version that it read from others.
-            let mut known: QuickMap<u32, Held<'_>> = QuickMap::default();
-            // The versions that it read before that one, where reads were not repeatable.
-            let mut earlier: QuickMap<u32, Vec<usize>> = QuickMap::default();
+            let mut known: FastMap<u32, KnownValue<'_>> = FastMap::default();
+            // The versions of earlier external reads, if the reads were not repeatable.
+            let mut earlier: FastMap<u32, Vec<usize>> = FastMap::default();
             for access in &transaction.accesses {
                 match access {
                     Access::Read { key, value } => {
@@ -138,7 +139,7 @@ impl<'a> Registers<'a> {
                         if before.is_some_and(|held| held.value == value) {
                             continue;
                         }
-                        if let Some(Held { value: held, is_own, version }) = before {
+                        if let Some(KnownValue { value: held, is_own, version }) = before {
                             earlier.entry(number).or_default().extend(version);
                             let (kind, why) = if is_own {
                                 (AnomalyKind::Internal, "wrote")
@@ -151,7 +152,7 @@ impl<'a> Registers<'a> {
                         }
                         let version = self.read_from_others(number, id, key, value);
                         if before.is_none_or(|held| !held.is_own) {
-                            known.insert(number, Held { value, version, is_own: false });
+                            known.insert(number, KnownValue { value, version, is_own: false });
                         }
                     }
                     Access::Write { key, value } | Access::Append { key, value } => {
@@ -165,7 +166,7 @@ impl<'a> Registers<'a> {
                                 register.versions[before].updaters.push(id);
                             }
                         }
-                        known.insert(number, Held { value, version: before, is_own: true });
+                        known.insert(number, KnownValue { value, version: before, is_own: true });
                     }
                 }
             }
@@ -198,7 +199,7 @@ impl<'a> Registers<'a> {
         Some(version)
     }
 
-    /// Orders the versions as their writers are ordered in time.
+    /// Orders the versions by the process or real-time order of their writers.
     fn order(&mut self, ordering: Ordering) {
         if ordering == Ordering::Free {
             return;
@@ -211,7 +212,7 @@ impl<'a> Registers<'a> {
                 .filter(|(_, version)| !version.is_intermediate)
                 .filter_map(|(number, version)| Some((version.writer?, number)))
                 .collect();
-            let version: QuickMap<usize, usize> = last.iter().copied().collect();
+            let version: FastMap<usize, usize> = last.iter().copied().collect();
             let writers: Vec<usize> = last.iter().map(|(writer, _)| *writer).collect();
             let pairs = match ordering {
                 Ordering::RealTime => real_time_pairs(self.transactions, &writers),
@@ -228,25 +229,25 @@ impl<'a> Registers<'a> {
     }
 
     /// Whether each transaction is known to have committed: it was acknowledged, or its write was read.
-    fn happened(&self) -> Vec<bool> {
-        let mut happened: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
+    fn committed(&self) -> Vec<bool> {
+        let mut committed: Vec<bool> = self.transactions.iter().map(Transaction::is_committed).collect();
         for version in self.registers.iter().flat_map(|register| &register.versions) {
             if let Some(writer) = version.writer.filter(|_| !version.readers.is_empty()) {
-                happened[writer] |= self.transactions[writer].status == Status::Unknown;
+                committed[writer] |= self.transactions[writer].status == Status::Unknown;
             }
         }
-        happened
+        committed
     }
 
-    fn connect(&mut self, happened: &[bool], graph: &mut Graph) {
+    fn connect(&mut self, committed: &[bool], graph: &mut Graph) {
         for number in 0..self.registers.len() {
             if !self.registers[number].is_repeated {
-                self.connect_register(number, happened, graph);
+                self.connect_register(number, committed, graph);
             }
         }
     }
 
-    fn connect_register(&mut self, number: usize, happened: &[bool], graph: &mut Graph) {
+    fn connect_register(&mut self, number: usize, committed: &[bool], graph: &mut Graph) {
         let key = number as u32;
         let register = &mut self.registers[number];
         let writer = |version: &Version| {
@@ -254,7 +255,7 @@ impl<'a> Registers<'a> {
         };
         // Every committed write follows the initial version.
         let written = register.versions[1..].iter().filter_map(|version| version.writer);
-        let all: Vec<usize> = written.filter(|writer| happened[*writer]).collect();
+        let all: Vec<usize> = written.filter(|writer| committed[*writer]).collect();
         let initial: Vec<(usize, Kind)> =
             register.versions[0].readers.iter().map(|reader| (*reader, Kind::ReadWrite)).collect();
         graph.fan(&initial, &all, key);
@@ -276,8 +277,8 @@ impl<'a> Registers<'a> {
                     graph.add(writer, *reader, Kind::WriteRead, key);
                 }
             }
-            if version.updaters.len() > 1 && lost.len() < TOLD_MAX {
-                lost.push(version.updaters.iter().copied().take(TOLD_MAX).collect::<Vec<_>>());
+            if version.updaters.len() > 1 && lost.len() < REPORTED_MAX {
+                lost.push(version.updaters.iter().copied().take(REPORTED_MAX).collect::<Vec<_>>());
             }
         }
         for updaters in lost {

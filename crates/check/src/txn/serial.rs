@@ -1,12 +1,12 @@
 use std::collections::BTreeSet;
 
 use super::super::history::{History, Operation, Reply};
-use super::super::linear::intern::QuickMap;
-use super::super::linear::{Budget, Exhausted, Minimal, Verdict, linearizable, minimal_spelt};
+use super::super::linear::intern::FastMap;
+use super::super::linear::{Budget, Exhausted, Minimal, Verdict, linearizable, minimal_with_format};
 use super::super::model::{Effect, Model};
 use super::super::sequential::sequential;
 use super::super::value::Value;
-use super::contents::{Contents, Held};
+use super::contents::{Contents, ObjectState};
 use super::level::{Checked, Finding, unique};
 use super::versions::Found;
 use super::{
@@ -69,15 +69,15 @@ pub(super) fn exhaustive(
         Ordering::Process => sequential(&objects, &history, budget),
         Ordering::Free | Ordering::RealTime => linearizable(&objects, &history, budget),
     };
-    let least = match verdict {
+    let counterexample = match verdict {
         Verdict::Holds(_) => return Ok(None),
         Verdict::Unknown(exhausted) => return Err(exhausted),
         Verdict::Violated(violation) if ordering == Ordering::Process => Minimal::whole(&violation),
         Verdict::Violated(violation) => {
             let spell = |state: &Contents, ids: &[usize]| {
-                objects.tell(state, ids.iter().flat_map(|id| &transactions[*id].accesses))
+                objects.describe(state, ids.iter().flat_map(|id| &transactions[*id].accesses))
             };
-            minimal_spelt(
+            minimal_with_format(
                 &objects,
                 &history,
                 &violation,
@@ -86,16 +86,16 @@ pub(super) fn exhaustive(
             )
         }
     };
-    let told = least.lines(|id| format!("T{id}")).join("; ");
-    let detail = format!("no serial order matches the reads of: {told}");
-    Ok(Some(contradiction(AnomalyKind::NoOrder, least.operations, detail)))
+    let lines_text = counterexample.lines(|id| format!("T{id}")).join("; ");
+    let detail = format!("no serial order matches the reads of: {lines_text}");
+    Ok(Some(contradiction(AnomalyKind::NoOrder, counterexample.operations, detail)))
 }
 
-/// Objects in groups: those that a chain of transactions connects are one.
+/// The objects, grouped so that no transaction spans two groups.
 struct Objects<'a> {
     workload: Workload,
-    numbers: QuickMap<&'a Value, usize>,
-    /// For each object its group and its place in it.
+    numbers: FastMap<&'a Value, usize>,
+    /// Each object's group, and its index in that group.
     places: Vec<(usize, usize)>,
     /// How many objects the largest group has.
     width: usize,
@@ -103,24 +103,24 @@ struct Objects<'a> {
 
 impl<'a> Objects<'a> {
     fn new(transactions: &'a [Transaction], workload: Workload) -> Self {
-        let mut numbers: QuickMap<&Value, usize> = QuickMap::default();
-        // Each object leads to another of its group, and one of them to itself.
-        let mut leads: Vec<usize> = Vec::new();
+        let mut numbers: FastMap<&Value, usize> = FastMap::default();
+        // A union-find forest of the objects.
+        let mut parents: Vec<usize> = Vec::new();
         for transaction in transactions {
             let mut group = None;
             for access in &transaction.accesses {
-                let next = leads.len();
+                let next = parents.len();
                 let number = *numbers.entry(access.key()).or_insert(next);
                 if number == next {
-                    leads.push(next);
+                    parents.push(next);
                 }
-                let root = root(&mut leads, number);
-                leads[root] = *group.get_or_insert(root);
+                let root = root(&mut parents, number);
+                parents[root] = *group.get_or_insert(root);
             }
         }
-        let mut sizes = vec![0; leads.len()];
+        let mut sizes = vec![0; parents.len()];
         let place = |number| {
-            let group = root(&mut leads, number);
+            let group = root(&mut parents, number);
             sizes[group] += 1;
             (group, sizes[group] - 1)
         };
@@ -132,8 +132,8 @@ impl<'a> Objects<'a> {
         self.numbers.get(access.key()).map(|number| self.places[*number])
     }
 
-    /// What the objects of these accesses hold, as a map.
-    fn tell<'b>(&self, state: &Contents, accesses: impl Iterator<Item = &'b Access>) -> String {
+    /// Formats the state of the accessed objects as a map.
+    fn describe<'b>(&self, state: &Contents, accesses: impl Iterator<Item = &'b Access>) -> String {
         let keys: BTreeSet<&Value> = accesses.map(Access::key).collect();
         let held = keys.into_iter().filter_map(|key| {
             let (_, number) = self.places[*self.numbers.get(key)?];
@@ -148,10 +148,10 @@ impl<'a> Objects<'a> {
     }
 }
 
-fn root(leads: &mut [usize], mut number: usize) -> usize {
-    while leads[number] != number {
-        leads[number] = leads[leads[number]];
-        number = leads[number];
+fn root(parents: &mut [usize], mut number: usize) -> usize {
+    while parents[number] != number {
+        parents[number] = parents[parents[number]];
+        number = parents[number];
     }
     number
 }
@@ -166,8 +166,8 @@ impl Model for Objects<'_> {
     }
 
     fn step(&self, state: &Contents, input: &Vec<Access>, output: Option<&Vec<Access>>) -> Option<Contents> {
-        // Most answers are wrong for most states, and need no copy of them.
-        let mut changed: Vec<(usize, Held)> = Vec::new();
+        // Most responses are illegal in most states, so validate before copying the state.
+        let mut changed: Vec<(usize, ObjectState)> = Vec::new();
         for access in output.unwrap_or(input) {
             let (_, number) = self.place(access)?;
             let own = changed.iter().position(|(other, _)| *other == number);
@@ -197,5 +197,5 @@ impl Model for Objects<'_> {
     }
 }
 
-/// Events that may be walked over to find a few transactions that already have no order.
+/// The number of events that minimization may visit.
 const EFFORT: u64 = 3_000_000;

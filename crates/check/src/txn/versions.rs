@@ -38,9 +38,9 @@ pub(super) struct Rules {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Hint {
     /// A transaction starts after all that had completed.
-    Timely,
+    RealTime,
     /// Transactions that write commit in real-time order.
-    TimelyWrites,
+    RealTimeWrites,
 }
 
 /// Searches for a valid order. Written values must be unique, and the dependency graph must have shown no anomaly that
@@ -73,7 +73,7 @@ struct Replay<'a> {
     problem: &'a Problem,
     choices: Choices,
     places: Vec<State>,
-    /// The events that happened, each with the value of `next` at that time.
+    /// The applied events, each with the value of `next` at that time.
     trail: Vec<(usize, usize)>,
     /// The version that each key holds, and the versions that commits replaced.
     current: Vec<usize>,
@@ -82,7 +82,7 @@ struct Replay<'a> {
     locks: Vec<Option<usize>>,
     /// How many of the first readers of each version are known to have read it.
     served: Vec<usize>,
-    /// Events that each wait for the next.
+    /// The depth-first stack. Each event waits for the one above it.
     stack: Vec<Frame>,
     /// The position in [`Problem::commits`].
     next: usize,
@@ -93,61 +93,63 @@ struct Replay<'a> {
 enum State {
     Waiting,
     /// At this position of the stack.
-    Wanted(usize),
+    OnStack(usize),
     /// At this position of the trail.
     Done(usize),
 }
 
 struct Frame {
     event: usize,
-    /// How many of its fixed predecessors have happened.
+    /// How many of the event's fixed predecessors have been applied.
     passed: usize,
-    /// The order of two writers because of which it waits for the next event.
+    /// The write order that makes the event wait for the one above it.
     reason: Option<Pair>,
 }
 
 impl Replay<'_> {
     fn run(mut self, budget: &Budget) -> Found {
-        while self.steps / STEPS < budget.configurations && self.choices.bytes() < budget.bytes {
+        while self.steps / STEPS_PER_CONFIGURATION < budget.configurations
+            && self.choices.bytes() < budget.bytes
+        {
             self.steps += 1;
             let Some(top) = self.stack.len().checked_sub(1) else {
                 let Some(commit) = self.problem.commits.get(self.next) else { return Found::Order };
                 match self.places[*commit] {
                     State::Done(_) => self.next += 1,
-                    _ => self.want(*commit),
+                    _ => self.push(*commit),
                 }
                 continue;
             };
             let Some((blocker, reason)) = self.blocker(top) else {
-                self.happen(self.stack[top].event);
+                self.apply(self.stack[top].event);
                 self.stack.pop();
                 continue;
             };
             self.stack[top].reason = reason;
             match self.places[blocker] {
-                State::Wanted(first) => {
+                State::OnStack(first) => {
                     if let Err(involved) = self.resolve(first) {
                         return Found::None(involved);
                     }
                 }
-                _ => self.want(blocker),
+                _ => self.push(blocker),
             }
         }
         Found::Unknown
     }
 
-    fn want(&mut self, event: usize) {
-        self.places[event] = State::Wanted(self.stack.len());
+    fn push(&mut self, event: usize) {
+        self.places[event] = State::OnStack(self.stack.len());
         self.stack.push(Frame { event, passed: 0, reason: None });
     }
 
-    /// An event that must happen before the one at `top` of the stack, with the write order that demands it.
+    /// Finds an event that must precede the one at `top` of the stack, with the write order that requires it.
     fn blocker(&mut self, top: usize) -> Option<(usize, Option<Pair>)> {
         let (problem, frame) = (self.problem, &mut self.stack[top]);
-        let is_due = |event: usize| !matches!(self.places[event], State::Done(_));
+        let is_pending = |event: usize| !matches!(self.places[event], State::Done(_));
         let (event, id) = (frame.event, problem.transaction(frame.event));
         while let Some(&before) = problem.before[event].get(frame.passed) {
-            if is_due(before) {
+            if is_pending(before) {
                 return Some((before, None));
             }
             frame.passed += 1;
@@ -155,7 +157,7 @@ impl Replay<'_> {
         }
         let earlier = self.choices.before(id);
         self.steps += (earlier.len() + problem.writes[id].len()) as u64;
-        if let Some(other) = earlier.iter().find(|other| is_due(problem.commit(**other))) {
+        if let Some(other) = earlier.iter().find(|other| is_pending(problem.commit(**other))) {
             return Some((problem.commit(*other), Some((*other, id))));
         }
         for written in &problem.writes[id] {
@@ -170,7 +172,7 @@ impl Replay<'_> {
                 return Some((problem.commit(updater), reason));
             }
             while let Some(reader) = version.readers.get(*served).filter(|_| event == problem.commit(id)) {
-                if is_due(problem.start(*reader)) {
+                if is_pending(problem.start(*reader)) {
                     return Some((problem.start(*reader), reason));
                 }
                 *served += 1;
@@ -180,7 +182,7 @@ impl Replay<'_> {
         None
     }
 
-    fn happen(&mut self, event: usize) {
+    fn apply(&mut self, event: usize) {
         self.places[event] = State::Done(self.trail.len());
         self.trail.push((event, self.next));
         let id = self.problem.transaction(event);
@@ -234,5 +236,5 @@ impl Replay<'_> {
     }
 }
 
-/// Steps that take about as long as a state of the linearizability search.
-const STEPS: u64 = 16;
+/// Roughly how many steps take as long as one configuration of the linearizability search.
+const STEPS_PER_CONFIGURATION: u64 = 16;

@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::super::super::linear::intern::QuickMap;
+use super::super::super::linear::intern::FastMap;
 use super::super::super::value::Value;
 use super::super::{Access, Anomaly, AnomalyKind, Status, Transaction, contradiction};
-use super::{TOLD_MAX, items};
+use super::{REPORTED_MAX, items};
 
 /// Reports reads of aborted appends and removes those items from the reads. Such an item can stay or vanish, so it says
 /// nothing about the version order.
@@ -17,7 +17,7 @@ pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transac
             let Access::Read { key, value } = access else { continue };
             let Some(writers) = aborted.get(key) else { continue };
             let Some(item) = items(value).iter().find(|item| writers.contains_key(item)) else { continue };
-            if anomalies.len() < TOLD_MAX {
+            if anomalies.len() < REPORTED_MAX {
                 let detail = format!("T{id} read {item} in {key}, appended by an aborted transaction");
                 anomalies.push(contradiction(AnomalyKind::G1a, vec![id, writers[item]], detail));
             }
@@ -28,13 +28,13 @@ pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transac
     (clean, anomalies)
 }
 
-/// For each list the items that only aborted transactions appended, with one of these.
-fn aborted(transactions: &[Transaction]) -> QuickMap<&Value, QuickMap<&Value, usize>> {
+/// For each list, the items that only aborted transactions appended, each with one such transaction.
+fn aborted(transactions: &[Transaction]) -> FastMap<&Value, FastMap<&Value, usize>> {
     let appends = transactions.iter().enumerate().flat_map(|(id, transaction)| {
         transaction.accesses.iter().filter_map(Access::written).map(move |written| (id, written))
     });
     let is_aborted = |id: &usize| transactions[*id].status == Status::Aborted;
-    let mut aborted: QuickMap<&Value, QuickMap<&Value, usize>> = QuickMap::default();
+    let mut aborted: FastMap<&Value, FastMap<&Value, usize>> = FastMap::default();
     for (id, (key, item)) in appends.clone().filter(|(id, _)| is_aborted(id)) {
         aborted.entry(key).or_default().insert(item, id);
     }

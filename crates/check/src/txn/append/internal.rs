@@ -1,28 +1,29 @@
 //! Checks that reads are consistent with a transaction's own operations.
 
-use super::super::super::linear::intern::QuickMap;
+use super::super::super::linear::intern::FastMap;
 use super::super::super::value::Value;
 use super::super::report;
 use super::super::{Access, AnomalyKind, Status};
 use super::{Lists, Writer, items};
 
-/// What a transaction knows of a list.
+/// A transaction's view of a list.
 #[derive(Default)]
 struct Known<'a> {
-    /// What it appended, in order.
+    /// The transaction's own appends, in order.
     own: Vec<&'a Value>,
-    /// What it read last, and how much it had appended by then.
+    /// The transaction's last read, and how many appends it had made by then.
     base: Option<(&'a [Value], usize)>,
 }
 
 impl<'a> Known<'a> {
-    /// Whether all that it appended is there, in order.
+    /// Whether `read` contains all of the transaction's appends, in order.
     fn has_own(&self, read: &[Value]) -> bool {
         let mut rest = read.iter();
         self.own.iter().all(|own| rest.any(|item| item == *own))
     }
 
-    /// Whether others did nothing since it looked, nor among what it did itself.
+    /// Whether `read` is the last read followed by the transaction's appends since. Without an earlier read, it must
+    /// end in those appends.
     fn agrees(&self, read: &[Value]) -> bool {
         let (base, appended) = match self.base {
             Some((base, appended)) => (base, &self.own[appended..]),
@@ -33,19 +34,19 @@ impl<'a> Known<'a> {
             && read[base.len()..].iter().eq(appended.iter().copied())
     }
 
-    fn see(&mut self, read: &'a [Value]) {
+    fn record_read(&mut self, read: &'a [Value]) {
         self.base = Some((read, self.own.len()));
     }
 }
 
 impl Lists<'_> {
-    /// What a transaction reads must be what it read before with what it appended since.
+    /// Checks that each read equals the transaction's previous read plus its appends since.
     pub(super) fn check_internal(&mut self, id: usize) {
         let transaction = &self.transactions[id];
         if !transaction.is_committed() || transaction.accesses.len() < 2 {
             return;
         }
-        let mut known: QuickMap<&Value, Known<'_>> = QuickMap::default();
+        let mut known: FastMap<&Value, Known<'_>> = FastMap::default();
         for access in &transaction.accesses {
             match access {
                 Access::Append { key, value } | Access::Write { key, value } => {
@@ -59,10 +60,10 @@ impl Lists<'_> {
                     } else if !known.agrees(read) {
                         (AnomalyKind::NonRepeatableRead, "read")
                     } else {
-                        known.see(read);
+                        known.record_read(read);
                         continue;
                     };
-                    known.see(read);
+                    known.record_read(read);
                     let detail = format!("T{id} read a version of {key} that contradicts its earlier {what}");
                     report(&mut self.anomalies, kind, vec![id], detail);
                 }
@@ -70,18 +71,18 @@ impl Lists<'_> {
         }
     }
 
-    /// What a transaction appends comes after what it read and appended before.
-    pub(super) fn check_order(&mut self, id: usize, numbers: &QuickMap<&Value, u32>) {
+    /// Checks that the version order puts each append after the transaction's earlier reads and appends.
+    pub(super) fn check_order(&mut self, id: usize, numbers: &FastMap<&Value, u32>) {
         let transaction = &self.transactions[id];
         if transaction.status == Status::Aborted || transaction.accesses.len() < 2 {
             return;
         }
-        // Of what it appends later the item that stands first in each list.
-        let mut first: QuickMap<u32, (usize, &Value)> = QuickMap::default();
+        // For each list, the transaction's later append that is earliest in the version order.
+        let mut first: FastMap<u32, (usize, &Value)> = FastMap::default();
         for access in transaction.accesses.iter().rev() {
             let number = numbers[access.key()];
             let list = &self.lists[number as usize];
-            if list.is_broken {
+            if list.is_unordered {
                 continue;
             }
             let later = first.get(&number).copied();

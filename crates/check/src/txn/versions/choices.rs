@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::super::super::linear::intern::{QuickMap, map_bytes};
+use super::super::super::linear::intern::{FastMap, map_bytes};
 
 /// Two transactions that write one key, the earlier one first.
 pub(super) type Pair = (usize, usize);
 
 #[derive(Default)]
 pub(super) struct Choices {
-    fixed: QuickMap<Pair, Fixed>,
+    fixed: FastMap<Pair, Fixed>,
     /// For each transaction, those that are fixed to come before it.
-    before: QuickMap<usize, Vec<usize>>,
+    before: FastMap<usize, Vec<usize>>,
     /// For each free choice, by age, the pairs that were fixed because of it. The first is the choice itself.
     made: Vec<Vec<Pair>>,
     /// The number of entries in the lists of `made` and `fixed`.

@@ -1,6 +1,6 @@
 //! The constraints that reads and time put on the order of transactions.
 
-use super::super::super::linear::intern::{Interner, QuickMap};
+use super::super::super::linear::intern::{FastMap, Interner};
 use super::super::super::value::Value;
 use super::super::graph::{process_pairs, real_time_pairs};
 use super::super::{Access, Ordering, Status, Transaction, Workload};
@@ -34,7 +34,7 @@ pub(super) struct Version {
 }
 
 /// The version that each written value of a key belongs to.
-type Written<'a> = QuickMap<(usize, &'a Value), usize>;
+type Written<'a> = FastMap<(usize, &'a Value), usize>;
 
 impl Problem {
     pub(super) fn new(transactions: &[Transaction], workload: Workload, rules: Rules) -> Self {
@@ -54,14 +54,14 @@ impl Problem {
         };
         let mut pairs =
             if rules.ordering == Ordering::Process { process_pairs(transactions) } else { Vec::new() };
-        if rules.ordering == Ordering::RealTime || rules.hint == Some(Hint::Timely) {
+        if rules.ordering == Ordering::RealTime || rules.hint == Some(Hint::RealTime) {
             pairs.extend(real_time_pairs(transactions, &Vec::from_iter(0..count)));
         }
         for (earlier, later) in pairs {
             this.order(earlier, later);
         }
         let written = this.add_writes(transactions, &mut keys);
-        if rules.hint == Some(Hint::TimelyWrites) {
+        if rules.hint == Some(Hint::RealTimeWrites) {
             let writers: Vec<usize> = (0..count).filter(|id| !this.writes[*id].is_empty()).collect();
             for (earlier, later) in real_time_pairs(transactions, &writers) {
                 let (earlier, later) = (this.commit(earlier), this.commit(later));
@@ -104,7 +104,7 @@ impl Problem {
         for (id, transaction) in
             transactions.iter().enumerate().filter(|(_, one)| one.status != Status::Aborted)
         {
-            let mut own: QuickMap<usize, usize> = QuickMap::default();
+            let mut own: FastMap<usize, usize> = FastMap::default();
             for (key, value) in transaction.accesses.iter().filter_map(Access::written) {
                 let key = keys.number(key) as usize;
                 let version = *own.entry(key).or_insert_with(|| {
@@ -127,9 +127,9 @@ impl Problem {
     ) {
         let mut longest: Vec<&[Value]> = vec![&[]; self.keys];
         for (id, transaction) in transactions.iter().enumerate().filter(|(_, one)| one.is_committed()) {
-            let own: QuickMap<usize, ()> =
+            let own: FastMap<usize, ()> =
                 self.writes[id].iter().map(|own| (self.versions[*own].key, ())).collect();
-            let mut touched: QuickMap<usize, ()> = QuickMap::default();
+            let mut touched: FastMap<usize, ()> = FastMap::default();
             for access in &transaction.accesses {
                 let key = keys.number(access.key()) as usize;
                 let is_first = touched.insert(key, ()).is_none();

@@ -1,6 +1,6 @@
 use super::super::history::Operation;
 use super::super::model::{Effect, Model, Turn};
-use super::intern::QuickMap;
+use super::intern::FastMap;
 use super::prepare::{NEVER, Prepared};
 
 /// The enqueue order implied by dequeues.
@@ -9,20 +9,19 @@ use super::prepare::{NEVER, Prepared};
 /// Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4). The n-th item enqueued must also have
 /// a dequeue that can be the n-th.
 #[derive(Clone, Debug)]
-pub(super) struct Turns {
-    /// For each operation that puts an item, the event at which its taking began; [`NEVER`] if it was not taken,
-    /// 0 if there are more items like it.
-    taken_from: Vec<u32>,
-    /// The operations that put an item whose taking is over, in the order in which it was: the event, the
-    /// operation.
+pub(super) struct EnqueueOrder {
+    /// For each enqueue, the earliest event at which its item's dequeue can have been invoked. It is [`NEVER`] if the
+    /// item cannot have been dequeued, and 0 if the item is not unique.
+    dequeue_invoked: Vec<u32>,
+    /// The enqueues of unique items whose dequeues returned, as (dequeue's response event, enqueue), sorted.
     taken: Vec<(u32, u32)>,
-    /// For each event the first of `taken` that may not have happened by then.
+    /// For each event, the index of the first of `taken` that may not be linearized by then.
     first: Vec<u32>,
-    /// For each operation where its item's places are in `places`, if it puts one.
+    /// For each enqueue, its item's range in `places`.
     puts: Vec<Option<Put>>,
-    /// Places in the order of takings: after the first number, up to the second.
+    /// The possible ranks of each dequeue: above the first number, up to and including the second.
     places: Vec<(u32, u32)>,
-    /// Up to this place it is known what was taken.
+    /// All dequeues up to this rank have known responses.
     known: u32,
 }
 
@@ -31,26 +30,26 @@ struct Put {
     from: u32,
     to: u32,
     /// Whether all equal items were returned by known dequeues.
-    is_told: bool,
+    all_dequeued: bool,
 }
 
-/// The operations with one item.
+/// The enqueues and dequeues of one item.
 #[derive(Default)]
 struct Item {
     puts: Vec<u32>,
     takes: Vec<u32>,
 }
 
-impl Turns {
-    /// `None` if the object is no queue.
+impl EnqueueOrder {
+    /// Returns `None` if the object is not a queue.
     pub(super) fn new<M: Model>(
         model: &M,
         history: &[Operation<M::Input, M::Output>],
         prepared: &Prepared,
     ) -> Option<Self> {
-        let mut items: QuickMap<M::Output, Item> = QuickMap::default();
-        // The events at which takings began and were over; who knows what an unknown one took.
-        let (mut begun, mut over, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items: FastMap<M::Output, Item> = FastMap::default();
+        // The invocation and response events of the dequeues, and the invocations of those with unknown responses.
+        let (mut invoked_events, mut returned_events, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         for (number, operation) in prepared.operations.iter().enumerate() {
             let class = &prepared.classes[operation.class as usize];
             if class.effect == Effect::Observe {
@@ -60,12 +59,12 @@ impl Turns {
             match model.turn(&whole.call, whole.output().filter(|_| !class.unknown)) {
                 Turn::Put(item) => items.entry(item).or_default().puts.push(number as u32),
                 Turn::Take(None) => {
-                    begun.push(operation.invoked);
+                    invoked_events.push(operation.invoked);
                     unknown.push(operation.invoked);
                 }
                 Turn::Take(Some(item)) => {
-                    begun.push(operation.invoked);
-                    over.push(operation.returned);
+                    invoked_events.push(operation.invoked);
+                    returned_events.push(operation.returned);
                     items.entry(item).or_default().takes.push(number as u32);
                 }
                 Turn::Other => return None,
@@ -74,12 +73,15 @@ impl Turns {
         if items.is_empty() {
             return None;
         }
-        over.sort_unstable();
+        returned_events.sort_unstable();
         let before = |events: &[u32], event: u32| events.partition_point(|other| *other < event) as u32;
-        // Unknown ones come in the order of their invocation, as all do.
-        let known = unknown.first().map_or(NEVER, |first| before(&over, *first)).min(over.len() as u32);
+        // Operations are in invocation order, so `unknown` is already sorted.
+        let known = unknown
+            .first()
+            .map_or(NEVER, |first| before(&returned_events, *first))
+            .min(returned_events.len() as u32);
         let mut this = Self {
-            taken_from: vec![0; prepared.operations.len()],
+            dequeue_invoked: vec![0; prepared.operations.len()],
             taken: Vec::new(),
             first: Vec::new(),
             puts: vec![None; prepared.operations.len()],
@@ -91,15 +93,16 @@ impl Turns {
             let from = this.places.len() as u32;
             for take in &item.takes {
                 let take = &prepared.operations[*take as usize];
-                this.places.push((before(&over, take.invoked), before(&begun, take.returned)));
+                this.places
+                    .push((before(&returned_events, take.invoked), before(&invoked_events, take.returned)));
             }
             let put =
-                Put { from, to: this.places.len() as u32, is_told: item.takes.len() >= item.puts.len() };
+                Put { from, to: this.places.len() as u32, all_dequeued: item.takes.len() >= item.puts.len() };
             for number in &item.puts {
                 this.puts[*number as usize] = Some(put);
             }
             let ([number], [] | [_]) = (&item.puts[..], &item.takes[..]) else { continue };
-            this.taken_from[*number as usize] = match item.takes.first() {
+            this.dequeue_invoked[*number as usize] = match item.takes.first() {
                 Some(take) => {
                     let take = &prepared.operations[*take as usize];
                     this.taken.push((take.returned, *number));
@@ -124,7 +127,7 @@ impl Turns {
         }
     }
 
-    /// Whether `operation` puts an item.
+    /// Whether `operation` is an enqueue.
     pub(super) fn puts(&self, operation: u32) -> bool {
         self.puts[operation as usize].is_some()
     }
@@ -139,16 +142,16 @@ impl Turns {
     ) -> bool {
         let Some(put) = self.puts[operation as usize] else { return false };
         let place = count + 1;
-        if put.is_told || place <= self.known {
+        if put.all_dequeued || place <= self.known {
             let places = &self.places[put.from as usize..put.to as usize];
             if !places.iter().any(|(after, up_to)| *after < place && place <= *up_to) {
                 return true;
             }
         }
-        let limit = self.taken_from[operation as usize];
+        let limit = self.dequeue_invoked[operation as usize];
         self.taken[self.first[at as usize] as usize..]
             .iter()
-            .take_while(|(over, _)| *over < limit)
+            .take_while(|(returned_events, _)| *returned_events < limit)
             .any(|(_, put)| *put != operation && !has_happened(*put))
     }
 }

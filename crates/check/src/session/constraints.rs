@@ -1,24 +1,25 @@
-//! What the session guarantees demand of the order of versions.
+//! The constraints that the session guarantees put on the version order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::super::history::OperationId;
-use super::super::linear::intern::QuickMap;
+use super::super::linear::intern::FastMap;
 use super::super::value::Value;
 use super::{BrokenGuarantee, Guarantee, Log, Step};
 
-/// What a guarantee asks for: that the version of one step is not older than that of another.
+/// A constraint from a guarantee: the version of `newer` must not precede that of `older`.
 #[derive(Clone, Copy)]
-pub(super) struct Demand<'a> {
+pub(super) struct Constraint<'a> {
     pub(super) older: &'a Step<'a>,
     pub(super) newer: &'a Step<'a>,
-    /// Where they are of two sessions: a write that followed the older one, and the read of it that the newer one followed.
+    /// If the steps are in different sessions: a write that followed `older`, and the read of that write that preceded
+    /// `newer`.
     pub(super) through: Option<(OperationId, OperationId)>,
 }
 
-impl Demand<'_> {
-    pub(super) fn breach(&self) -> BrokenGuarantee {
+impl Constraint<'_> {
+    pub(super) fn violation(&self) -> BrokenGuarantee {
         let guarantee = match (self.older.is_write, self.newer.is_write || self.through.is_some()) {
             (true, false) => Guarantee::ReadYourWrites,
             (false, false) => Guarantee::MonotonicReads,
@@ -31,14 +32,14 @@ impl Demand<'_> {
     }
 }
 
-/// The demands that one step is not older than a run of reads, or of writes, by one session on the same object.
+/// The constraints between one step and a run of one session's reads, or writes, of the same object.
 ///
 /// Listing them all would take quadratic time, so they are filtered by the rank of the older version.
-pub(super) struct Demands<'r, 'a, R> {
+pub(super) struct Constraints<'r, 'a, R> {
     pub(super) newer: &'a Step<'a>,
     through: Option<(OperationId, OperationId)>,
     run: &'r [Entry<'a, R>],
-    /// The part of `run` that these demands are about.
+    /// The range of `run` that these constraints cover.
     part: Range<usize>,
 }
 
@@ -47,20 +48,20 @@ pub(super) struct Ranked<'a, R> {
     log: &'a Log<'a>,
     /// For each object and session, its reads and its known writes.
     runs: Vec<BTreeMap<usize, [Vec<Entry<'a, R>>; 2]>>,
-    /// Who wrote each value: the session and the place, unless several did.
-    writers: QuickMap<(usize, &'a Value), Option<(usize, usize)>>,
+    /// The session and position of each value's write, or `None` if it was written more than once.
+    writers: FastMap<(usize, &'a Value), Option<(usize, usize)>>,
 }
 
 struct Entry<'a, R> {
     step: &'a Step<'a>,
-    /// The place in its session.
+    /// The step's position in its session.
     place: usize,
     rank: R,
     /// The last earlier entry with a higher rank.
     higher: Option<usize>,
 }
 
-impl<'r, 'a, R: Ord + Copy> Demands<'r, 'a, R> {
+impl<'r, 'a, R: Ord + Copy> Constraints<'r, 'a, R> {
     /// The highest rank among the older steps.
     pub(super) fn highest(&self) -> Option<R> {
         let inside = |at: &usize| *at >= self.part.start;
@@ -69,23 +70,23 @@ impl<'r, 'a, R: Ord + Copy> Demands<'r, 'a, R> {
         rising.last().map(|at| self.run[at].rank)
     }
 
-    /// The demands whose older step has at least this rank, with that rank, the latest first.
-    pub(super) fn at_least(&self, least: R) -> impl Iterator<Item = (R, Demand<'a>)> {
+    /// The constraints whose older step has at least this rank, each with that rank, latest first.
+    pub(super) fn at_least(&self, least: R) -> impl Iterator<Item = (R, Constraint<'a>)> {
         let earlier = move |at: &usize| {
             let entry = &self.run[*at];
             if entry.rank < least { entry.higher } else { at.checked_sub(1) }
                 .filter(|at| *at >= self.part.start)
         };
         let entries = std::iter::successors(self.part.clone().last(), earlier).map(|at| &self.run[at]);
-        entries
-            .filter(move |entry| entry.rank >= least)
-            .map(|entry| (entry.rank, Demand { older: entry.step, newer: self.newer, through: self.through }))
+        entries.filter(move |entry| entry.rank >= least).map(|entry| {
+            (entry.rank, Constraint { older: entry.step, newer: self.newer, through: self.through })
+        })
     }
 }
 
 impl<'a, R: Ord + Copy> Ranked<'a, R> {
     pub(super) fn new(log: &'a Log<'a>, rank: impl Fn(&'a Step<'a>) -> R) -> Self {
-        let mut this = Self { log, runs: Vec::new(), writers: QuickMap::default() };
+        let mut this = Self { log, runs: Vec::new(), writers: FastMap::default() };
         this.runs.resize_with(log.objects, BTreeMap::new);
         for (session, steps) in log.sessions.iter().enumerate() {
             for (place, step) in steps.iter().enumerate() {
@@ -106,67 +107,68 @@ impl<'a, R: Ord + Copy> Ranked<'a, R> {
         this
     }
 
-    /// All demands on the steps of a session.
-    pub(super) fn demands(&self, session: usize) -> Vec<Demands<'_, 'a, R>> {
-        let mut demands = Vec::new();
-        self.within(session, &mut demands);
-        self.across(session, &mut demands);
-        demands
+    /// All constraints on the steps of a session.
+    pub(super) fn constraints(&self, session: usize) -> Vec<Constraints<'_, 'a, R>> {
+        let mut constraints = Vec::new();
+        self.within(session, &mut constraints);
+        self.across(session, &mut constraints);
+        constraints
     }
 
-    /// Holds each step against the last that the session wrote and read before of the same object.
-    fn within<'r>(&'r self, session: usize, demands: &mut Vec<Demands<'r, 'a, R>>) {
-        let mut counts: QuickMap<usize, [usize; 2]> = QuickMap::default();
+    /// Constrains each step by its session's last read and last write of the same object.
+    fn within<'r>(&'r self, session: usize, constraints: &mut Vec<Constraints<'r, 'a, R>>) {
+        let mut counts: FastMap<usize, [usize; 2]> = FastMap::default();
         for newer in self.log.sessions[session].iter().filter(|step| step.is_known) {
             let counts = counts.entry(newer.object).or_default();
             for (run, count) in
                 self.runs[newer.object][&session].iter().zip(*counts).filter(|(_, count)| *count > 0)
             {
-                demands.push(Demands { newer, through: None, run, part: count - 1..count });
+                constraints.push(Constraints { newer, through: None, run, part: count - 1..count });
             }
             counts[usize::from(newer.is_write)] += 1;
         }
     }
 
-    /// Holds each read against what the writers of what was read before had written and read by then.
-    fn across<'r>(&'r self, session: usize, demands: &mut Vec<Demands<'r, 'a, R>>) {
-        // Of each other session and object, how many reads and writes an earlier read was held against. Later
-        // reads must not fall behind that one, so each is demanded once.
-        let mut passed: QuickMap<(usize, usize), [usize; 2]> = QuickMap::default();
-        // Of each other session the two latest writes of different objects that were seen, and by which read.
-        let mut learnt: QuickMap<usize, Vec<(usize, usize)>> = QuickMap::default();
+    /// Constrains each read by other sessions: if this session has seen a write, it must also see the writer's earlier
+    /// reads and writes.
+    fn across<'r>(&'r self, session: usize, constraints: &mut Vec<Constraints<'r, 'a, R>>) {
+        // For each other session and object, how many reads and writes already constrain an earlier read. Later reads
+        // must not fall behind that read, so each constraint is added once.
+        let mut checked: FastMap<(usize, usize), [usize; 2]> = FastMap::default();
+        // For each other session, its two latest observed writes to different objects, each with the read that saw it.
+        let mut observed: FastMap<usize, Vec<(usize, usize)>> = FastMap::default();
         // The writer of each version that was read, and how many of them preceded the last read of each object.
-        let (mut news, mut known): (Vec<usize>, QuickMap<usize, usize>) = Default::default();
+        let (mut read_writers, mut known): (Vec<usize>, FastMap<usize, usize>) = Default::default();
         for newer in self.log.sessions[session].iter().filter(|step| !step.is_write) {
             let runs = &self.runs[newer.object];
-            let recent = &news[known.insert(newer.object, news.len()).unwrap_or(0)..];
+            let recent = &read_writers[known.insert(newer.object, read_writers.len()).unwrap_or(0)..];
             let mut others =
                 if recent.len() < runs.len() { recent.to_vec() } else { runs.keys().copied().collect() };
             others.sort_unstable();
             others.dedup();
             for other in others {
-                let (steps, Some(seen)) = (&self.log.sessions[other], learnt.get(&other)) else { continue };
+                let (steps, Some(seen)) = (&self.log.sessions[other], observed.get(&other)) else { continue };
                 let latest = seen.iter().find(|(place, _)| steps[*place].object != newer.object);
                 let (Some((write, by)), Some(runs)) = (latest, runs.get(&other)) else { continue };
                 let through = Some((steps[*write].id, *by));
-                for (run, passed) in runs.iter().zip(passed.entry((other, newer.object)).or_default()) {
+                for (run, checked) in runs.iter().zip(checked.entry((other, newer.object)).or_default()) {
                     let before = run.partition_point(|entry| entry.place < *write);
-                    if *passed < before {
-                        demands.push(Demands { newer, through, run, part: *passed..before });
+                    if *checked < before {
+                        constraints.push(Constraints { newer, through, run, part: *checked..before });
                     }
-                    *passed = before;
+                    *checked = before;
                 }
             }
             if let Some(Some((other, place))) = self.writers.get(&(newer.object, newer.value)) {
                 if *other != session {
-                    news.push(*other);
-                    self.learn(*other, *place, newer.id, learnt.entry(*other).or_default());
+                    read_writers.push(*other);
+                    self.record_observed(*other, *place, newer.id, observed.entry(*other).or_default());
                 }
             }
         }
     }
 
-    fn learn(&self, other: usize, place: usize, by: usize, seen: &mut Vec<(usize, usize)>) {
+    fn record_observed(&self, other: usize, place: usize, by: usize, seen: &mut Vec<(usize, usize)>) {
         let object = |place: usize| self.log.sessions[other][place].object;
         if let Some(known) = seen.iter_mut().find(|(known, _)| object(*known) == object(place)) {
             if known.0 < place {

@@ -1,4 +1,4 @@
-//! What the answers in recorded histories mean: who timed out, who was refused, what a counter told, what nil is.
+//! How recorded responses are interpreted: timeouts, failures, counter totals and nil.
 
 use quorate_check::read::{FailedCas, ModelName, NilRead, ReadErrorKind, parse};
 use quorate_check::{Budget, CasRegister, Counter, History, Kv, Model, Reply, Value, Verdict, linearizable};
@@ -16,7 +16,7 @@ where
 }
 
 #[test]
-fn a_timeout_is_one_wherever_it_is_told() {
+fn a_timeout_is_recognized_in_the_value_or_the_error() {
     let log = |lines: [&str; 2]| lines.map(|line| format!("INFO  jepsen.util - 0 {line}\n")).concat();
     let edn = |value: &str, error: &str| {
         format!(
@@ -49,7 +49,7 @@ fn a_timeout_is_one_wherever_it_is_told() {
     for text in [
         edn("3", ":refused"),
         json("\"value\":\"refused\""),
-        // Here it is what was to be written.
+        // Here "timeout" is the value being written.
         json("\"value\":\"timeout\"").replace("\"value\":3", "\"value\":\"timeout\""),
     ] {
         let history = history(&text, ModelName::CasRegister);
@@ -58,7 +58,7 @@ fn a_timeout_is_one_wherever_it_is_told() {
 }
 
 #[test]
-fn a_refused_compare_and_set_tells_nothing_of_the_value() {
+fn a_compare_and_set_that_fails_with_an_error_is_not_a_mismatch() {
     let log = |fail: &str| {
         let lines = [":invoke :write 1", ":ok :write 1", ":invoke :cas [1 2]", fail];
         lines.map(|line| format!("INFO  jepsen.util - 0 {line}\n")).concat()
@@ -77,18 +77,18 @@ fn a_refused_compare_and_set_tells_nothing_of_the_value() {
     );
 }
 
-/// Additions one after the other.
+/// A history of sequential increments, given as (argument, response).
 fn additions(calls: &[(&str, &str)]) -> String {
-    let lines = calls.iter().map(|(asked, told)| {
+    let lines = calls.iter().map(|(argument, response)| {
         format!(
-            "{{:process 0 :type :invoke :f :add :value {asked}}}\n{{:process 0 :type :ok :f :add :value {told}}}\n"
+            "{{:process 0 :type :invoke :f :add :value {argument}}}\n{{:process 0 :type :ok :f :add :value {response}}}\n"
         )
     });
     lines.collect()
 }
 
 #[test]
-fn a_counter_answers_with_sums_or_with_what_was_added() {
+fn increment_responses_are_totals_or_echoed_arguments() {
     let holds = |calls: &[(&str, &str)]| verdict(&additions(calls), ModelName::Counter, &Counter).holds();
     assert!(holds(&[("nil", "1"), ("nil", "2")]) && !holds(&[("nil", "1"), ("nil", "2"), ("nil", "2")]));
     assert!(holds(&[("nil", "1"), ("nil", "1")]), "without a value one is added");
@@ -98,21 +98,21 @@ fn a_counter_answers_with_sums_or_with_what_was_added() {
 }
 
 #[test]
-fn a_counter_that_answers_with_what_was_added_is_held_against_its_reads() {
-    for (function, told) in [("incr", 1), ("decr", -1)] {
-        let run = |function: &str, told: i64| {
+fn echoed_increments_are_checked_against_reads() {
+    for (function, response) in [("incr", 1), ("decr", -1)] {
+        let run = |function: &str, response: i64| {
             format!(
-                "{{:process 0 :type :invoke :f :{function}}}{{:process 0 :type :ok :f :{function} :value {told}}}\n"
+                "{{:process 0 :type :invoke :f :{function}}}{{:process 0 :type :ok :f :{function} :value {response}}}\n"
             )
         };
-        let text = |read: i64| run(function, told).repeat(2) + &run("read", read);
-        assert!(verdict(&text(2 * told), ModelName::Counter, &Counter).holds(), "{function}");
-        assert!(verdict(&text(told), ModelName::Counter, &Counter).is_violated(), "{function}");
+        let text = |read: i64| run(function, response).repeat(2) + &run("read", read);
+        assert!(verdict(&text(2 * response), ModelName::Counter, &Counter).holds(), "{function}");
+        assert!(verdict(&text(response), ModelName::Counter, &Counter).is_violated(), "{function}");
     }
 }
 
 #[test]
-fn a_read_of_nil_saw_nothing_unless_told_otherwise() {
+fn a_nil_read_means_absent_by_default() {
     let text = "{:process 0 :type :invoke :f :write :value 1}{:process 0 :type :ok :f :write :value 1}\n\
                 {:process 0 :type :invoke :f :read}{:process 0 :type :ok :f :read :value nil}";
     assert!(verdict(text, ModelName::Register, &CasRegister::default()).is_violated());
@@ -122,15 +122,15 @@ fn a_read_of_nil_saw_nothing_unless_told_otherwise() {
 }
 
 #[test]
-fn a_get_may_name_its_key_alone() {
-    let text = |told: &str| {
+fn a_get_may_have_a_bare_key() {
+    let text = |response: &str| {
         format!(
             "{{:process 0 :type :invoke :f :put :value [\"a\" 1]}}{{:process 0 :type :ok :f :put :value [\"a\" 1]}}\n\
-             {{:process 0 :type :invoke :f :get :value \"a\"}}{{:process 0 :type :ok :f :get :value {told}}}"
+             {{:process 0 :type :invoke :f :get :value \"a\"}}{{:process 0 :type :ok :f :get :value {response}}}"
         )
     };
-    for (told, holds) in [("1", true), ("2", false), ("[\"a\" 1]", true), ("[\"a\" 2]", false)] {
-        assert_eq!(verdict(&text(told), ModelName::Kv, &Kv::default()).holds(), holds, "{told}");
+    for (response, holds) in [("1", true), ("2", false), ("[\"a\" 1]", true), ("[\"a\" 2]", false)] {
+        assert_eq!(verdict(&text(response), ModelName::Kv, &Kv::default()).holds(), holds, "{response}");
     }
     let wrong = text("1").replace(":value [\"a\" 1]", ":value 1");
     let error = parse(wrong.as_bytes(), None).unwrap().history(ModelName::Kv).unwrap_err();
@@ -140,15 +140,15 @@ fn a_get_may_name_its_key_alone() {
 }
 
 #[test]
-fn a_history_of_another_kind_is_refused() {
-    let read = |told: &str| {
-        format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {told}}}")
+fn a_history_of_another_model_is_rejected() {
+    let read = |response: &str| {
+        format!("{{:process 0 :type :invoke :f :read}}{{:process 0 :type :ok :f :read :value {response}}}")
     };
-    for (model, told) in
+    for (model, response) in
         [(ModelName::AppendList, "\"x\""), (ModelName::Set, "3"), (ModelName::Counter, "[1]")]
     {
-        let text = read(told);
-        let error = parse(text.as_bytes(), None).unwrap().history(model).expect_err(told);
+        let text = read(response);
+        let error = parse(text.as_bytes(), None).unwrap().history(model).expect_err(response);
         assert!(matches!(error.kind, ReadErrorKind::BadValue { .. }), "{error}");
     }
 }

@@ -1,42 +1,42 @@
 use quorate_core::Rng;
 
+use super::super::backtrack::Backtrack;
 use super::super::model::Model;
-use super::super::retreat::Retreat;
 use super::search::Search;
 
 impl<M: Model> Search<'_, M> {
-    /// Looks for an order without going through all of them: where it comes no further it goes back some way and takes
-    /// another turn there. So it corrects early what a search in depth corrects last, but never finds out that there is no
-    /// order. Whether it found one.
-    pub(super) fn wander(&mut self, limit: u64, bytes: usize) -> bool {
+    /// A randomized, incomplete search. At a dead end, it backtracks a random distance and makes another choice. So it
+    /// soon revises the early choices that a depth-first search revises last, but it cannot prove that no order exists.
+    /// Returns whether it found an order.
+    pub(super) fn randomized_search(&mut self, limit: u64, bytes: usize) -> bool {
         let mut rng = Rng::from_seed(limit);
-        let mut retreat = Retreat::new(self.prepared.operations.len());
+        let mut backtrack = Backtrack::new(self.prepared.operations.len());
         while let Some(blocked) = self.forward() {
             if self.configurations >= limit || self.exceeds(bytes) {
                 return false;
             }
             self.configurations += 1;
             self.branch(blocked);
-            let mut turns = TURNS;
-            while !self.take_turn(turns, &mut rng) {
-                if !self.go_back(retreat.steps(self.at as usize, &mut rng)) {
+            let mut one_in = RANDOM_CHOICE_ONE_IN;
+            while !self.choose(one_in, &mut rng) {
+                if !self.unwind(backtrack.steps(self.at as usize, &mut rng)) {
                     return false;
                 }
-                turns = 1;
+                one_in = 1;
             }
         }
         true
     }
 
-    /// Lets the most hopeful candidate happen, or one time in `turns` any. False if there is none.
-    fn take_turn(&mut self, turns: usize, rng: &mut Rng) -> bool {
+    /// Linearizes the best candidate, or a random one with probability 1 / `one_in`. Returns false if there is none.
+    fn choose(&mut self, one_in: usize, rng: &mut Rng) -> bool {
         let Some(frame) = self.frames.last() else { return false };
         let (at, trail, first) = (frame.at, frame.trail as usize, frame.first as usize);
         let count = self.candidates.len() - first;
         if count == 0 {
             return false;
         }
-        let place = if rng.index(turns) == 0 { rng.index(count) } else { 0 };
+        let place = if rng.index(one_in) == 0 { rng.index(count) } else { 0 };
         let operation = self.candidates[first + place].operation;
         self.rewind(at, trail);
         let class = self.prepared.operations[operation as usize].class;
@@ -45,8 +45,8 @@ impl<M: Model> Search<'_, M> {
         true
     }
 
-    /// Goes back over so many configurations, and on to one that leaves a choice. False if there is none.
-    fn go_back(&mut self, mut steps: usize) -> bool {
+    /// Pops `steps` frames, then more until one has a choice of candidates. Returns false if no frame is left.
+    fn unwind(&mut self, mut steps: usize) -> bool {
         loop {
             let Some(frame) = self.frames.pop() else { return false };
             self.candidates.truncate(frame.first as usize);
@@ -60,5 +60,5 @@ impl<M: Model> Search<'_, M> {
     }
 }
 
-/// One time in so many another turn is taken than the most hopeful.
-const TURNS: usize = 32;
+/// One choice in this many is random instead of the best candidate.
+const RANDOM_CHOICE_ONE_IN: usize = 32;

@@ -1,4 +1,4 @@
-//! Reads and writes that no sane store would answer so, held against the definitions of sessions and of causality.
+//! Compares the session and causal checkers with their definitions, on histories that no realistic store produces.
 
 use quorate_check::causal::{Causality, causal};
 use quorate_check::session::{Guarantee, VersionOrder, sessions};
@@ -10,8 +10,9 @@ use super::oracle::any_order;
 use super::transactions::cases;
 use super::weaker::{history, r, w};
 
-/// Reads see any write, be it later, failed or unknown, or none; now and then a value is written twice.
-fn odd(rng: &mut Rng) -> History {
+/// Generates reads of any write, even a later, failed or unknown one, or of an unwritten value. Some values are written
+/// twice.
+fn adversarial(rng: &mut Rng) -> History {
     let (processes, keys) = (rng.range(2..4), rng.range(1..3));
     let mut calls: Vec<(Value, Call)> = Vec::new();
     for number in 1..rng.range(4..10) as i64 {
@@ -39,10 +40,11 @@ fn odd(rng: &mut Rng) -> History {
     history
 }
 
-/// Without what failed, and reads without an answer.
-fn telling(history: &History) -> Vec<Operation> {
-    let tells = |one: &&Operation| one.output().is_some() || (is_write(one) && one.reply == Reply::Unknown);
-    history.operations().iter().filter(tells).cloned().collect()
+/// Drops failed operations and reads without a response.
+fn informative(history: &History) -> Vec<Operation> {
+    let is_informative =
+        |one: &&Operation| one.output().is_some() || (is_write(one) && one.reply == Reply::Unknown);
+    history.operations().iter().filter(is_informative).cloned().collect()
 }
 
 fn is_write(operation: &Operation) -> bool {
@@ -61,20 +63,21 @@ fn is_ambiguous(all: &[Operation]) -> bool {
     all.iter().any(|one| writers(all, one).count() > 1)
 }
 
-/// What its session had surely done before it.
+/// The successful operations that precede `than` in its session.
 fn earlier<'a>(all: &'a [Operation], than: &'a Operation) -> impl Iterator<Item = &'a Operation> {
     all.iter()
         .filter(|one| one.process == than.process && one.invoked < than.invoked && one.output().is_some())
 }
 
-/// What an operation must not fall behind: its session's doings, and those that led to the writes of others that it has read.
+/// The operations whose versions `to` must not precede: its session's earlier operations, and those that preceded
+/// another session's write that it has read.
 fn known<'a>(all: &'a [Operation], to: &'a Operation) -> impl Iterator<Item = &'a Operation> {
     let seen = earlier(all, to).filter(|_| !is_write(to)).flat_map(|read| writers(all, read));
     let seen = seen.filter(|write| write.process != to.process);
     earlier(all, to).chain(seen.flat_map(|write| earlier(all, write))).filter(|one| one.key == to.key)
 }
 
-fn keeps_guarantees(all: &[Operation], process: u64) -> bool {
+fn satisfies_guarantees(all: &[Operation], process: u64) -> bool {
     let mut writes: Vec<usize> = (0..all.len()).filter(|id| is_write(&all[*id])).collect();
     any_order(&mut writes, &|order| {
         let rank = |one: &Operation| order.iter().position(|id| version(&all[*id]) == version(one));
@@ -90,9 +93,10 @@ fn keeps_guarantees(all: &[Operation], process: u64) -> bool {
 fn sessions_agree_with_their_definition() {
     let mut counts = [0; 2];
     for seed in 0..cases() {
-        let history = odd(&mut Rng::from_seed(seed));
-        let all = telling(&history);
-        let expected = (!is_ambiguous(&all)).then(|| (0..3).all(|process| keeps_guarantees(&all, process)));
+        let history = adversarial(&mut Rng::from_seed(seed));
+        let all = informative(&history);
+        let expected =
+            (!is_ambiguous(&all)).then(|| (0..3).all(|process| satisfies_guarantees(&all, process)));
         let found = sessions(&history, VersionOrder::Sessions);
         assert_eq!(found.as_ref().ok().map(Vec::is_empty), expected, "seed {seed}: {found:?} in {all:?}");
         counts[usize::from(expected == Some(true))] += 1;
@@ -106,8 +110,8 @@ fn sessions_agree_with_their_definition() {
 #[test]
 fn sessions_by_values_agree_with_their_definition() {
     for seed in 0..cases() {
-        let history = odd(&mut Rng::from_seed(seed));
-        let mut all = telling(&history);
+        let history = adversarial(&mut Rng::from_seed(seed));
+        let mut all = informative(&history);
         all.retain(|one| one.output().is_some());
         let expected = all.iter().all(|one| known(&all, one).all(|other| version(other) <= version(one)));
         let found = sessions(&history, VersionOrder::Values).expect("values need not differ");
@@ -116,10 +120,10 @@ fn sessions_by_values_agree_with_their_definition() {
 }
 
 #[test]
-fn causality_of_odd_histories_agrees_with_its_definitions() {
+fn causality_of_adversarial_histories_agrees_with_its_definitions() {
     for seed in 0..cases() {
-        let history = odd(&mut Rng::from_seed(seed));
-        let all = telling(&history);
+        let history = adversarial(&mut Rng::from_seed(seed));
+        let all = informative(&history);
         for causality in [Causality::Weak, Causality::Convergent, Causality::Memory] {
             let expected = (!is_ambiguous(&all)).then(|| is_causal(&all, causality));
             let found = causal(&history, causality).ok().map(|bad| bad.is_none());
@@ -132,29 +136,30 @@ fn causality_of_odd_histories_agrees_with_its_definitions() {
 fn a_session_does_not_return_to_a_version_that_it_has_left() {
     let back = history(&[&[w("x", 1)], &[w("x", 2)], &[r("x", 1), r("x", 2), r("x", 1)]]);
     let found = sessions(&back, VersionOrder::Sessions).expect("differentiated");
-    let found: Vec<_> = found.iter().map(|breach| (breach.guarantee, breach.first, breach.second)).collect();
+    let found: Vec<_> =
+        found.iter().map(|violation| (violation.guarantee, violation.first, violation.second)).collect();
     assert_eq!(found, [(Guarantee::MonotonicReads, 3, 4)]);
 }
 
 #[test]
-fn a_value_that_another_call_brought_back_accuses_nobody() {
+fn a_value_restored_by_compare_and_set_is_not_a_violation() {
     let back = ("x", Call::Cas { expected: 2.into(), new: 1.into() }, 0);
     let history = history(&[&[w("x", 1), w("x", 2), back, r("x", 1)]]);
     assert_eq!(sessions(&history, VersionOrder::Sessions), Ok(Vec::new()));
 }
 
 #[test]
-fn a_write_of_another_session_is_demanded_of_one_read_only() {
+fn a_missed_write_of_another_session_is_reported_once() {
     let stale = history(&[&[w("x", 1), w("y", 1)], &[r("y", 1), r("x", 0), r("x", 0), r("x", 0)]]);
     for order in [VersionOrder::Sessions, VersionOrder::Values] {
         let found = sessions(&stale, order).expect("differentiated");
-        let found: Vec<_> = found.iter().map(|breach| (breach.guarantee, breach.seen)).collect();
+        let found: Vec<_> = found.iter().map(|violation| (violation.guarantee, violation.seen)).collect();
         assert_eq!(found, [(Guarantee::MonotonicWrites, Some((1, 3)))], "{order:?}");
     }
 }
 
 #[test]
-fn a_session_may_write_what_it_has_read_only_where_values_are_versions() {
+fn rewriting_a_value_that_was_read_is_valid_only_if_values_are_versions() {
     let again = history(&[&[r("x", 5), w("x", 5)]]);
     assert_eq!(sessions(&again, VersionOrder::Values), Ok(Vec::new()));
     let found = sessions(&again, VersionOrder::Sessions).expect("differentiated");
@@ -162,7 +167,7 @@ fn a_session_may_write_what_it_has_read_only_where_values_are_versions() {
 }
 
 #[test]
-fn a_chain_through_several_writers_is_left_to_causality() {
+fn a_chain_through_several_writers_is_left_to_the_causal_checker() {
     let chain = history(&[&[w("x", 1), w("y", 1)], &[r("y", 1), w("z", 1)], &[r("z", 1), r("x", 0)]]);
     assert_eq!(sessions(&chain, VersionOrder::Sessions), Ok(Vec::new()));
     assert!(causal(&chain, Causality::Weak).expect("differentiated").is_some());

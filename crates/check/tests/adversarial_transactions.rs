@@ -1,4 +1,4 @@
-//! Transactions that no sane store would answer so, held against the definitions of all levels by trying every order.
+//! Compares all isolation levels with brute-force definitions, on histories that no realistic store produces.
 
 use quorate_check::txn::{Access, Isolation, Ordering, Status, Transaction, Workload, serial};
 use quorate_check::{Budget, Value};
@@ -9,20 +9,20 @@ use super::transactions::{cases, random};
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn no_level_of_odd_lists_is_proved_or_refuted_wrongly() {
+fn adversarial_list_histories_get_no_wrong_verdict() {
     agrees(Workload::ListAppend);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn no_level_of_odd_registers_is_proved_or_refuted_wrongly() {
+fn adversarial_register_histories_get_no_wrong_verdict() {
     agrees(Workload::RwRegister);
 }
 
 fn agrees(workload: Workload) {
     let mut decided = [[0; 2]; 6];
     for seed in 0..cases() {
-        let all = odd(&mut Rng::from_seed(seed), workload);
+        let all = adversarial(&mut Rng::from_seed(seed), workload);
         for (level, decided) in Isolation::ALL.into_iter().zip(&mut decided) {
             let holds = Definition { all: &all, workload, level }.holds();
             let report = workload.anomalies(&all, level.ordering());
@@ -38,8 +38,8 @@ fn agrees(workload: Workload) {
     assert!(decided.as_flattened().iter().all(|count| count * 20 > cases()), "{decided:?}");
 }
 
-/// A plausible history in which outcomes are changed, accesses moved and doubled, and values replaced by any.
-fn odd(rng: &mut Rng, workload: Workload) -> Vec<Transaction> {
+/// Mutates a plausible history: changes outcomes, moves and duplicates accesses, and replaces values at random.
+fn adversarial(rng: &mut Rng, workload: Workload) -> Vec<Transaction> {
     let mut all = random(rng, workload == Workload::RwRegister);
     if all.len() > 5 || rng.chance(300_000) {
         all.pop();
@@ -54,13 +54,13 @@ fn odd(rng: &mut Rng, workload: Workload) -> Vec<Transaction> {
             1 => all[one].status = Status::Unknown,
             2 => all[other].accesses.insert(to, access),
             3..6 => all[one].accesses[from] = std::mem::replace(&mut all[other].accesses[to], access),
-            _ => spoil(&mut all[one].accesses[from], rng),
+            _ => corrupt(&mut all[one].accesses[from], rng),
         }
     }
     all
 }
 
-fn spoil(access: &mut Access, rng: &mut Rng) {
+fn corrupt(access: &mut Access, rng: &mut Rng) {
     let (Access::Read { value, .. } | Access::Append { value, .. } | Access::Write { value, .. }) = access;
     let any = if rng.chance(150_000) { Value::Nil } else { Value::Int(rng.range(1..6) as i64) };
     let Some(mut items) = value.items().map(<[Value]>::to_vec) else { return *value = any };
@@ -80,7 +80,7 @@ struct Definition<'a> {
 }
 
 impl Definition<'_> {
-    /// Whether those that committed, with some of the unknown ones, can have done so one after the other.
+    /// Whether the committed transactions, plus some of the unknown ones, have a valid commit order.
     fn holds(&self) -> bool {
         (0..1u32 << self.all.len()).any(|chosen| {
             let mut order = Vec::new();
@@ -111,24 +111,25 @@ impl Definition<'_> {
                 Workload::RwRegister => value == held.last().unwrap_or(&Value::Nil),
             }
         };
-        let has_no_rival = |snapshot: usize, accesses: &[Access], key: &Value| {
+        let has_no_conflict = |snapshot: usize, accesses: &[Access], key: &Value| {
             written(accesses, key).is_empty() || self.held(&order[snapshot..at], key).is_empty()
         };
         match self.level {
             Isolation::ReadUncommitted => reads.all(|read| self.sees_dirty(order, at, read)),
             Isolation::ReadCommitted => reads.all(|read @ (place, key, _)| {
-                (0..=at)
-                    .any(|snapshot| has_no_rival(snapshot, &accesses[..place], key) && sees(snapshot, read))
+                (0..=at).any(|snapshot| {
+                    has_no_conflict(snapshot, &accesses[..place], key) && sees(snapshot, read)
+                })
             }),
             Isolation::SnapshotIsolation => (0..=at).any(|snapshot| {
-                ["x", "y"].into_iter().all(|key| has_no_rival(snapshot, accesses, &key.into()))
+                ["x", "y"].into_iter().all(|key| has_no_conflict(snapshot, accesses, &key.into()))
                     && reads.clone().all(|read| sees(snapshot, read))
             }),
             _ => reads.all(|read| sees(at, read)),
         }
     }
 
-    /// Whether the read saw any version at all, between what its transaction wrote before it and after it.
+    /// Whether the read returned any version at all between its transaction's earlier and later writes.
     fn sees_dirty(&self, order: &[usize], at: usize, (place, key, value): (usize, &Value, &Value)) -> bool {
         let accesses = &self.all[order[at]].accesses;
         let (own, later) = (written(&accesses[..place], key), written(&accesses[place..], key));
