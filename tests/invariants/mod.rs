@@ -1,4 +1,4 @@
-//! What raft promises, one promise a file. Each is checked after every event, with work only for what the
+//! Raft's invariants, one per file. Each is checked after every event, with work only for what the
 //! event changed.
 
 mod answers_are_true;

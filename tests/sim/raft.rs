@@ -1,4 +1,4 @@
-//! Raft under faults: every promise checked after every event, and progress demanded once the faults end.
+//! Raft under faults: every invariant checked after every event, and progress demanded once the faults end.
 //!
 //! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test integration raft_simulation::` runs many more seeds;
 //! `QUORATE_SEED=17 cargo test …` replays one.
@@ -70,7 +70,7 @@ fn raft_survives_its_operator() {
     }
 }
 
-/// Determinism is a promise like any other: the same seed, the same trace, twice here and on every machine.
+/// Determinism is an invariant too: the same seed, the same trace, twice here and on every machine.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_thousand_seeds_replay_exactly() {

@@ -1,4 +1,4 @@
-//! What the explorer promises: every order of events, each duplicate, each crash, and a shortest path to what breaks.
+//! The explorer tries every order of events, each duplicate and each crash, and finds a shortest path to a violation.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -261,8 +261,8 @@ fn a_limit_of_states_is_told() {
 
 #[test]
 fn a_fingerprint_that_leaves_something_out_is_not_confirmed() {
-    // Both orders leave the node with one fingerprint, and only one of them with a secret. The explorer knows the node as
-    // the first left it, and takes the path that the second opens for one that breaks a promise.
+    // Both orders leave the node with one fingerprint, and only one of them with a secret. The explorer keeps the
+    // node's state from the first order, so it wrongly reports a violation on the path that the second order opens.
     let found = Explorer::new([2u64], |_| Ok(Toy { is_known: true, ..Toy::default() }))
         .offer("hears, and hides something", || Order::Hide, |toy: &Toy| toy.heard == 0)
         .offer("hears, and is sent word", || Order::Hear, |toy| toy.heard == 0)

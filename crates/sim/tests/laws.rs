@@ -1,4 +1,4 @@
-//! What the simulator promises, with nodes so small that every step can be foretold.
+//! The simulator's guarantees, tested with nodes so small that every step is predictable.
 
 use std::time::Duration;
 

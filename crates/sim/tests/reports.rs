@@ -10,7 +10,7 @@ use quorate_sim::{
     Swarm, Trace, Violation, WallClock, World,
 };
 
-/// Passes numbers round and adds them up; a sum beyond a bound is the promise that breaks.
+/// Passes numbers around and adds them up. A sum above a bound violates the invariant.
 #[derive(Debug)]
 struct Adder {
     id: u64,
@@ -121,7 +121,7 @@ fn a_draw_depends_on_its_name_alone() {
 }
 
 #[test]
-fn the_swarm_stays_within_the_promise() {
+fn the_swarm_stays_within_the_fault_model() {
     for seed in 0..300 {
         let faults = Faults::draw_within(&mut Swarm::from_seed(seed), &Promise::nothing());
         let latency = faults.link.latency.clone();

@@ -1,4 +1,4 @@
-//! What running seeds promises: that a difference is found, that shrinking keeps the promise that broke, that a run ends.
+//! Running seeds: nondeterminism is detected, shrinking preserves the violated invariant, and each run ends.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -153,7 +153,7 @@ fn a_run_that_fails_before_the_tasks_that_are_left_out_is_told_all_the_same() {
 }
 
 #[test]
-fn a_promise_that_the_scenario_finds_broken_is_called_out() {
+fn a_violation_that_the_scenario_returns_is_marked_in_the_report() {
     let plain = |run: &mut Run| {
         run.trace.line(|| "n1 did this".into());
         Err(Violation::new("all agree", "some do not"))
@@ -350,7 +350,7 @@ fn a_fault_that_nobody_carries_out_is_not_tested() {
 }
 
 #[test]
-fn the_usual_promise_asks_for_no_disk() {
+fn the_default_fault_model_has_no_disk_faults() {
     let scenario = |run: &mut Run| {
         let mut world = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));
         world.unleash(Faults::draw(&mut run.swarm));

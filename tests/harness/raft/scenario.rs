@@ -42,7 +42,7 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
 ///
 /// # Errors
 ///
-/// The promise that was broken.
+/// The invariant that was violated.
 pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
     let mut options = Options::draw(&mut run.swarm).with_features(&mut run.swarm);
     // Format 1 has no leases, sessions or tokens, so most runs use format 2. It treats a lost disk differently.

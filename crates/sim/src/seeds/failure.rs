@@ -125,7 +125,7 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "simulation FAILED\nseed {} broke a promise\n", self.seed)?;
+        writeln!(f, "simulation FAILED\nseed {} violated an invariant\n", self.seed)?;
         writeln!(f, "  violated  {}", self.violation.invariant)?;
         writeln!(f, "  detail    {}", self.violation.detail)?;
         writeln!(f, "  options   {}", self.options)?;

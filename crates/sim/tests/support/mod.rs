@@ -116,7 +116,7 @@ pub(crate) fn texts(heard: &Heard) -> Vec<String> {
 }
 
 pub(crate) fn run_for(world: &mut World<Scribe>, millis: u64) {
-    world.run_until(world.now() + Duration::from_millis(millis)).expect("no promise is broken");
+    world.run_until(world.now() + Duration::from_millis(millis)).expect("no invariant is violated");
 }
 
 pub(crate) fn order(world: &mut World<Scribe>, node: u64, order: Order) {
