@@ -28,6 +28,16 @@ impl Cluster {
 
     /// `config` is the text of their configuration file.
     pub(crate) async fn start_with(size: usize, config: &str) -> Self {
+        // NATS 2.10.27 sometimes leaves a server out of a new cluster for good, before any client has connected.
+        for _ in 0..4 {
+            if let Some(cluster) = Self::try_start(size, config).await {
+                return cluster;
+            }
+        }
+        panic!("JetStream did not start");
+    }
+
+    async fn try_start(size: usize, config: &str) -> Option<Self> {
         // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
@@ -70,17 +80,15 @@ impl Cluster {
             max_bytes: if config.is_empty() { -1 } else { 1024 },
             ..Default::default()
         };
-        // Each attempt has a new client, so that none depends on a connection from before the cluster had formed.
-        let attempt = async || jetstream::new(cluster.connect().await).create_stream(&probe).await.map(drop);
+        let create = async || jetstream::new(cluster.connect().await).create_stream(&probe).await;
         let started = tokio::time::Instant::now();
-        loop {
-            match tokio::time::timeout(2 * SECOND, attempt()).await {
-                Ok(Ok(())) => break,
-                failure => assert!(started.elapsed() < 60 * SECOND, "the servers did not start: {failure:?}"),
+        while !matches!(tokio::time::timeout(2 * SECOND, create()).await, Ok(Ok(_))) {
+            if started.elapsed() > 20 * SECOND {
+                return None;
             }
             tokio::time::sleep(SECOND / 10).await;
         }
-        cluster
+        Some(cluster)
     }
 
     pub(crate) async fn connect(&self) -> Client {

@@ -1,7 +1,4 @@
 //! A group's unacknowledged messages.
-//!
-//! The server reports only where each consumer's acknowledgements are complete, and how many are missing beyond that.
-//! A queue removes acknowledged messages, but on a topic they cannot be told from the others.
 
 use std::time::Duration;
 
@@ -12,21 +9,23 @@ use tokio::time::timeout;
 
 use super::group::RemoteGroup;
 use super::session::RemoteSession;
-use super::{format, wall_clock};
+use super::unacknowledged::Unacknowledged;
+use super::wall_clock;
 use crate::broker::{Session, Settlement};
 use crate::error::Result;
-use crate::nats::api::{ConsumerInfo, Select};
+use crate::nats::api::ConsumerInfo;
 use crate::{Message, Retention};
 
 pub(super) async fn list(group: &RemoteGroup, after: u64, max: usize) -> Result<Vec<Message>> {
     let (consumers, mut messages) = (group.consumers().await?, Vec::new());
-    let mut heads = try_join_all(consumers.iter().map(|info| next(group, info, after))).await?;
+    let lanes = unacknowledged(group, &consumers).await?;
+    let mut heads = try_join_all(lanes.iter().map(|lane| lane.next(after))).await?;
     let mut bytes = 0;
     while messages.len() < max.min(PAGE_MAX) && bytes < PAGE_BYTES_MAX {
         let sequences =
             heads.iter().zip(0..).filter_map(|(head, lane)| Some((head.as_ref()?.sequence, lane)));
         let Some((sequence, lane)) = sequences.min() else { break };
-        let following = next(group, &consumers[lane], sequence).await?;
+        let following = lanes[lane].next(sequence).await?;
         messages.extend(std::mem::replace(&mut heads[lane], following));
         bytes += messages.last().map_or(0, Message::size);
     }
@@ -35,7 +34,8 @@ pub(super) async fn list(group: &RemoteGroup, after: u64, max: usize) -> Result<
 
 pub(super) async fn oldest_age(group: &RemoteGroup) -> Result<Option<Duration>> {
     let consumers = group.consumers().await?;
-    Ok(try_join_all(consumers.iter().map(|info| lane_age(group, info))).await?.into_iter().flatten().max())
+    let lanes = unacknowledged(group, &consumers).await?;
+    Ok(try_join_all(lanes.iter().map(lane_age)).await?.into_iter().flatten().max())
 }
 
 pub(super) async fn purge(group: RemoteGroup) -> Result<u64> {
@@ -51,6 +51,7 @@ pub(super) async fn purge(group: RemoteGroup) -> Result<u64> {
     }
     // Other groups need the messages, and a consumer cannot be moved. So this one acknowledges them all.
     let lag = group.stats().await?.lag;
+    group.clear_refunds().await?;
     let session = RemoteSession::start(group).await?;
     let discarded = discard(&session, info.state.last_seq).await;
     session.drain().await?;
@@ -66,7 +67,8 @@ async fn discard(session: &RemoteSession, last: u64) -> Result<()> {
         // What other consumers hold, or what waits for a retry, is acknowledged by its sequence number.
         for (lane, info) in group.consumers().await?.iter().enumerate() {
             let end = if info.num_ack_pending == 0 { 0 } else { info.delivered.stream_seq.min(last) };
-            let first = next(group, info, done[lane]).await?.map(|message| message.sequence);
+            let first = Unacknowledged::new(&group.topic, &group.name, info).next(done[lane]).await?;
+            let first = first.map(|message| message.sequence);
             // The counts of a replicated consumer can be ahead of its positions, so only the stream is asked.
             is_finished &= first.is_none_or(|first| first > last);
             if let Some(first) = first.filter(|&first| first <= end) {
@@ -102,14 +104,16 @@ async fn discard(session: &RemoteSession, last: u64) -> Result<()> {
 }
 
 /// Reads on until a message that was never delayed, since the later ones are younger.
-async fn lane_age(group: &RemoteGroup, info: &ConsumerInfo) -> Result<Option<Duration>> {
-    let (now, delivered) = (wall_clock(), info.delivered.stream_seq);
-    let (mut oldest, mut after, mut unexplained) = (None, 0, info.num_ack_pending);
-    for step in 0..2 * SCAN_MAX {
-        if unexplained == 0 || step == SCAN_MAX {
+async fn lane_age(lane: &Unacknowledged<'_>) -> Result<Option<Duration>> {
+    let (now, delivered) = (wall_clock(), lane.info.delivered.stream_seq);
+    let (mut oldest, mut after, mut unexplained) = (None, 0, lane.info.num_ack_pending);
+    for step in 0..3 * SCAN_MAX {
+        if unexplained == 0 || step == 2 * SCAN_MAX {
             after = after.max(delivered);
+        } else if step >= SCAN_MAX {
+            after = lane.skip_hidden(after);
         }
-        let Some(message) = next(group, info, after).await? else { break };
+        let Some(message) = lane.next(after).await? else { break };
         after = message.sequence;
         let Some(due) = message.due_at else {
             return Ok(
@@ -123,31 +127,18 @@ async fn lane_age(group: &RemoteGroup, info: &ConsumerInfo) -> Result<Option<Dur
     Ok(oldest)
 }
 
-/// The first message after a sequence number that a consumer may still need.
-async fn next(group: &RemoteGroup, info: &ConsumerInfo, mut after: u64) -> Result<Option<Message>> {
-    let topic = &group.topic;
-    let filter = match info.config.filter_subject.as_str() {
-        "" => &format!("{}.log.>", topic.root),
-        filter => filter,
-    };
-    while let Some(from) = after.checked_add(1) {
-        let Some(stored) = topic.api.get(&topic.stream, Select::Next(filter, from.max(info.floor()))).await?
-        else {
-            break;
-        };
-        if !format::is_for_other(&stored.headers, &group.name) {
-            let subject = topic.split_subject(&stored.subject).1;
-            let message =
-                format::message(subject, Some(&stored.headers), stored.payload, Some(stored.time.into()));
-            return Ok(Some(Message { sequence: stored.sequence, ..message }));
-        }
-        after = stored.sequence;
-    }
-    Ok(None)
+async fn unacknowledged<'a>(
+    group: &'a RemoteGroup,
+    consumers: &'a [ConsumerInfo],
+) -> Result<Vec<Unacknowledged<'a>>> {
+    try_join_all(
+        consumers.iter().map(|info| Unacknowledged::new(&group.topic, &group.name, info).with_hidden()),
+    )
+    .await
 }
 
 const PAGE_MAX: usize = 1024;
 const PAGE_BYTES_MAX: u64 = 16 << 20;
-/// The most delayed messages that `oldest_age` reads among the delivered ones, and again among the others.
+/// `oldest_age` reads this many delivered messages, as many again that are not hidden, and as many undelivered ones.
 const SCAN_MAX: usize = 128;
 const QUIET: Duration = Duration::from_millis(100);

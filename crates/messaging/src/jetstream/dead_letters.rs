@@ -1,13 +1,17 @@
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
+use async_nats::HeaderMap;
+use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
 use async_nats::jetstream::message::StreamMessage;
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
 
 use super::admission::usable_bytes;
 use super::format::{self, ATTEMPT, DUE, REASON, SEQUENCE, SUBJECT, TIME, escape};
 use super::group::RemoteGroup;
 use crate::broker::Resolution;
 use crate::error::Result;
-use crate::nats::api::{Retry, Select};
+use crate::nats::api::{Retry, Select, Stored};
 use crate::{DeadLetter, Message};
 
 /// A group's dead-letter queue: one subject of the topic's side stream.
@@ -16,7 +20,8 @@ pub(super) struct DeadLetters<'a>(pub(super) &'a RemoteGroup);
 impl DeadLetters<'_> {
     /// Stores a copy of a delivered message. A repeat is deduplicated.
     pub(super) async fn add(&self, message: &Message, reason: &str) -> Result<()> {
-        let (RemoteGroup { topic, name, created, .. }, config) = (self.0, self.0.recent_config().await?);
+        let (RemoteGroup { topic, name, created, .. }, config) =
+            (self.0, &self.0.recent_settings().await?.config);
         let side = self.0.side_info(&self.subject()).await?;
         if side.state.subjects.values().sum::<u64>() >= config.dead_letters_max.into()
             || side.state.bytes + message.size() > usable_bytes(&side)
@@ -52,6 +57,28 @@ impl DeadLetters<'_> {
     }
 
     pub(super) async fn resolve(&self, id: u64, resolution: Resolution) -> Result<()> {
+        let lock = format!("{}~letter-{id}", self.0.side_subject("dropped"));
+        self.acquire(&lock).await;
+        let resolved = self.resolve_locked(id, resolution).await;
+        // A lock that stays delays only the next call for this letter.
+        let _ = timeout(self.0.topic.api.request_timeout, self.0.clear(&lock)).await;
+        resolved
+    }
+
+    /// Keeps two callers from both resolving a letter. It goes on without the lock if the holder seems dead, or if the
+    /// server is too full to store it.
+    async fn acquire(&self, lock: &str) {
+        let (api, mut headers) = (&self.0.topic.api, HeaderMap::new());
+        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
+        let acquired = async {
+            while let Ok(Stored::Conflict) = api.try_publish(lock, &headers, Bytes::new()).await {
+                sleep(LOCK_PAUSE).await;
+            }
+        };
+        let _ = timeout(2 * api.request_timeout, acquired).await;
+    }
+
+    async fn resolve_locked(&self, id: u64, resolution: Resolution) -> Result<()> {
         let RemoteGroup { topic, name, .. } = self.0;
         let letter = self.list(id.wrapping_sub(1), 1).await?.pop().filter(|letter| letter.id == id);
         let letter = letter.ok_or_else(|| DeadLetter::missing(&topic.name, name, id))?;
@@ -76,3 +103,5 @@ fn decode(stored: StreamMessage) -> DeadLetter {
     message.attempt = text(ATTEMPT).parse().unwrap_or(0);
     DeadLetter::new(stored.sequence, message, text(REASON))
 }
+
+const LOCK_PAUSE: Duration = Duration::from_millis(10);

@@ -1,23 +1,23 @@
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 
 use async_nats::HeaderMap;
 use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
-use async_nats::jetstream::ErrorCode;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
+use super::consumer::{Lane, Settings, lanes, missing};
 use super::dead_letters::DeadLetters;
 use super::format::{self, Receipt};
-use super::topic::{KEY_LANES, RemoteTopic};
+use super::topic::RemoteTopic;
 use super::{Existing, SETTINGS_LIFE, lock, refused};
-use crate::error::{Error, Result, group_label};
-use crate::nats::api::{ConsumerInfo, Failure, Retry, Select, StreamInfo, found};
-use crate::stored::StoredGroup;
+use crate::error::{Error, Result};
+use crate::nats::api::{ConsumerInfo, Retry, Select, StreamInfo, found};
 use crate::subject::check_name;
-use crate::{GroupConfig, Order, Outcome, Overflow, Retention, Start, Stats, TopicConfig};
+use crate::{GroupConfig, Overflow, Retention, Start, Stats, TopicConfig};
 
 /// A consumer group: one pull consumer, or one for each lane if it is ordered.
 pub(super) struct RemoteGroup {
@@ -26,11 +26,11 @@ pub(super) struct RemoteGroup {
     pub(super) lanes: usize,
     /// Tells this group from an earlier one with its name.
     pub(super) created: String,
-    settings: Arc<Settings>,
+    settings: Arc<Cached>,
 }
 
 /// A group's settings, and when they were read.
-pub(super) type Settings = Mutex<(Arc<GroupConfig>, Instant)>;
+pub(super) type Cached = Mutex<(Arc<Settings>, Instant)>;
 
 /// The count of messages that a group has lost to retention.
 #[derive(Default, Serialize, Deserialize)]
@@ -63,32 +63,26 @@ impl RemoteGroup {
             Start::Sequence(at) => Start::Sequence(at.clamp(1, state.last_seq + 1)),
         };
         let first = Lane { topic: &topic, group: name, index: 0 };
-        let stored = settings(&first.ensure(&config).await?, name)?;
-        if existing == Existing::Keep {
-            config = stored;
-        } else {
-            config.check_update(&stored, &topic.name, name)?;
-            config.start = stored.start;
+        let stored = Settings::of(&first.ensure(&Settings::new(config.clone())).await?, name)?;
+        if existing == Existing::Update {
+            config.check_update(&stored.config, &topic.name, name)?;
+            config.start = stored.config.start;
         }
-        let (description, wanted) = (&format::describe(&StoredGroup(config.clone()))?, &config);
-        try_join_all((0..lanes(&config)).map(|index| async move {
-            let lane = Lane { index, ..first };
-            let info = lane.ensure(wanted).await?;
-            if existing == Existing::Update && info.config.description != *description {
-                lane.store(wanted, delayed_places(&info, name)?.min(info.num_ack_pending), "").await?;
-            }
-            Ok::<_, Error>(())
-        }))
-        .await?;
-        remember(&topic, name, config.clone());
-        Ok(config)
+        let all = (0..lanes(&stored.config)).map(|index| Lane { index, ..first }.ensure(&stored));
+        let consumers = try_join_all(all).await?;
+        let settings = match existing {
+            Existing::Keep => stored,
+            Existing::Update => update(first, &consumers, config, &stored).await?,
+        };
+        remember(&topic, name, settings.clone());
+        Ok(settings.config)
     }
 
     pub(super) async fn load(topic: Arc<RemoteTopic>, name: &str) -> Result<Self> {
         check_name("group", name).map_err(|_| missing(&topic, name))?;
         let info = Lane { topic: &topic, group: name, index: 0 }.info().await?;
-        let config = settings(&info, name)?;
-        let (lanes, settings) = (lanes(&config), remember(&topic, name, config));
+        let settings = Settings::of(&info, name)?;
+        let (lanes, settings) = (lanes(&settings.config), remember(&topic, name, settings));
         Ok(Self { topic, name: name.to_owned(), lanes, created: info.created, settings })
     }
 
@@ -99,27 +93,27 @@ impl RemoteGroup {
         }
         // Lane 0 goes last, so that an interrupted deletion can be repeated.
         for lane in (0..self.lanes).rev() {
-            self.topic.api.command("CONSUMER.DELETE", &self.lane(lane).path(), Value::Null).await?;
+            self.topic.api.delete("CONSUMER", &self.lane(lane).path()).await?;
         }
         Ok(())
     }
 
     /// The settings as they were last read.
-    pub(super) fn config(&self) -> Arc<GroupConfig> {
+    pub(super) fn settings(&self) -> Arc<Settings> {
         Arc::clone(&lock(&self.settings).0)
     }
 
-    pub(super) fn is_config_recent(&self) -> bool {
+    pub(super) fn are_settings_recent(&self) -> bool {
         lock(&self.settings).1.elapsed() < SETTINGS_LIFE
     }
 
-    pub(super) async fn recent_config(&self) -> Result<Arc<GroupConfig>> {
-        if self.is_config_recent() { Ok(self.config()) } else { self.read_config().await }
+    pub(super) async fn recent_settings(&self) -> Result<Arc<Settings>> {
+        if self.are_settings_recent() { Ok(self.settings()) } else { self.read_settings().await }
     }
 
-    pub(super) async fn read_config(&self) -> Result<Arc<GroupConfig>> {
-        remember(&self.topic, &self.name, settings(&self.lane(0).info().await?, &self.name)?);
-        Ok(self.config())
+    pub(super) async fn read_settings(&self) -> Result<Arc<Settings>> {
+        remember(&self.topic, &self.name, Settings::of(&self.lane(0).info().await?, &self.name)?);
+        Ok(self.settings())
     }
 
     pub(super) fn lane(&self, index: usize) -> Lane<'_> {
@@ -131,12 +125,13 @@ impl RemoteGroup {
     }
 
     /// Keeps delayed messages from using up the places of `pending_max`, since the server counts them as in flight.
-    pub(super) async fn make_room_for_delayed(&self) -> Result<()> {
+    pub(super) async fn fit_limit_to_delayed(&self) -> Result<()> {
         let lane = self.lane(self.lanes - 1);
         let info = lane.info().await?;
-        let config = settings(&info, &self.name)?;
-        if info.num_ack_pending > delayed_places(&info, &self.name)? + u64::from(config.pending_max) / 2 {
-            lane.store(&config, 2 * info.num_ack_pending, "update").await?;
+        let (settings, pending) = (Settings::of(&info, &self.name)?, info.num_ack_pending);
+        let is_tight = pending > settings.delayed_places + u64::from(settings.config.pending_max) / 2;
+        if is_tight || settings.delayed_places > 4 * pending {
+            lane.store(&Settings { delayed_places: 2 * pending, ..settings }, "update").await?;
         }
         Ok(())
     }
@@ -162,11 +157,8 @@ impl RemoteGroup {
     }
 
     pub(super) async fn clear_refunds(&self) -> Result<()> {
-        let own = self.side_subject("dropped") + "~";
-        let subjects = self.side_info(&format!("{}.dropped.*", self.topic.root)).await?.state.subjects;
-        let subjects: Vec<_> = subjects.keys().filter(|subject| subject.starts_with(&own)).collect();
-        for chunk in subjects.chunks(64) {
-            try_join_all(chunk.iter().map(|subject| self.clear(subject))).await?;
+        for chunk in Vec::from_iter(refunded(&self.topic, &self.name).await?).chunks(64) {
+            try_join_all(chunk.iter().map(|&sequence| self.clear_refund(sequence))).await?;
         }
         Ok(())
     }
@@ -222,82 +214,9 @@ impl RemoteGroup {
         format!("{}~{sequence}", self.side_subject("dropped"))
     }
 
-    async fn clear(&self, subject: &str) -> Result<()> {
+    pub(super) async fn clear(&self, subject: &str) -> Result<()> {
         let RemoteTopic { api, side_stream, .. } = &*self.topic;
         Ok(api.command("STREAM.PURGE", side_stream, json!({ "filter": subject })).await.map(drop)?)
-    }
-}
-
-/// One of a group's consumers.
-#[derive(Clone, Copy)]
-pub(super) struct Lane<'a> {
-    topic: &'a RemoteTopic,
-    group: &'a str,
-    index: usize,
-}
-
-impl Lane<'_> {
-    /// The stream and consumer, as they appear in subjects.
-    pub(super) fn path(self) -> String {
-        format!("{}.{}", self.topic.stream, self.name())
-    }
-
-    pub(super) async fn info(self) -> Result<ConsumerInfo> {
-        self.find().await?.ok_or_else(|| missing(self.topic, self.group))
-    }
-
-    fn name(self) -> String {
-        format!("{}~{}", self.group, self.index)
-    }
-
-    async fn find(self) -> Result<Option<ConsumerInfo>, Failure> {
-        self.topic.api.consumer(&self.topic.stream, &self.name()).await
-    }
-
-    /// Creates the consumer unless it exists, and waits until it has a leader.
-    async fn ensure(self, config: &GroupConfig) -> Result<ConsumerInfo> {
-        if let Some(info) = self.find().await? {
-            return Ok(info);
-        }
-        self.store(config, 0, "create").await?;
-        let unknown = || Failure::transient(Outcome::Unknown, "the servers do not list the new consumer yet");
-        let attempt = || async { self.find().await?.ok_or_else(unknown) };
-        Ok(self.topic.api.retry(&self.path(), Retry::Always, attempt).await?)
-    }
-
-    /// `action` is `create`, `update` or empty for either. NATS 2.9 ignores it.
-    async fn store(self, config: &GroupConfig, delayed_places: u64, action: &str) -> Result<()> {
-        let (root, lane) = (&self.topic.root, self.index);
-        let filter = match (config.order, config.filter.as_str()) {
-            (Order::Unordered, ">") => String::new(),
-            (Order::Unordered, filter) => format!("{root}.log.*.{filter}"),
-            (Order::PerKey, filter) => format!("{root}.log.{lane}.{filter}"),
-        };
-        let is_keyed = lane + 1 < lanes(config);
-        let (policy, start) = match config.start {
-            Start::Sequence(sequence) => ("by_start_sequence", sequence),
-            _ => ("all", 0),
-        };
-        let request = json!({
-            "stream_name": self.topic.stream,
-            "action": action,
-            "config": {
-                "durable_name": self.name(),
-                "description": format::describe(&StoredGroup(config.clone()))?,
-                "deliver_policy": policy,
-                "opt_start_seq": start,
-                "filter_subject": filter,
-                "ack_policy": "explicit",
-                "ack_wait": config.visibility_timeout.as_nanos() as u64,
-                "max_ack_pending": if is_keyed { 1 } else { u64::from(config.pending_max) + delayed_places },
-                // The server would silently skip a message at its limit, so the client counts deliveries.
-                "max_deliver": -1,
-            },
-        });
-        match self.topic.api.command("CONSUMER.DURABLE.CREATE", &self.path(), request).await {
-            Err(failure) if failure.is(&[ErrorCode::CONSUMER_ALREADY_EXISTS]) => Ok(()),
-            result => result?.then_some(()).ok_or_else(|| missing(self.topic, self.group)),
-        }
     }
 }
 
@@ -306,24 +225,46 @@ pub(super) fn can_drop(config: &TopicConfig) -> bool {
     config.overflow == Overflow::DropOldest || config.age_max.is_some()
 }
 
-fn lanes(config: &GroupConfig) -> usize {
-    if config.order == Order::PerKey { KEY_LANES + 1 } else { 1 }
+/// The messages that a group has given back or hidden, and has not acknowledged since.
+pub(super) async fn refunded(topic: &RemoteTopic, group: &str) -> Result<BTreeSet<u64>> {
+    let query = json!({ "subjects_filter": format!("{}.dropped.*", topic.root) });
+    let info: Option<StreamInfo> = found(topic.api.call("STREAM.INFO", &topic.side_stream, query).await)?;
+    let (subjects, own) = (
+        info.ok_or_else(|| missing(topic, group))?.state.subjects,
+        format!("{}.dropped.{group}~", topic.root),
+    );
+    Ok(subjects.keys().filter_map(|subject| subject.strip_prefix(&own)?.parse().ok()).collect())
 }
 
-fn settings(info: &ConsumerInfo, group: &str) -> Result<GroupConfig> {
-    let StoredGroup(config) = format::settings(&info.config.description, group)?;
-    config.validate().map(|()| config)
-}
-
-/// How far the consumer's limit is above `pending_max`.
-fn delayed_places(info: &ConsumerInfo, group: &str) -> Result<u64> {
-    let limit = u64::try_from(info.config.max_ack_pending).unwrap_or(u64::MAX / 4);
-    Ok(limit.saturating_sub(settings(info, group)?.pending_max.into()))
+/// Gives a group's consumers new settings, and returns those of the first.
+async fn update(
+    first: Lane<'_>,
+    consumers: &[ConsumerInfo],
+    config: GroupConfig,
+    stored: &Settings,
+) -> Result<Settings> {
+    // A waiting consumer has yet to hear of a shorter lease.
+    let is_shorter = config.visibility_timeout < stored.ack_wait;
+    let is_idle =
+        consumers.iter().all(|info| info.num_ack_pending == 0 && !(is_shorter && info.num_waiting > 0));
+    let ack_wait = if is_idle { config.visibility_timeout } else { stored.ack_wait };
+    let store = async |index: usize| {
+        let old = Settings::of(&consumers[index], first.group)?;
+        let delayed_places = old.delayed_places.min(consumers[index].num_ack_pending);
+        let new = Settings { config: config.clone(), ack_wait, delayed_places };
+        if (&new.config, new.ack_wait) != (&old.config, old.ack_wait) {
+            Lane { index, ..first }.store(&new, "").await?;
+        }
+        Ok::<_, Error>(new)
+    };
+    // Consumers read the settings from the first lane, so it comes last.
+    try_join_all((1..consumers.len()).map(store)).await?;
+    store(0).await
 }
 
 /// Gives new settings to this broker's users of the group.
-fn remember(topic: &RemoteTopic, group: &str, config: GroupConfig) -> Arc<Settings> {
-    let (mut groups, read) = (lock(&topic.groups), (Arc::new(config), Instant::now()));
+fn remember(topic: &RemoteTopic, group: &str, settings: Settings) -> Arc<Cached> {
+    let (mut groups, read) = (lock(&topic.groups), (Arc::new(settings), Instant::now()));
     if let Some(settings) = groups.get(group).and_then(Weak::upgrade) {
         *lock(&settings) = read;
         return settings;
@@ -332,8 +273,4 @@ fn remember(topic: &RemoteTopic, group: &str, config: GroupConfig) -> Arc<Settin
     groups.retain(|_, settings| settings.strong_count() > 0);
     groups.insert(group.to_owned(), Arc::downgrade(&settings));
     settings
-}
-
-fn missing(topic: &RemoteTopic, group: &str) -> Error {
-    Error::NotFound { what: group_label(&topic.name, group) }
 }

@@ -2,13 +2,16 @@
 
 mod admission;
 mod backlog;
+mod consumer;
 mod dead_letters;
 mod format;
 mod group;
 mod lanes;
+mod retention;
 mod session;
 mod settlement;
 mod topic;
+mod unacknowledged;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -175,7 +178,7 @@ impl Broker for JetStream {
     }
 
     async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
-        Ok(GroupConfig::clone(&self.group(topic, group).await?.config()))
+        Ok(self.group(topic, group).await?.settings().config.clone())
     }
 
     async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {

@@ -191,9 +191,13 @@ impl Puller {
         let mut message = format::message(own_subject, headers, received.payload, receipt.published_at);
         (message.sequence, message.attempt) = (receipt.sequence, receipt.deliveries);
         let is_for_other = headers.is_some_and(|headers| format::is_for_other(headers, &self.group.name));
-        let is_plain = message.attempt == 1 && message.due_at.is_none() && !is_for_other;
+        let settings = self.group.settings();
+        let is_plain = message.attempt == 1
+            && message.due_at.is_none()
+            && !is_for_other
+            && settings.ack_wait == settings.config.visibility_timeout;
         let receipt = Bytes::copy_from_slice(subject.as_bytes());
-        let mut lease = Lease::new(message, self.group.config().visibility_timeout, receipt);
+        let mut lease = Lease::new(message, settings.ack_wait, receipt);
         lease.sent = Some(leased);
         if leased + lease.timeout <= now {
             return tracing::warn!(
@@ -202,14 +206,14 @@ impl Puller {
             );
         }
         // One delivery of a burst reads the settings, and the others wait behind it.
-        let is_stale = self.screening.is_empty() && !self.group.is_config_recent();
+        let is_stale = self.screening.is_empty() && !self.group.are_settings_recent();
         if is_plain && self.screening.is_empty() && !is_stale {
             return self.buffer.push_back(lease);
         }
         let group = Arc::clone(&self.group);
         self.screening.push_back(Box::pin(async move {
             if is_stale {
-                let _ = timeout(SETTINGS_WAIT.min(lease.timeout / 4), group.read_config()).await;
+                let _ = timeout(SETTINGS_WAIT.min(lease.timeout / 4), group.read_settings()).await;
             }
             let sequence = lease.message.sequence;
             match timeout_at(leased + lease.timeout, screen(&group, lease, is_for_other)).await {
@@ -247,11 +251,11 @@ impl Puller {
         self.fetches.retain(|(_, responder)| !responder.is_closed());
         while !self.buffer.is_empty() {
             let Some((max, responder)) = self.fetches.pop_front() else { break };
-            let (timeout, count) = (self.group.config().visibility_timeout, max.min(self.buffer.len()));
-            let transit = self.lanes.transit_max(timeout);
-            let earlier = |sent: Instant| sent.checked_sub(transit).unwrap_or(sent);
-            let hand_out = |lease: Lease| Lease { timeout, sent: lease.sent.map(earlier), ..lease };
-            let leases = self.buffer.drain(..count).map(hand_out).collect();
+            let hand_out = |lease: Lease| {
+                let earlier = |sent: Instant| sent.checked_sub(self.lanes.transit_max(lease.timeout));
+                Lease { sent: lease.sent.and_then(earlier).or(lease.sent), ..lease }
+            };
+            let leases = self.buffer.drain(..max.min(self.buffer.len())).map(hand_out).collect();
             self.keep(responder.send(Ok(leases)).err().and_then(Result::ok).unwrap_or_default());
         }
         while self.buffer.front().is_some_and(|lease| self.held_until(lease) <= Instant::now()) {
@@ -275,7 +279,8 @@ impl Puller {
             self.check();
         }
         let Some(room @ 1..) = max.checked_sub(self.screening.len()) else { return Ok(()) };
-        self.lanes.lease = group.config().visibility_timeout;
+        let settings = group.settings();
+        self.lanes.lease = settings.ack_wait.min(settings.config.visibility_timeout);
         if self.counted_before.is_some() && self.lanes.next_lane(room, now).is_some() {
             Box::pin(self.count_dropped()).await?;
             now = Instant::now();

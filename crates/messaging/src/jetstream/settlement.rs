@@ -13,14 +13,17 @@ use crate::error::{Error, Result};
 pub(super) async fn settle(group: &RemoteGroup, lease: &Lease, settlement: Settlement) -> Result<()> {
     match settlement {
         Settlement::Ack => finish(group, lease).await,
-        Settlement::Extend => answer(group, lease, "+WPI").await,
+        Settlement::Extend if lease.timeout == group.settings().ack_wait => {
+            answer(group, lease, "+WPI").await
+        }
+        Settlement::Extend => Box::pin(nack(group, lease, lease.timeout)).await,
         Settlement::Release => Box::pin(give_back(group, lease, Duration::ZERO)).await,
         Settlement::DeadLetter(reason) => Box::pin(dead_letter(group, lease, &reason)).await,
         Settlement::Nack { delay, reason } => Box::pin(fail(group, lease, delay, &reason)).await,
     }
 }
 
-/// Corrects the attempt of a delivery, and returns it unless it is not for a consumer now.
+/// Corrects the attempt and the lease of a delivery, and returns it unless it is not for a consumer now.
 pub(super) async fn screen(
     group: &RemoteGroup,
     mut lease: Lease,
@@ -30,27 +33,44 @@ pub(super) async fn screen(
     if message.attempt > 1 {
         message.attempt = message.attempt.saturating_sub(group.refunds(message.sequence).await?).max(1);
     }
-    let attempt = message.attempt;
+    let (attempt, settings) = (message.attempt, group.settings());
     if is_for_other {
         finish(group, &lease).await?;
     } else if let Some(wait) = message.due_at.and_then(|due| due.duration_since(wall_clock()).ok()) {
-        let (hidden, raised) = tokio::join!(give_back(group, &lease, wait), group.make_room_for_delayed());
+        // No earlier delivery was an attempt, even if its consumer died before it could record that.
+        lease.message.attempt = 1;
+        let (hidden, raised) = tokio::join!(give_back(group, &lease, wait), group.fit_limit_to_delayed());
         hidden.and(raised)?;
-    } else if attempt > group.config().deliveries_max && attempt > group.read_config().await?.deliveries_max {
-        fail(group, &lease, None, DeadLetter::EXHAUSTED).await?;
-    } else {
+    } else if attempt <= settings.config.deliveries_max || !give_up(group, &lease).await? {
+        lease.timeout = settings.config.visibility_timeout;
+        if lease.timeout != settings.ack_wait {
+            nack(group, &lease, lease.timeout).await?;
+        }
         return Ok(Some(lease));
     }
     Ok(None)
 }
 
+/// Moves a message that is out of attempts to the dead letters, or parks it. Returns `false` if it gets another attempt.
+async fn give_up(group: &RemoteGroup, lease: &Lease) -> Result<bool> {
+    if lease.message.attempt <= group.read_settings().await?.config.deliveries_max {
+        return Ok(false);
+    }
+    match dead_letter(group, lease, DeadLetter::EXHAUSTED).await {
+        Err(Error::Full { .. }) => nack(group, lease, PARKED).await.map(|()| true),
+        // The copy needs space, and only an acknowledgement frees any.
+        Err(Error::DiskFull { .. }) => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
 async fn fail(group: &RemoteGroup, lease: &Lease, delay: Option<Duration>, reason: &str) -> Result<()> {
-    let (config, message) = (group.recent_config().await?, &lease.message);
+    let (config, message) = (&group.recent_settings().await?.config, &lease.message);
     if message.attempt < config.deliveries_max {
         return nack(group, lease, config.retry_delay(delay, message.sequence, message.attempt)).await;
     }
     match dead_letter(group, lease, reason).await {
-        Err(Error::Full { .. }) => nack(group, lease, PARKED).await,
+        Err(Error::Full { .. } | Error::DiskFull { .. }) => nack(group, lease, PARKED).await,
         result => result,
     }
 }
@@ -69,8 +89,11 @@ async fn give_back(group: &RemoteGroup, lease: &Lease, delay: Duration) -> Resul
 async fn finish(group: &RemoteGroup, lease: &Lease) -> Result<()> {
     answer(group, lease, "+ACK").await?;
     if receipt(lease)?.deliveries > lease.message.attempt {
-        let cleared = Box::pin(group.clear_refund(lease.message.sequence));
-        // A record that stays only takes space, so the acknowledgement does not wait long for this.
+        let cleared = Box::pin(async {
+            group.clear_refund(lease.message.sequence).await?;
+            if lease.message.due_at.is_some() { group.fit_limit_to_delayed().await } else { Ok(()) }
+        });
+        // A record or limit that stays only takes space, so the acknowledgement does not wait long for this.
         let _ = tokio::time::timeout(lease.timeout / 8, cleared).await;
     }
     Ok(())

@@ -6,15 +6,15 @@ use async_nats::HeaderMap;
 use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::jetstream::ErrorCode;
 use bytes::Bytes;
-use futures_util::future::try_join_all;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::timeout;
 
 use super::admission::{Admission, with_margin};
-use super::group::Settings;
+use super::group::Cached;
+use super::retention::remove_acknowledged;
 use super::{Existing, JetStreamConfig, format, refused};
 use crate::error::{Error, Result, topic_label};
-use crate::nats::api::{Api, ConsumerInfo, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, found};
+use crate::nats::api::{Api, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, found};
 use crate::stored::StoredTopic;
 use crate::{Message, Outcome, Overflow, Published, Retention, TopicConfig};
 
@@ -29,7 +29,7 @@ pub(super) struct RemoteTopic {
     pub(super) root: String,
     pub(super) rejected: AtomicU64,
     /// The settings of the groups in use, so that a change through this broker reaches its consumers at once.
-    pub(super) groups: Mutex<BTreeMap<String, Weak<Settings>>>,
+    pub(super) groups: Mutex<BTreeMap<String, Weak<Cached>>>,
     pub(super) payload_max: u64,
     replicas: Option<usize>,
     admission: Admission,
@@ -56,7 +56,10 @@ impl RemoteTopic {
     pub(super) async fn open(&self, config: &TopicConfig, existing: Existing) -> Result<TopicConfig> {
         config.validate()?;
         let old = match found(self.api.info(&self.stream).await)? {
-            Some(info) => info.config,
+            Some(info) => {
+                self.api.note_existing(&self.stream);
+                info.config
+            }
             None => {
                 let side = self.side_config(self.replicas.unwrap_or(0));
                 let side = self.store(side, config.bytes_max / 4, Existing::Keep).await?;
@@ -92,8 +95,8 @@ impl RemoteTopic {
     pub(super) async fn delete(&self) -> Result<()> {
         let found = self.load().await;
         if matches!(found, Ok(_) | Err(Error::NotFound { .. })) {
-            self.api.command("STREAM.DELETE", &self.stream, Value::Null).await?;
-            self.api.command("STREAM.DELETE", &self.side_stream, Value::Null).await?;
+            self.api.delete("STREAM", &self.stream).await?;
+            self.api.delete("STREAM", &self.side_stream).await?;
             self.admission.reset();
         }
         found.map(drop)
@@ -144,7 +147,7 @@ impl RemoteTopic {
             if !freed {
                 break;
             }
-            freed = Box::pin(self.remove_acknowledged()).await.map_err(not_done)?;
+            freed = Box::pin(remove_acknowledged(self)).await.map_err(not_done)?;
         }
         if let Some(sequence) = Box::pin(self.find_duplicate(&subject, headers)).await {
             return Ok(Published { sequence, duplicate: true });
@@ -233,54 +236,6 @@ impl RemoteTopic {
                 failure.into_source()
             )),
             _ => failure.into(),
-        })
-    }
-
-    /// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
-    async fn remove_acknowledged(&self) -> Result<bool> {
-        let (config, StreamInfo { state, .. }) = self.load().await?;
-        if config.retention == Retention::UntilAcked || state.messages == 0 {
-            return Ok(false);
-        }
-        let can_purge = self.has_sound_consumers();
-        let wanted =
-            state.first_seq + state.messages.div_ceil(16).min(if can_purge { u64::MAX } else { 256 });
-        let names = self.api.consumer_names(&self.stream).await?;
-        let needs = try_join_all(names.iter().map(|name| async {
-            // A replica that has yet to hear of a new consumer says that there is none.
-            let Some(info) = self.api.consumer(&self.stream, name).await? else { return Ok(0) };
-            self.first_needed(&info, state.first_seq..wanted).await
-        }));
-        let keep_from = needs.await?.into_iter().fold(wanted, u64::min);
-        if keep_from <= state.first_seq {
-            return Ok(false);
-        }
-        // A group that has joined meanwhile needs the oldest messages.
-        if self.api.consumer_names(&self.stream).await? != names {
-            return Ok(true);
-        }
-        if can_purge {
-            return Ok(self.api.command("STREAM.PURGE", &self.stream, json!({ "seq": keep_from })).await?);
-        }
-        try_join_all(
-            (state.first_seq..keep_from).map(|sequence| self.delete_message(&self.stream, sequence)),
-        )
-        .await?;
-        Ok(true)
-    }
-
-    /// A sequence number before which the consumer needs no message of the range.
-    async fn first_needed(&self, info: &ConsumerInfo, range: std::ops::Range<u64>) -> Result<u64> {
-        let (floor, filter) = (info.floor().max(range.start), &info.config.filter_subject);
-        if filter.is_empty() || floor >= range.end {
-            return Ok(floor);
-        }
-        // The floor does not pass the messages that the filter excludes.
-        Ok(match self.api.get(&self.stream, Select::Next(filter, floor)).await? {
-            Some(next) => next.sequence,
-            // The server also answers so if it cannot read a message.
-            None if info.num_pending + info.num_ack_pending > 0 => floor,
-            None => range.end,
         })
     }
 

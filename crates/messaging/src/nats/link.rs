@@ -32,7 +32,8 @@ pub(super) trait Link: Debug + Send + Sync + 'static {
 
     fn server(&self) -> Server;
 
-    fn as_any(&self) -> &dyn Any;
+    /// `None` for another version than 0.46.
+    fn client(&self) -> Option<async_nats::Client>;
 }
 
 /// The server that the client last connected to. All is empty before the first connection.
@@ -76,8 +77,8 @@ macro_rules! link {
                 Ok($nats::Client::subscribe(self, subject).await?.map($message_in).boxed())
             }
 
-            fn as_any(&self) -> &dyn Any {
-                self
+            fn client(&self) -> Option<async_nats::Client> {
+                (self as &dyn Any).downcast_ref().cloned()
             }
 
             fn inbox(&self) -> String {

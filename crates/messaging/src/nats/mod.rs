@@ -3,6 +3,7 @@
 
 #[doc(hidden)]
 pub mod api;
+mod failover;
 mod link;
 
 use std::collections::VecDeque;
@@ -11,12 +12,14 @@ use std::time::Duration;
 
 #[doc(no_inline)]
 pub use async_nats;
-use async_nats::{ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError};
+use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError};
 #[cfg(feature = "async-nats-053")]
 #[doc(no_inline)]
 pub use async_nats_053;
 use percent_encoding::percent_decode_str;
+use tokio::time::{Instant, timeout};
 
+use self::failover::{Failover, PING_INTERVAL};
 use self::link::Link;
 use crate::Outcome;
 use crate::error::{BoxError, Error, Result};
@@ -41,14 +44,14 @@ use crate::subject::check_name;
 pub struct Connection {
     link: Arc<dyn Link>,
     domain: Option<String>,
-    /// The server's latest permission errors.
-    violations: Arc<Mutex<VecDeque<String>>>,
+    violations: Violations,
     /// Limits the large messages that wait for their confirmation.
     uploads: Arc<tokio::sync::Semaphore>,
 }
 
 impl Connection {
-    /// Connects to one of a comma-separated list of server URLs, and reconnects whenever needed.
+    /// Connects to one of a comma-separated list of server URLs, and reconnects whenever needed. It leaves a server that
+    /// has been silent for 8 s.
     ///
     /// A URL may have a percent-encoded `user:password@` or `token@`. The first that does serves for all servers.
     ///
@@ -56,21 +59,19 @@ impl Connection {
     /// [`Error::Invalid`] for a malformed URL, [`Error::Refused`] for wrong credentials, or [`Error::Unavailable`] if no
     /// server accepts the connection.
     pub async fn connect(urls: &str) -> Result<Self> {
-        let (servers, mut attempts) = (parse(urls)?, 0);
-        loop {
-            attempts += 1;
-            match Self::open(&servers, ConnectOptions::new()).await {
-                // The client does not try the other servers if one dies during the handshake.
-                Err((ConnectErrorKind::Io, _)) if attempts < servers.len() => {}
-                result => return result.map_err(connect_error),
-            }
-        }
+        let (servers, violations) = (parse(urls)?, Violations::default());
+        let client = dial(&servers, &violations).await.map_err(connect_error)?;
+        let link = Failover::start(client, servers, Arc::clone(&violations));
+        Ok(Self { violations, ..Self::new(link) })
     }
 
     /// Like [`connect`](Self::connect), with options such as TLS or a credentials file. It replaces their event
-    /// callback.
+    /// callback. Only async-nats reconnects then, which can take minutes to leave a frozen server.
     pub async fn connect_with(urls: &str, options: ConnectOptions) -> Result<Self> {
-        Self::open(&parse(urls)?, options).await.map_err(connect_error)
+        let violations = Violations::default();
+        let client =
+            open(&parse(urls)?, options, &violations, CONNECT_TIMEOUT).await.map_err(connect_error)?;
+        Ok(Self { violations, ..client.into() })
     }
 
     /// Uses the JetStream of another domain, such as the hub of a leaf node.
@@ -82,41 +83,14 @@ impl Connection {
     }
 
     /// The client, for other uses of NATS. It is `None` if the connection was made from another version's.
+    /// [`connect`](Self::connect) replaces a client whose server goes silent, so ask again for each use.
     pub fn client(&self) -> Option<async_nats::Client> {
-        self.link.as_any().downcast_ref().cloned()
+        self.link.client()
     }
 
     fn new(link: impl Link) -> Self {
         let uploads = Arc::new(tokio::sync::Semaphore::new(api::UPLOAD_BYTES_MAX));
         Self { link: Arc::new(link), domain: None, violations: Arc::default(), uploads }
-    }
-
-    async fn open(servers: &[ServerAddr], mut options: ConnectOptions) -> Result<Self, ConnectFailure> {
-        let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
-            Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
-            Some((token, None)) => options.token(decode(token)),
-            None => options,
-        };
-        let violations = Arc::<Mutex<VecDeque<String>>>::default();
-        let recorded = Arc::clone(&violations);
-        let options = options.event_callback(move |event| {
-            let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
-            match event {
-                Event::ServerError(ServerError::Other(text)) if text.contains("Permissions Violation") => {
-                    recorded.truncate(VIOLATIONS_MAX - 1);
-                    recorded.push_front(text);
-                }
-                Event::Disconnected => recorded.clear(),
-                _ => {}
-            }
-            std::future::ready(())
-        });
-        match tokio::time::timeout(CONNECT_TIMEOUT, options.connect(servers)).await {
-            Ok(Ok(client)) => Ok(Self { violations, ..client.into() }),
-            Ok(Err(error)) => Err((error.kind(), error.into())),
-            Err(elapsed) => Err((ConnectErrorKind::TimedOut, elapsed.into())),
-        }
     }
 
     /// The permission error that explains why a request got no answer. One for a publish is reported once, because
@@ -135,7 +109,55 @@ impl Connection {
     }
 }
 
+/// The server's latest permission errors.
+type Violations = Arc<Mutex<VecDeque<String>>>;
 type ConnectFailure = (ConnectErrorKind, BoxError);
+
+/// The client does not try the other servers if one dies or freezes during the handshake. Each attempt picks at random.
+async fn dial(servers: &[ServerAddr], violations: &Violations) -> Result<Client, ConnectFailure> {
+    let (started, mut attempts) = (Instant::now(), 0);
+    let limit = if servers.len() > 1 { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
+    loop {
+        attempts += 1;
+        match open(servers, ConnectOptions::new().ping_interval(PING_INTERVAL), violations, limit).await {
+            Err((ConnectErrorKind::Io, _)) if attempts < servers.len() => {}
+            Err((ConnectErrorKind::TimedOut, _)) if started.elapsed() + limit < CONNECT_TIMEOUT => {}
+            result => return result,
+        }
+    }
+}
+
+async fn open(
+    servers: &[ServerAddr],
+    mut options: ConnectOptions,
+    violations: &Violations,
+    limit: Duration,
+) -> Result<Client, ConnectFailure> {
+    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    options = match servers.iter().find_map(|server| Some((server.username()?, server.password()))) {
+        Some((user, Some(password))) => options.user_and_password(decode(user), decode(password)),
+        Some((token, None)) => options.token(decode(token)),
+        None => options,
+    };
+    let recorded = Arc::clone(violations);
+    let options = options.event_callback(move |event| {
+        let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
+        match event {
+            Event::ServerError(ServerError::Other(text)) if text.contains("Permissions Violation") => {
+                recorded.truncate(VIOLATIONS_MAX - 1);
+                recorded.push_front(text);
+            }
+            Event::Disconnected => recorded.clear(),
+            _ => {}
+        }
+        std::future::ready(())
+    });
+    match timeout(limit, options.connect(servers)).await {
+        Ok(Ok(client)) => Ok(client),
+        Ok(Err(error)) => Err((error.kind(), error.into())),
+        Err(elapsed) => Err((ConnectErrorKind::TimedOut, elapsed.into())),
+    }
+}
 
 fn connect_error((kind, source): ConnectFailure) -> Error {
     match kind {
@@ -152,4 +174,5 @@ fn parse(urls: &str) -> Result<Vec<ServerAddr>> {
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const VIOLATIONS_MAX: usize = 256;

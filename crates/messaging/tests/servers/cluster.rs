@@ -31,6 +31,16 @@ impl Cluster {
 
     /// `more` goes into their configuration files.
     pub(crate) async fn start_with(size: usize, limits: &str, more: &str) -> Self {
+        // NATS 2.10.27 sometimes leaves a server out of a new cluster for good, before any client has connected.
+        for _ in 0..4 {
+            if let Some(cluster) = Self::try_start(size, limits, more).await {
+                return cluster;
+            }
+        }
+        panic!("JetStream did not start");
+    }
+
+    async fn try_start(size: usize, limits: &str, more: &str) -> Option<Self> {
         // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let reserved: Vec<_> = (0..2 * size).map(|_| Port::reserve()).collect();
@@ -57,10 +67,12 @@ impl Cluster {
         while !cluster.ports.iter().all(|port| TcpStream::connect(("127.0.0.1", *port)).is_ok())
             || cluster.api("STREAM.CREATE.probe", &probe).await["config"].is_null()
         {
-            assert!(started.elapsed() < Duration::from_secs(60), "JetStream did not start");
+            if started.elapsed() > Duration::from_secs(20) {
+                return None;
+            }
             sleep(Duration::from_millis(100)).await;
         }
-        cluster
+        Some(cluster)
     }
 
     pub(crate) fn urls(&self) -> String {
@@ -138,6 +150,12 @@ impl Cluster {
             assert!(started.elapsed() < Duration::from_secs(60), "no failover: {list}");
             sleep(Duration::from_millis(100)).await;
         }
+    }
+
+    /// The server keeps its connections and accepts new ones, but answers nothing.
+    pub(crate) fn freeze(&self, server: usize) {
+        let stop = format!("kill -STOP {}", self.servers[server].id());
+        assert!(Command::new("sh").args(["-c", &stop]).status().unwrap().success());
     }
 
     pub(crate) fn kill(&mut self, server: usize) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use quorate_messaging::{Error, GroupConfig, Message, Order, Queue, Raw, Topic, TopicConfig};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
 use super::{patient, soon};
@@ -150,4 +150,30 @@ async fn server_limits_are_typed_errors() {
         delivery.ack().await.unwrap();
     }
     send(100_000).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn failed_jobs_on_a_full_server_can_still_succeed() {
+    let accounts = "accounts { A { users: [{ user: a }], jetstream { max_file: 1MB } } }\nno_auth_user: a";
+    let cluster = Cluster::start_with(1, "", accounts).await;
+    let once = with(|config: &mut GroupConfig| config.deliveries_max = 1);
+    let broker = cluster.broker_at(0, patient()).await;
+    let queue = Queue::open_with(broker, "jobs", TopicConfig::default(), once).await.unwrap();
+    while queue.send(Raw(vec![7; 100_000].into())).await.is_ok() {}
+
+    let (mut consumer, jobs) = (queue.consumer(), queue.group().stats().await.unwrap().lag);
+    let mut succeeded = 0;
+    soon(async {
+        while queue.group().stats().await.unwrap().lag > 0 {
+            match timeout(SECOND, consumer.receive()).await.map(Result::unwrap) {
+                Ok(delivery) if delivery.attempt == 1 => delivery.nack().await.unwrap(),
+                Ok(delivery) => succeeded += delivery.ack().await.map(|()| 1).unwrap(),
+                Err(_) => {}
+            }
+        }
+    })
+    .await;
+    assert!(succeeded > 0);
+    assert_eq!(succeeded + queue.group().stats().await.unwrap().dead_letters, jobs);
 }

@@ -2,8 +2,10 @@
 
 mod access;
 mod cluster;
+mod delays;
 mod limits;
 mod pulls;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -12,6 +14,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use quorate_messaging::conformance::Suite;
+use quorate_messaging::nats::Connection;
 use quorate_messaging::{
     Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Queue, Topic, TopicConfig,
 };
@@ -92,6 +95,23 @@ async fn killing_the_leader_under_load_loses_nothing_and_keeps_key_order() {
     let expected: BTreeMap<_, _> = (0..KEYS).map(|key| (key, Vec::from_iter(0..PER_KEY))).collect();
     assert_eq!(*first_seen.lock().unwrap(), expected);
     finished.unwrap().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_client_leaves_a_frozen_server() {
+    let cluster = Cluster::start(3, "").await;
+    let connection = Connection::connect(&cluster.urls()).await.unwrap();
+    let broker = JetStream::with_connection(connection.clone(), patient()).unwrap();
+    let queue = Queue::attach(Arc::new(broker), "jobs").await.unwrap();
+    let mut consumer = queue.consumer();
+    queue.send(1).await.unwrap();
+    soon(consumer.receive()).await.unwrap().ack().await.unwrap();
+
+    cluster.freeze(connection.client().unwrap().server_info().server_name[1..].parse().unwrap());
+    queue.publish(Message::new(2).with_id("2")).await.unwrap();
+    // The frozen server may have had the only record of the first acknowledgement.
+    while soon(consumer.receive()).await.unwrap().body != 2 {}
 }
 
 #[tokio::test]

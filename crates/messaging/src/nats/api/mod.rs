@@ -1,6 +1,7 @@
 //! The JetStream client of `quorate-messaging` and `quorate-cqrs`. It is not part of the public API.
 
 mod failure;
+mod recent;
 mod wire;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::failure::{Cause, Failure};
+use self::recent::Recent;
 pub(crate) use self::wire::ConsumerInfo;
 use self::wire::PublishAck;
 pub use self::wire::{StreamConfig, StreamInfo, StreamState};
@@ -31,6 +33,7 @@ type Result<T> = std::result::Result<T, Failure>;
 pub struct Api {
     connection: Connection,
     prefix: String,
+    recent: Recent,
     pub(crate) request_timeout: Duration,
     pub(crate) retry_timeout: Duration,
 }
@@ -67,7 +70,7 @@ impl Api {
     pub fn new(connection: Connection, request_timeout: Duration, retry_timeout: Duration) -> Self {
         let prefix =
             connection.domain.as_ref().map_or("$JS.API".to_owned(), |domain| format!("$JS.{domain}.API"));
-        Self { connection, prefix, request_timeout, retry_timeout }
+        Self { connection, prefix, recent: Recent::default(), request_timeout, retry_timeout }
     }
 
     /// The server closes the connection of a client that exceeds this. It is 0 until the client has connected.
@@ -173,6 +176,7 @@ impl Api {
     pub async fn ensure_stream(&self, wanted: &StreamConfig) -> Result<StreamConfig> {
         let (name, mut config) = (&wanted.name, wanted.clone());
         if let Some(info) = found(self.info(name).await)? {
+            self.note_existing(name);
             return Ok(info.config);
         }
         if wanted.num_replicas == 0 {
@@ -188,10 +192,25 @@ impl Api {
             Err(failure)
                 if failure.is(&[ErrorCode::STREAM_NAME_EXIST, ErrorCode::STREAM_SUBJECT_OVERLAP]) =>
             {
+                self.note_existing(name);
                 Ok(found(self.info(name).await)?.ok_or(failure)?.config)
             }
-            created => Ok(created?.config),
+            created => created.map(|info| info.config).inspect(|_| self.note_existing(name)),
         }
+    }
+
+    /// Makes requests wait out servers that do not know this `STREAM` or `STREAM.CONSUMER` yet.
+    pub(crate) fn note_existing(&self, target: &str) {
+        if self.may_be_clustered() {
+            self.recent.insert(target, (self.retry_timeout / 2).min(CREATION_MAX));
+        }
+    }
+
+    /// Deletes a `STREAM` or `CONSUMER`, if it exists.
+    pub(crate) async fn delete(&self, kind: &str, target: &str) -> Result<()> {
+        let deleted = self.command(&format!("{kind}.DELETE"), target, Value::Null).await;
+        self.recent.remove(target);
+        deleted.map(drop)
     }
 
     /// Asks the stream's leader. Fails if the stream does not exist.
@@ -211,7 +230,7 @@ impl Api {
             Select::Last(subject) => json!({ "last_by_subj": subject }),
             Select::Next(filter, sequence) => json!({ "next_by_subj": filter, "seq": sequence }),
         };
-        match self.try_call(&self.subject("STREAM.MSG.GET", stream), &query).await {
+        match self.try_call("STREAM.MSG.GET", stream, &query).await {
             Ok(Found { message }) => message.try_into().map(Some).map_err(Failure::fatal),
             Err(failure) if failure.is(&[ErrorCode::NO_MESSAGE_FOUND]) => Ok(None),
             Err(failure) => Err(failure),
@@ -225,7 +244,7 @@ impl Api {
     /// Calls `$JS.API.{verb}.{target}`, which must be idempotent.
     pub(crate) async fn call<T: DeserializeOwned>(&self, verb: &str, target: &str, body: Value) -> Result<T> {
         let subject = self.subject(verb, target);
-        match self.retry(&subject, Retry::Always, || self.try_call(&subject, &body)).await {
+        match self.retry(&subject, Retry::Always, || self.try_call(verb, target, &body)).await {
             Err(failure) if !matches!(failure.cause, Cause::Transient(_)) => Err(failure.not_done()),
             result => result,
         }
@@ -238,9 +257,10 @@ impl Api {
 
     /// Waits for the consumer's leader. Until a new consumer has one, its replicas answer with counts of zero.
     pub(crate) async fn consumer(&self, stream: &str, consumer: &str) -> Result<Option<ConsumerInfo>> {
-        let subject = self.subject("CONSUMER.INFO", &format!("{stream}.{consumer}"));
+        let target = format!("{stream}.{consumer}");
+        let subject = self.subject("CONSUMER.INFO", &target);
         let attempt = || async {
-            let info: ConsumerInfo = self.try_call(&subject, &Value::Null).await?;
+            let info: ConsumerInfo = self.try_call("CONSUMER.INFO", &target, &Value::Null).await?;
             let is_leaderless = match &info.cluster {
                 Some(cluster) => cluster.leader.is_empty(),
                 // A single server, or a replica that has not started yet.
@@ -309,9 +329,18 @@ impl Api {
         }
     }
 
-    async fn try_call<T: DeserializeOwned>(&self, subject: &str, body: &Value) -> Result<T> {
+    async fn try_call<T: DeserializeOwned>(&self, verb: &str, target: &str, body: &Value) -> Result<T> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
-        parse(&self.request(subject, None, body).await?)
+        let stream = target.split('.').next().unwrap_or(target);
+        match parse(&self.request(&self.subject(verb, target), None, body).await?) {
+            Err(failure)
+                if failure.is(&[ErrorCode::STREAM_NOT_FOUND]) && self.recent.contains(stream)
+                    || failure.is(&[ErrorCode::CONSUMER_NOT_FOUND]) && self.recent.contains(target) =>
+            {
+                Err(Failure::transient(Outcome::NotDone, failure.into_source()))
+            }
+            result => result,
+        }
     }
 
     async fn request(&self, subject: &str, headers: Option<HeaderMap>, body: Bytes) -> Result<Bytes> {
@@ -377,6 +406,8 @@ const MISSING: [ErrorCode; 4] = [
 const CONFLICTS: [ErrorCode; 2] =
     [ErrorCode::STREAM_WRONG_LAST_SEQUENCE, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT];
 const NOT_CLUSTERED: ErrorCode = ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED;
+/// How long the servers of a busy cluster may disagree on whether a stream or consumer exists.
+const CREATION_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) const UPLOAD_BYTES_MAX: usize = 4 << 20;

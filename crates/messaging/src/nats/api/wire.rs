@@ -63,6 +63,8 @@ pub(crate) struct ConsumerInfo {
     pub(crate) ack_floor: Position,
     pub(crate) num_ack_pending: u64,
     pub(crate) num_pending: u64,
+    #[serde(default)]
+    pub(crate) num_waiting: u64,
     pub(super) cluster: Option<ClusterInfo>,
 }
 
@@ -82,6 +84,7 @@ pub(crate) struct ConsumerConfig {
     pub(crate) filter_subject: String,
     pub(crate) opt_start_seq: u64,
     pub(crate) max_ack_pending: i64,
+    pub(crate) ack_wait: u64,
 }
 
 #[derive(Deserialize)]

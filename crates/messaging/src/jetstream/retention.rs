@@ -1,0 +1,95 @@
+//! Making room in a full topic by removing what all groups have acknowledged.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use futures_util::future::try_join_all;
+use serde_json::json;
+
+use super::topic::RemoteTopic;
+use super::unacknowledged::Unacknowledged;
+use crate::Retention;
+use crate::error::Result;
+use crate::nats::api::{ConsumerInfo, Select, StreamInfo};
+
+/// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
+pub(super) async fn remove_acknowledged(topic: &RemoteTopic) -> Result<bool> {
+    let (RemoteTopic { api, stream, .. }, (config, StreamInfo { state, .. })) = (topic, topic.load().await?);
+    if config.retention == Retention::UntilAcked || state.messages == 0 {
+        return Ok(false);
+    }
+    let names = api.consumer_names(stream).await?;
+    let consumers = try_join_all(names.iter().map(|name| api.consumer(stream, name))).await?;
+    // A replica that has yet to hear of a new consumer says that there is none.
+    let Some(consumers) = consumers.into_iter().collect::<Option<Vec<_>>>() else { return Ok(false) };
+    let (can_purge, share) = (topic.has_sound_consumers(), state.messages.div_ceil(16));
+    let wanted = state.first_seq..state.first_seq + share.min(if can_purge { u64::MAX } else { DELETES_MAX });
+    let needs = try_join_all(consumers.iter().map(|info| first_needed(topic, info, info.floor(), &wanted)));
+    let prefix = wanted.start..needs.await?.into_iter().fold(wanted.end, u64::min);
+    let mut singles = if can_purge { Vec::new() } else { Vec::from_iter(prefix.clone()) };
+    if prefix.is_empty() {
+        let all = state.first_seq..state.last_seq + 1;
+        singles = between_delayed(topic, names.iter().zip(&consumers), all, share.min(DELETES_MAX)).await?;
+        if singles.is_empty() {
+            return Ok(false);
+        }
+    }
+    // A group that has joined meanwhile needs the oldest messages.
+    if api.consumer_names(stream).await? != names {
+        return Ok(true);
+    }
+    if singles.is_empty() {
+        return Ok(api.command("STREAM.PURGE", stream, json!({ "seq": prefix.end })).await?);
+    }
+    try_join_all(singles.into_iter().map(|sequence| topic.delete_message(stream, sequence))).await?;
+    Ok(true)
+}
+
+/// Up to `count` of the oldest messages that only delayed ones keep from a purge.
+async fn between_delayed(
+    topic: &RemoteTopic,
+    consumers: impl Iterator<Item = (&String, &ConsumerInfo)>,
+    all: Range<u64>,
+    count: u64,
+) -> Result<Vec<u64>> {
+    let (mut delayed, mut end) = (BTreeSet::new(), all.end);
+    for (name, info) in consumers {
+        let group = name.split('~').next().unwrap_or(name);
+        let own = Unacknowledged::new(topic, group, info).with_hidden().await?.into_delayed().await?;
+        let floor = if own.is_some() { info.delivered.stream_seq + 1 } else { info.floor() };
+        end = end.min(first_needed(topic, info, floor, &all).await?);
+        delayed.extend(own.into_iter().flatten());
+    }
+    let (filter, mut from, mut found) = (format!("{}.log.>", topic.root), all.start, Vec::new());
+    while from < end && (found.len() as u64) < count && !delayed.is_empty() {
+        if !delayed.contains(&from) {
+            let Some(next) = topic.api.get(&topic.stream, Select::Next(&filter, from)).await? else { break };
+            from = next.sequence;
+            found.extend(Some(from).filter(|from| *from < end && !delayed.contains(from)));
+        }
+        from += 1;
+    }
+    Ok(found)
+}
+
+/// A sequence number before which the consumer needs no message of the range, if it needs none before `floor`.
+async fn first_needed(
+    topic: &RemoteTopic,
+    info: &ConsumerInfo,
+    floor: u64,
+    range: &Range<u64>,
+) -> Result<u64> {
+    let (floor, filter) = (floor.max(range.start), &info.config.filter_subject);
+    if filter.is_empty() || floor >= range.end {
+        return Ok(floor);
+    }
+    // The floor does not pass the messages that the filter excludes.
+    Ok(match topic.api.get(&topic.stream, Select::Next(filter, floor)).await? {
+        Some(next) => next.sequence,
+        // The server also answers so if it cannot read a message.
+        None if info.num_pending + info.num_ack_pending > 0 => floor,
+        None => range.end,
+    })
+}
+
+const DELETES_MAX: u64 = 256;

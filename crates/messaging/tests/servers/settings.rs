@@ -1,0 +1,97 @@
+//! Changes by operators and owners while others are at work.
+
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use quorate_messaging::{GroupConfig, Message, Order, Queue, TopicConfig};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cluster::Cluster;
+use super::{patient, soon};
+use crate::{SECOND, with};
+
+async fn open(cluster: &Cluster, order: Order, lease: Duration) -> Queue<u32> {
+    let config = with(|config: &mut GroupConfig| (config.order, config.visibility_timeout) = (order, lease));
+    Queue::open_with(cluster.broker_at(0, patient()).await, "jobs", TopicConfig::default(), config)
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_shorter_visibility_timeout_applies_to_new_leases_only() {
+    let cluster = Cluster::start(1, "").await;
+    let old = open(&cluster, Order::PerKey, 600 * SECOND).await;
+    for body in [1, 2] {
+        old.publish(Message::new(body).with_key("key")).await.unwrap();
+    }
+    let held = soon(old.consumer().receive()).await.unwrap();
+    let mut consumer = open(&cluster, Order::PerKey, 3 * SECOND).await.consumer();
+    assert!(timeout(5 * SECOND, consumer.receive()).await.is_err());
+    held.ack().await.unwrap();
+
+    let abandoned = soon(consumer.receive()).await.unwrap();
+    let again = soon(consumer.receive()).await.unwrap();
+    assert_eq!([(abandoned.body, abandoned.attempt), (again.body, again.attempt)], [(2, 1), (2, 2)]);
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_longer_visibility_timeout_postpones_no_delayed_job() {
+    let cluster = Cluster::start(1, "").await;
+    let old = open(&cluster, Order::Unordered, 3 * SECOND).await;
+    old.publish_after(Message::new(1), 4 * SECOND).await.unwrap();
+    assert!(timeout(2 * SECOND, old.consumer().receive()).await.is_err());
+    let new = open(&cluster, Order::Unordered, 600 * SECOND).await;
+    let mut held = soon(new.consumer().receive()).await.unwrap();
+
+    // The lease has the new length, also after an extension.
+    let mut other = new.consumer();
+    for _ in 0..2 {
+        assert!(timeout(4 * SECOND, other.receive()).await.is_err());
+        held.extend().await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn an_owner_and_producers_can_create_queues_at_once() {
+    let cluster = Cluster::start(3, "").await;
+    let brokers = join_all((0..3).map(|server| cluster.broker_at(server, patient()))).await;
+    let storage = with(|config: &mut TopicConfig| config.messages_max = 50);
+    let created = join_all((0..12).map(async |index: u32| {
+        let name = index.to_string();
+        let owner =
+            Queue::<u32>::open_with(brokers[0].clone(), &name, storage.clone(), GroupConfig::default());
+        let producers = try_join_all(brokers[1..].iter().map(|broker| Queue::attach(broker.clone(), &name)));
+        let (owner, producers) = tokio::try_join!(owner, producers).unwrap();
+        try_join_all(producers.iter().map(|queue| queue.publish(Message::new(index).with_id("id"))))
+            .await
+            .unwrap();
+        assert_eq!(owner.topic().config().await.unwrap().messages_max, 50);
+        assert_eq!(owner.group().peek().await.unwrap().unwrap().body, index.to_string());
+    }));
+    soon(created).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn each_dead_letter_is_either_replayed_or_discarded() {
+    let cluster = Cluster::start(3, "").await;
+    let (one, other) =
+        (open(&cluster, Order::Unordered, 60 * SECOND).await, cluster.broker_at(1, patient()).await);
+    let (other, mut consumer) = (Queue::<u32>::attach(other, "jobs").await.unwrap(), one.consumer());
+    for body in 0..20 {
+        one.send(body).await.unwrap();
+        soon(consumer.receive()).await.unwrap().dead_letter("failed").await.unwrap();
+    }
+    drop(consumer);
+    let (replayed, discarded) =
+        tokio::try_join!(one.group().replay_all(), other.group().discard_all()).unwrap();
+    let started = Instant::now();
+    // The consumer's count follows the stream.
+    while one.group().stats().await.unwrap().lag < replayed && started.elapsed() < 30 * SECOND {
+        sleep(SECOND / 10).await;
+    }
+    assert_eq!((replayed + discarded, one.group().stats().await.unwrap().lag), (20, replayed));
+}
