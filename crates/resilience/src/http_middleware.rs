@@ -30,6 +30,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod body;
 mod client;
 mod load_shed;
 mod proxies;
@@ -38,6 +39,7 @@ mod readiness;
 mod refusal;
 mod status;
 
+pub use self::body::{BodyEnd, GuardedBody};
 pub use self::client::{ClientLayer, ClientService};
 pub use self::load_shed::{LoadShedLayer, LoadShedService};
 pub use self::proxies::{InvalidNetwork, TrustedProxies};

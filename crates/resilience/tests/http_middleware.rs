@@ -1,5 +1,6 @@
 //! The `http` feature, used through axum and hyper.
 
+mod body;
 mod client;
 mod load_shed;
 mod rate_limit;
