@@ -35,6 +35,7 @@
 //! ```
 
 mod blocking;
+mod boxed_error;
 mod call;
 mod cause;
 mod error;
@@ -55,8 +56,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use quorate_core::Rng;
 
+pub use self::boxed_error::BoxCallError;
 pub use self::call::{Call, Operation};
-pub use self::error::{ByCallError, CallError, CallErrorKind};
+pub use self::error::{ByCallError, CallError, CallErrorKind, TimeoutElapsed};
 #[doc(alias("admission policy"))]
 pub use self::gate::Gate;
 pub use self::gate::{Ended, GateKind, Pass, Turn};

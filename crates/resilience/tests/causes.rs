@@ -3,8 +3,13 @@
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::sync::Arc;
 
-use quorate_resilience::{CallError, Stages};
+use quorate_resilience::{
+    BoxCallError, Breaker, BreakerConfig, CallError, Clock, PipelineLayer, Rejected, RejectedBy, Stages,
+    TimeoutElapsed,
+};
+use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 use crate::fixture::{SECOND, budget, clock, pipeline, retries, run};
 
@@ -78,4 +83,42 @@ fn an_error_that_owns_nothing_is_still_reported_after_a_timed_out_retry() {
     });
     let error = run(&clock, call).unwrap_err();
     assert_eq!((error.is_timeout(), error.inner()), (true, Some(&503)));
+}
+
+fn find<'a, T: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+    std::iter::successors(Some(error), |error| (*error).source()).find_map(|error| error.downcast_ref())
+}
+
+#[test]
+fn the_root_cause_of_a_boxed_error_can_be_downcast() {
+    assert!(find::<Query>(&failed(BoxError::from(Query::NoRow))).is_some());
+    assert!(find::<Query>(&failed(Box::<dyn Error>::from(Query::NoRow))).is_some());
+    assert!(find::<io::Error>(&failed(BoxError::from(Query::Io(disk_full())))).is_some());
+    assert!(find::<Query>(&failed(failed(Query::NoRow).boxed()).boxed()).is_some());
+}
+
+#[test]
+fn a_timeout_can_be_downcast() {
+    let clock = clock();
+    let policy = pipeline(&clock, Stages::new().timeout(SECOND));
+    let error = run(&clock, policy.call(|_| pending::<io::Result<()>>())).unwrap_err();
+    assert!(find::<TimeoutElapsed>(&error).is_some());
+    assert!(find::<TimeoutElapsed>(&BoxCallError::from(error)).is_some());
+}
+
+#[test]
+fn a_box_call_error_keeps_each_cause_of_a_layer() {
+    let (clock, breaker) = (clock(), Arc::new(Breaker::new(BreakerConfig::default()).unwrap()));
+    let layer = PipelineLayer::new(Arc::new(pipeline(&clock, Stages::new().breaker(breaker.clone()))));
+    let service = ServiceBuilder::new()
+        .map_err(BoxCallError::from)
+        .layer(layer)
+        .service_fn(|()| async { Err::<(), _>(Query::Io(disk_full())) });
+    let call = || BoxError::from(run(&clock, service.clone().oneshot(())).unwrap_err());
+
+    let error = call();
+    assert!(find::<Query>(&*error).is_some() && find::<io::Error>(&*error).is_some());
+    assert_eq!(find::<BoxCallError>(&*error).unwrap().attempts(), 1);
+    breaker.force_open(clock.now());
+    assert_eq!(find::<Rejected>(&*call()).unwrap().reason, RejectedBy::BreakerForced);
 }

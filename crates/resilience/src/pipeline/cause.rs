@@ -26,10 +26,11 @@ impl<E> LastFailure<E> {
 impl<E: fmt::Debug + fmt::Display + 'static> LastFailure<E> {
     pub(super) fn causes(&self) -> Option<&(dyn Error + 'static)> {
         let error: &dyn Any = self.error()?;
+        // A boxed error is its own root cause if it has no other. Skipping it would leave nothing to downcast.
         if let Some(boxed) = error.downcast_ref::<Box<dyn Error + Send + Sync>>() {
-            boxed.source()
+            boxed.source().or(Some(&**boxed))
         } else if let Some(boxed) = error.downcast_ref::<Box<dyn Error>>() {
-            boxed.source()
+            boxed.source().or(Some(&**boxed))
         } else if let Some(error) = error.downcast_ref::<std::io::Error>() {
             error.source()
         } else {

@@ -60,6 +60,12 @@ pub enum CallErrorKind<E> {
     BadAnswer,
 }
 
+/// The [`source`](Error::source) of a [`CallError`] whose last attempt timed out. The call may have taken effect.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the time limit elapsed")]
+#[non_exhaustive]
+pub struct TimeoutElapsed;
+
 impl<E> CallError<E> {
     /// An error of the operation, outside of any attempt.
     #[cfg(feature = "tower")]
@@ -109,6 +115,7 @@ impl<E> CallError<E> {
     }
 
     /// Boxes the operation's error, so that [`source`](Error::source) returns its real causes, which can be downcast.
+    /// [`BoxCallError`](crate::BoxCallError) also puts the operation's error itself in the chain.
     ///
     /// ```
     /// use quorate_resilience::{CallError, Pipeline, Stages, SystemClock};
@@ -274,13 +281,21 @@ impl<E: fmt::Debug> fmt::Debug for CallError<E> {
 
 /// `Display` shows the operation's error, and `source` continues with its causes.
 ///
-/// `E` need not implement `Error`, so the real causes are reachable only for `std::io::Error` and boxed errors; see
-/// [`CallError::boxed`]. For other types the source describes them as text, taken from the error's `{:#}` form (anyhow)
-/// or else its `Debug` form (hyper, thiserror). For a rejected call, the source is the [`Rejected`].
+/// | The last attempt | `source` |
+/// |---|---|
+/// | was rejected | [`Rejected`] |
+/// | timed out | [`TimeoutElapsed`] |
+/// | failed with a boxed error | that error's source, or the error itself if it has none |
+/// | failed with a `std::io::Error` | that error's source |
+/// | failed with another type | its causes as text, from its `{:#}` form (anyhow) or its `Debug` form (hyper, thiserror) |
+///
+/// The last row follows from `E` not having to implement `Error`. Convert to a [`BoxCallError`](crate::BoxCallError) to
+/// downcast any operation's error and all its causes.
 impl<E: fmt::Debug + fmt::Display + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match &self.last.kind {
             CallErrorKind::Rejected { rejected, .. } => Some(rejected),
+            CallErrorKind::TimedOut { .. } => Some(&TimeoutElapsed),
             _ => self.last.causes(),
         }
     }
