@@ -32,7 +32,7 @@
 //!
 //! | Feature | Default | Enables |
 //! |---|---|---|
-//! | `tokio` | no | `TokioClock`, the timer for async pipelines, and the `retry` function |
+//! | `tokio` | no | `TokioClock`, the timer for async pipelines, and the `retry_if` and `retry` functions |
 //! | `tower` | no | `PipelineLayer`, tower middleware |
 //! | `http` | no | `http_middleware`, layers for axum, hyper and tonic; implies `tokio` and `tower` |
 //! | `serde` | no | `Deserialize` for the configs, with durations such as `"250ms"` and rates such as `"50%"` |

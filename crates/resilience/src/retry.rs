@@ -3,8 +3,9 @@
 //! [`RetryPolicy`] decides whether and when to retry. A budget bounds the extra load: use [`RetryBudget`] (Finagle),
 //! [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS).
 //!
-//! With the `tokio` feature, `retry(|| fetch()).await` retries an async function, and `RetryPolicy::run` does so with
-//! your settings. The example drives one call's [`Attempts`] without a runtime.
+//! With the `tokio` feature, `retry_if(|| fetch(), |error| error.is_timeout()).await` retries an async function and returns
+//! its own error. `retry` also reports why retries stopped. `RetryPolicy::run_if` and `run` do the same with your
+//! settings. The example drives one call's [`Attempts`] without a runtime.
 //!
 //! # Example
 //!
@@ -26,6 +27,8 @@ mod budget;
 mod failure;
 mod pauses;
 #[cfg(feature = "tokio")]
+mod predicate;
+#[cfg(feature = "tokio")]
 mod run;
 mod smooth;
 
@@ -42,6 +45,8 @@ use self::failure::Cause;
 pub use self::failure::{Failure, Hint};
 pub use self::pauses::Pauses;
 use self::pauses::Pausing;
+#[cfg(feature = "tokio")]
+pub use self::predicate::retry_if;
 #[cfg(feature = "tokio")]
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
@@ -65,11 +70,11 @@ pub struct RetryConfig {
     pub jitter: Jitter,
     /// Time limit for all attempts and backoff delays together, above zero. Default: 30 s.
     ///
-    /// A pipeline enforces it like a timeout around the retry stage, and schedules no retry that could not start in
-    /// time. In your own loop, enforce [`Attempts::end`].
+    /// No retry is scheduled that could not start in time. The default value does not end a running attempt; for a hard
+    /// limit of 30 s, add [`Stages::timeout`](crate::Stages::timeout). A pipeline enforces any other value like a timeout
+    /// around the retry stage. In your own loop, enforce [`Attempts::end`].
     ///
-    /// A longer timeout stage conflicts with it; see [`StageWarning::TimeoutAboveTotal`](crate::StageWarning). If
-    /// `total` has its default value in such a conflict, it stops retries but lets a running attempt finish.
+    /// A longer timeout stage conflicts with it; see [`StageWarning::TimeoutAboveTotal`](crate::StageWarning).
     pub total: Duration,
 }
 
@@ -107,7 +112,7 @@ impl RetryConfig {
 
 /// A retry policy with exponential backoff, jitter, server hints and an optional retry budget.
 ///
-/// Call `run` (feature `tokio`), pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one
+/// Call `run_if` or `run` (feature `tokio`), pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one
 /// [`Attempts`] per call.
 ///
 /// See the [module documentation](self#example) for an example.

@@ -38,6 +38,7 @@ mod quantile;
 mod racing;
 mod readiness;
 mod retry;
+mod retry_if;
 mod retry_limits;
 mod serving;
 mod shedding;

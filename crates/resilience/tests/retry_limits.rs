@@ -110,12 +110,25 @@ fn a_timeout_above_the_retry_total_is_reported() {
 }
 
 #[test]
-fn the_default_total_does_not_cut_an_attempt_that_a_longer_timeout_allows() {
+fn the_default_total_does_not_end_a_running_attempt() {
     let clock = clock();
-    let policy = pipeline(&clock, Stages::new().timeout(120 * SECOND).retry(retries(3, budget(100, 100))));
-    assert_eq!(run(&clock, policy.call(|_| taking(&clock, 60 * SECOND))), Ok(()));
-    let unlimited = pipeline(&clock, retrying());
-    assert!(run(&clock, unlimited.call(|_| taking(&clock, 31 * SECOND))).unwrap_err().is_timeout());
+    let longer = Stages::new().timeout(120 * SECOND).retry(retries(3, budget(100, 100)));
+    for stages in [retrying(), hedged(retrying(), 1), retrying().timeout(60 * SECOND), longer] {
+        assert_eq!(run(&clock, pipeline(&clock, stages).call(|_| taking(&clock, 45 * SECOND))), Ok(()));
+    }
+    let deadline =
+        pipeline(&clock, retrying()).call_blocking(|context| Ok::<_, ()>(context.deadline), |_| {});
+    assert_eq!(deadline, Ok(Deadline::NEVER));
+}
+
+#[test]
+fn the_default_total_stops_retries_but_lets_the_last_one_finish() {
+    let clock = clock();
+    let policy = pipeline(&clock, retrying().timeout(20 * SECOND));
+    let begun = clock.now();
+    let error = run(&clock, policy.call(|_| pending::<Result<(), ()>>())).unwrap_err();
+    assert_eq!((error.attempts(), error.not_retried()), (2, Some(NoRetry::Deadline)));
+    assert!(clock.now().since(begun) >= 40 * SECOND);
 }
 
 #[test]

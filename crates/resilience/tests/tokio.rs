@@ -108,7 +108,11 @@ async fn an_async_function_is_retried_in_one_line() {
     let fails = || ready(Err::<(), _>(404));
     assert_eq!(retry(fails).await.unwrap_err().not_retried(), Some(NoRetry::Attempts));
     assert_eq!(retry(fails).judged(|_| Verdict::Neither).await.unwrap_err().attempts(), 1);
-    assert!(retry(pending::<Result<(), ()>>).await.unwrap_err().is_timeout());
+    let slow = || async {
+        tokio::time::sleep(45 * SECOND).await;
+        Ok::<_, ()>(())
+    };
+    assert_eq!(retry(slow).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

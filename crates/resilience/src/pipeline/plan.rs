@@ -113,13 +113,11 @@ impl Plan {
         plan
     }
 
-    /// Adds a retry policy's `total` as the innermost timeout of the call.
+    /// Adds a retry policy's `total` as the innermost timeout of the call, if the user chose it.
     fn enforce_total(&mut self, total: Duration) {
-        // A timeout that the user chose outranks a default that they may not know of.
-        let is_outranked =
-            total == RetryConfig::default().total && self.warnings.contains(&StageWarning::TimeoutAboveTotal);
+        let is_chosen = total != RetryConfig::default().total;
         let call = &mut self.levels[CALL];
-        if !is_outranked && call.limits.iter().all(|(_, limit)| limit.bounds().0 > total) {
+        if is_chosen && call.limits.iter().all(|(_, limit)| limit.bounds().0 > total) {
             call.limits.push((call.gates.len(), Limit::Fixed(total)));
         }
     }

@@ -249,7 +249,7 @@ pub enum StageWarning {
     /// A rate limiter precedes the retry stage, so retries bypass it.
     #[error("retries bypass a rate limiter; add it after `Stages::retry`")]
     LimiterOutsideRetry,
-    /// There is no timeout, so a call can hang, with retries until [`RetryConfig::total`](crate::RetryConfig::total).
+    /// There is no timeout, so a call can hang, unless you changed [`RetryConfig::total`](crate::RetryConfig::total).
     #[error("calls have no timeout and may hang; add `Stages::timeout`")]
     NoTimeout,
     /// There is no per-attempt timeout, so one attempt can use the whole call's time.

@@ -9,7 +9,10 @@ use crate::{ByResult, Call, Operation, Pipeline, TokioClock};
 /// A call through a pipeline that exists only for it.
 type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 
-/// Retries an async function that is safe to repeat: up to 3 attempts within 30 s, with exponential backoff and jitter.
+/// Retries an async function that is safe to repeat: up to 3 attempts, with exponential backoff and jitter.
+///
+/// No attempt starts after 30 s, but a running one is not cancelled unless you set a deadline with [`Call::until`].
+/// [`retry_if`](super::retry_if) takes a predicate and returns the function's own error.
 ///
 /// Any `Err` is retried, unless you classify it with [`Call::judged`]. There is no retry budget; for that or other
 /// settings, use [`RetryPolicy::run`].

@@ -1,0 +1,72 @@
+//! One-line retries that return the operation's own error.
+
+use std::future::ready;
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+
+use quorate_resilience::{RetryConfig, RetryPolicy, retry_if};
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::{SECOND, budget};
+
+#[tokio::test(start_paused = true)]
+async fn it_returns_the_first_success_or_the_last_error() {
+    for (results, expected, unused) in [
+        (vec![Err(503), Err(500), Ok(())], Ok(()), 0),
+        (vec![Err(503), Err(404), Ok(())], Err(404), 1),
+        (vec![Err(500), Err(501), Err(502), Ok(())], Err(502), 1),
+    ] {
+        let mut results = results.into_iter();
+        let result = retry_if(|| ready(results.next().unwrap()), |status| *status >= 500).await;
+        assert_eq!((result, results.len()), (expected, unused));
+    }
+}
+
+async fn lookup(name: &str) -> io::Result<usize> {
+    sleep(SECOND).await;
+    Err(io::Error::new(ErrorKind::TimedOut, name.to_owned()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn it_can_be_spawned() {
+    let borrowing = tokio::spawn(async {
+        let name = String::from("Ada");
+        retry_if(|| lookup(&name), |error| error.kind() == ErrorKind::TimedOut).await
+    });
+    assert_eq!(borrowing.await.unwrap().unwrap_err().kind(), ErrorKind::TimedOut);
+
+    let policy = RetryPolicy::new(RetryConfig::default()).unwrap();
+    assert!(tokio::spawn(policy.run_if(|| lookup("Ada"), |_| true)).await.unwrap().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_attempt_finishes_and_is_not_retried_after_the_total() {
+    let begun = Instant::now();
+    let slow = || async {
+        sleep(45 * SECOND).await;
+        Err::<(), _>("late")
+    };
+    assert_eq!((retry_if(slow, |_| true).await, begun.elapsed()), (Err("late"), 45 * SECOND));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_is_dropped_before_the_retry() {
+    let connection = Rc::new(());
+    let query = || {
+        assert_eq!(Rc::strong_count(&connection), 1);
+        ready(Err::<(), _>(connection.clone()))
+    };
+    assert!(retry_if(query, |_| true).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_keeps_its_attempts_and_budget() {
+    let policy = RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() }).unwrap();
+    for (policy, attempts) in [(policy.clone(), 5), (policy.with_budget(budget(0, 0)), 1)] {
+        let mut numbers = 1..;
+        assert_eq!(
+            policy.run_if(|| ready(Err::<(), _>(numbers.next())), |_| true).await,
+            Err(Some(attempts))
+        );
+    }
+}
