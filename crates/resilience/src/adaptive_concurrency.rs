@@ -175,6 +175,12 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     /// Releases a slot and records its sample, if any.
     pub(crate) fn end(&self, sample: Option<LimitSample>) {
         self.word.fetch_sub(1, Ordering::AcqRel);
+        self.record(sample);
+    }
+
+    /// Records a sample, if any, without releasing its slot.
+    #[inline]
+    pub(crate) fn record(&self, sample: Option<LimitSample>) {
         let Some(sample) = sample else { return };
         let Some(mut law) = try_hold(&self.law) else {
             if sample.dropped {

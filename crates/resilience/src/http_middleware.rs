@@ -4,6 +4,8 @@
 //! |---|---|
 //! | Limit each client's request rate, answering 429 | [`RateLimitLayer`], with [`TrustedProxies`] behind a proxy |
 //! | Shed load, answering 503 | [`LoadShedLayer`] |
+//! | Hold a permit until a body ends | [`UntilBodyEndsLayer`], [`GuardedBody`] |
+//! | Classify a server's own responses | [`ByServerStatus`] |
 //! | Report whether dependencies work | [`ReadinessEndpoint`] |
 //! | Retry a client's requests | [`ClientLayer`] |
 //! | Classify responses in your own pipeline | [`ByStatus`] |
@@ -22,7 +24,7 @@
 //! # async fn ping_database() -> std::io::Result<()> { Ok(()) }
 //! let app = Router::new()
 //!     .route("/", get(async || "hello"))
-//!     .layer(LoadShedLayer::new(100)?)
+//!     .layer(LoadShedLayer::new(100)?.until_body_ends())
 //!     .layer(RateLimitLayer::per_ip(Quota::per_second(10, 20)?, |peer: &ConnectInfo<SocketAddr>| peer.0))
 //!     // Added after the layers, so that probes are not limited.
 //!     .route_service("/ready", ReadinessEndpoint::new().check("database", ping_database));
@@ -37,7 +39,9 @@ mod proxies;
 mod rate_limit;
 mod readiness;
 mod refusal;
+mod server_status;
 mod status;
+mod until_body_ends;
 
 pub use self::body::{BodyEnd, GuardedBody};
 pub use self::client::{ClientLayer, ClientService};
@@ -45,7 +49,9 @@ pub use self::load_shed::{LoadShedLayer, LoadShedService};
 pub use self::proxies::{InvalidNetwork, TrustedProxies};
 pub use self::rate_limit::{RateLimitLayer, RateLimitService};
 pub use self::readiness::ReadinessEndpoint;
+pub use self::server_status::ByServerStatus;
 pub use self::status::ByStatus;
+pub use self::until_body_ends::{UntilBodyEndsLayer, UntilBodyEndsService};
 
 #[cfg(doctest)]
 #[doc = include_str!("../docs/http.md")]

@@ -42,6 +42,8 @@ mod error;
 pub(crate) mod fallback;
 mod flow;
 mod gate;
+#[cfg(feature = "http")]
+pub(crate) mod kept;
 mod passage;
 mod plan;
 mod registry;

@@ -5,6 +5,7 @@ mod client;
 mod load_shed;
 mod rate_limit;
 mod readiness;
+mod until_body_ends;
 
 use std::net::SocketAddr;
 

@@ -139,6 +139,10 @@ impl Gate for BulkheadLine {
         self.0.leave(ticket, began, now, ended);
     }
 
+    fn keep(&self, ticket: u64, began: Time, now: Time, ended: Ended) -> bool {
+        self.0.keep(ticket, began, now, ended)
+    }
+
     fn dates_successes(&self) -> bool {
         false
     }

@@ -10,8 +10,10 @@ use pin_project_lite::pin_project;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::ByStatus;
+use super::ByServerStatus;
 use super::refusal::{Protocol, Refusal};
+use super::until_body_ends::KeepsPasses;
+use crate::pipeline::kept::KeptPasses;
 use crate::{
     Bulkhead, BulkheadConfig, CallError, CallErrorKind, ConfigError, OnceLayer, OnceService, Pipeline,
     PipelineLayer, StageError, Stages, TokioClock,
@@ -20,11 +22,12 @@ use crate::{
 /// A tower layer that limits concurrent requests, and answers the excess with 503 and `Retry-After`.
 ///
 /// A gRPC request gets `UNAVAILABLE`. All services and clones of one layer share its limit, so on an axum router it
-/// covers all routes together. A request counts until its response head is ready or it is cancelled; a streamed
-/// response body does not count. See the [module documentation](super#example) for an example.
+/// covers all routes together. Add [`until_body_ends`](Self::until_body_ends) so that a request counts while its
+/// response body is sent. Without it the body type is unchanged, and a request counts only until its response head is
+/// ready. See the [module documentation](super#example) for an example.
 #[doc(alias("503", "ConcurrencyLimit", "overload"))]
 #[derive(Clone, Debug)]
-pub struct LoadShedLayer(OnceLayer<TokioClock, ByStatus, ()>);
+pub struct LoadShedLayer(OnceLayer<TokioClock, ByServerStatus, ()>);
 
 impl LoadShedLayer {
     /// Runs up to `limit` requests at once, and rejects others immediately.
@@ -41,6 +44,7 @@ impl LoadShedLayer {
     /// Admits requests through any stages, such as a load-shedding queue or an adaptive limit.
     ///
     /// A rate limiter's rejection is answered with 429. A timeout is answered with 503 and no `Retry-After`.
+    /// [`ByServerStatus`] classifies the handlers' responses.
     ///
     /// ```
     /// use std::{sync::Arc, time::Duration};
@@ -56,7 +60,7 @@ impl LoadShedLayer {
     /// [`StageError`] if the stages are invalid, or include retries or hedges.
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
         let pipeline = Pipeline::new("http server", TokioClock::new(), stages)?;
-        PipelineLayer::new(Arc::new(pipeline)).judged(ByStatus).once().map(Self)
+        PipelineLayer::new(Arc::new(pipeline)).judged(ByServerStatus).once().map(Self)
     }
 }
 
@@ -72,7 +76,7 @@ impl<S> Layer<S> for LoadShedLayer {
 #[derive(Clone, Debug)]
 pub struct LoadShedService<S>(Admitting<S>);
 
-type Admitting<S> = OnceService<S, TokioClock, ByStatus, ()>;
+type Admitting<S> = OnceService<S, TokioClock, ByServerStatus, ()>;
 
 impl<S, In, Out> Service<Request<In>> for LoadShedService<S>
 where
@@ -113,5 +117,15 @@ impl<F: Future<Output = Result<Response<B>, CallError<E>>>, B: Default, E> Futur
             Err(_) => Refusal::TimedOut,
         };
         Poll::Ready(Ok(refusal.into_response(*this.protocol)))
+    }
+}
+
+impl<F: KeepsPasses> KeepsPasses for LoadShedFuture<F> {
+    fn keep_passes(&mut self) {
+        self.call.keep_passes();
+    }
+
+    fn take_passes(self: Pin<&mut Self>) -> Option<Box<KeptPasses>> {
+        self.project().call.take_passes()
     }
 }

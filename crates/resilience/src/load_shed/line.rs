@@ -218,6 +218,16 @@ impl Gate for ShedLine {
         });
     }
 
+    fn keep(&self, _ticket: u64, began: Time, now: Time, ended: Ended) -> bool {
+        // Deadlines end at the response head, so the service time must too.
+        if ended == Ended::Success {
+            let took = now.since(began);
+            self.service_time.record(now, took);
+            self.change(now, |shared| shared.last_took = took);
+        }
+        true
+    }
+
     fn measures_time(&self) -> bool {
         true
     }

@@ -151,7 +151,13 @@ pin_project! {
     #[must_use = "futures do nothing unless they are polled"]
     pub struct ServiceCall<F> {
         #[pin]
-        pub(super) call: F,
+        pub(crate) call: F,
+    }
+}
+
+impl<F> ServiceCall<F> {
+    pub(crate) fn call(self: Pin<&mut Self>) -> Pin<&mut F> {
+        self.project().call
     }
 }
 
@@ -159,6 +165,6 @@ impl<F: Future> Future for ServiceCall<F> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.project().call.poll(cx)
+        self.call().poll(cx)
     }
 }

@@ -1,3 +1,5 @@
+#[cfg(feature = "http")]
+mod keeping;
 mod racing;
 
 use std::future::Future;

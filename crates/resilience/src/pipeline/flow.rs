@@ -55,6 +55,9 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     is_running: bool,
     /// Whether what is called can be called once only.
     pub(super) is_once: bool,
+    /// Set if concurrency permits are to outlive a response.
+    #[cfg(feature = "http")]
+    pub(super) kept: Option<Box<super::kept::KeptPasses>>,
     state: State,
 }
 
@@ -128,6 +131,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             started: false,
             is_running: false,
             is_once: false,
+            #[cfg(feature = "http")]
+            kept: None,
             state: State::New,
         }
     }

@@ -56,6 +56,16 @@ pub trait Gate: Send + Sync + 'static {
     /// Reports the end of an admitted call that started at `began`. It is called exactly once per [`Pass`].
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended);
 
+    /// Returns whether a call keeps its pass while its response is streamed. Layers made by `until_body_ends` (feature
+    /// `http`) ask when the response head arrives.
+    ///
+    /// A policy that limits concurrency records the result here and returns `true`. [`leave`](Self::leave) then follows
+    /// at the end of the body, with [`Ended::Abandoned`]. By default it follows at once, with `ended`.
+    fn keep(&self, ticket: u64, began: Time, now: Time, ended: Ended) -> bool {
+        let _ = (ticket, began, now, ended);
+        false
+    }
+
     /// Returns whether this policy has a wait queue. If so, calls use [`line_up`](Self::line_up), except hedges, which
     /// do not wait.
     fn has_line(&self) -> bool {
@@ -247,8 +257,8 @@ sliding_gate!(SlidingLog);
 /// Each call holds a permit in partition [`Caller::tenant`], or in the last if that is out of range.
 /// [`BulkheadLine`](crate::BulkheadLine) adds waiting.
 ///
-/// The permit is released when the call's future completes. To cover a streamed body, acquire an owned permit inside
-/// the operation instead.
+/// The permit is released when the call's future completes. To cover a streamed HTTP body, use a layer's
+/// `until_body_ends` (feature `http`).
 impl Gate for Bulkhead {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())
@@ -263,6 +273,10 @@ impl Gate for Bulkhead {
     fn leave(&self, ticket: u64, _began: Time, _now: Time, _ended: Ended) {
         // The ticket was widened from this type, so the cast is lossless.
         self.give_back(ticket as usize);
+    }
+
+    fn keep(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) -> bool {
+        true
     }
 
     fn dates_successes(&self) -> bool {
@@ -317,16 +331,26 @@ impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
     }
 
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended) {
-        // The ticket was widened from this type, so the cast is lossless.
-        let sample = |dropped| LimitSample { began, now, in_flight: ticket as u32, dropped };
-        self.end(match ended {
-            Ended::Success => Some(sample(false)),
-            Ended::TimedOut | Ended::Overload => Some(sample(true)),
-            Ended::Failure | Ended::Abandoned | Ended::NotStarted => None,
-        });
+        self.end(limit_sample(ticket, began, now, ended));
+    }
+
+    fn keep(&self, ticket: u64, began: Time, now: Time, ended: Ended) -> bool {
+        self.record(limit_sample(ticket, began, now, ended));
+        true
     }
 
     fn measures_time(&self) -> bool {
         true
+    }
+}
+
+#[inline]
+fn limit_sample(ticket: u64, began: Time, now: Time, ended: Ended) -> Option<LimitSample> {
+    // The ticket was widened from this type, so the cast is lossless.
+    let sample = |dropped| LimitSample { began, now, in_flight: ticket as u32, dropped };
+    match ended {
+        Ended::Success => Some(sample(false)),
+        Ended::TimedOut | Ended::Overload => Some(sample(true)),
+        Ended::Failure | Ended::Abandoned | Ended::NotStarted => None,
     }
 }

@@ -212,6 +212,20 @@ impl Passage {
         }
     }
 
+    /// Like [`leave`](Self::leave) for an admitted call, but moves the passes that gates keep to `kept`.
+    #[cfg(feature = "http")]
+    pub(super) fn leave_keeping(
+        &mut self,
+        level: &Level,
+        now: Time,
+        ended: Ended,
+        kept: &mut super::kept::KeptPasses,
+    ) {
+        for index in (0..usize::from(std::mem::take(&mut self.passed))).rev() {
+            kept.offer(&level.gates[index].1, self.tickets[index], self.began, now, ended);
+        }
+    }
+
     pub(super) fn entered(&self) -> Time {
         self.entered
     }

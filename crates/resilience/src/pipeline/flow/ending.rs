@@ -86,6 +86,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if ended == Ended::Success {
             self.retry.succeeded(self.plan.retry.as_deref(), &self.plan.budgets);
         }
+        #[cfg(feature = "http")]
+        if self.kept.is_some() {
+            self.keep_passes(hedge, now, ended);
+        }
         self.leave_racer(hedge, now, ended);
         self.leave_rest(now, Ended::Abandoned);
         self.attempt.leave(&self.plan.levels[ATTEMPT], now, ended);
@@ -96,6 +100,17 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             let verdict = if ended == Ended::Success { Verdict::Success } else { Verdict::Neither };
             self.error(CallErrorKind::Failed(error), verdict, None)
         })
+    }
+
+    /// Leaves the gates of the request that was answered, except those that keep their pass.
+    #[cfg(feature = "http")]
+    #[inline(never)]
+    fn keep_passes(&mut self, hedge: Option<usize>, now: Time, ended: Ended) {
+        let Some(kept) = &mut self.kept else { return };
+        let racer = hedge.map_or(&mut self.racer, |index| &mut self.hedges[index]);
+        for (level, passage) in [(RACER, racer), (ATTEMPT, &mut self.attempt), (CALL, &mut self.call)] {
+            passage.leave_keeping(&self.plan.levels[level], now, ended, kept);
+        }
     }
 
     /// Handles an attempt whose requests all failed or were rejected.
@@ -153,6 +168,10 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         // If an earlier attempt ran, an inner rejection must not refund the outer gates' permits.
         let unused = endings[CALL] == Ended::NotStarted && self.started;
         let ended = if unused { Ended::Abandoned } else { endings[CALL] };
+        #[cfg(feature = "http")]
+        if let (Some(kept), Tried::Failed(Ok(_))) = (&mut self.kept, &tried) {
+            self.call.leave_keeping(&self.plan.levels[CALL], now, ended, kept);
+        }
         self.call.leave(&self.plan.levels[CALL], now, ended);
         self.state = State::Finished;
         let failure = if self.unknown { failure.of_call_maybe_done() } else { failure };

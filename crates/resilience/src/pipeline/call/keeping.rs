@@ -1,0 +1,19 @@
+//! Handing a call's concurrency permits to its response.
+
+use std::ops::Deref;
+use std::pin::Pin;
+
+use super::{Call, Operation};
+use crate::pipeline::kept::KeptPasses;
+use crate::{Pipeline, TokioClock};
+
+impl<P: Deref<Target = Pipeline<TokioClock>>, Op: Operation, J> Call<P, TokioClock, Op, J> {
+    /// Lets gates keep their passes after the response.
+    pub(crate) fn keep_passes(&mut self) {
+        self.flow.kept = Some(Box::new(KeptPasses::new(*self.flow.clock())));
+    }
+
+    pub(crate) fn take_passes(self: Pin<&mut Self>) -> Option<Box<KeptPasses>> {
+        self.project().flow.kept.take()
+    }
+}
