@@ -34,8 +34,10 @@
 
 mod body;
 mod client;
+mod forwarded;
 mod load_shed;
 mod proxies;
+mod quota_headers;
 mod rate_limit;
 mod readiness;
 mod refusal;

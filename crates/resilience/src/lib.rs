@@ -35,6 +35,7 @@
 //! | `tokio` | no | `TokioClock`, the timer for async pipelines, and the `retry_if` and `retry` functions |
 //! | `tower` | no | `PipelineLayer`, tower middleware |
 //! | `http` | no | `http_middleware`, layers for axum, hyper and tonic; implies `tokio` and `tower` |
+//! | `axum` | no | Rate limits that accept axum's `MockConnectInfo`, for tests; implies `http` |
 //! | `serde` | no | `Deserialize` for the configs, with durations such as `"250ms"` and rates such as `"50%"` |
 //! | `metrics` | no | `MetricsObserver`, for the `metrics` facade |
 //! | `quanta` | no | `QuantaClock`, cheaper to read than the system clock |

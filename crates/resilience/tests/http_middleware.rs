@@ -2,6 +2,7 @@
 
 mod body;
 mod client;
+mod forwarded;
 mod load_shed;
 mod rate_limit;
 mod readiness;

@@ -3,14 +3,17 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderValue};
 use ipnet::IpNet;
 use thiserror::Error;
 
-/// The reverse proxies whose `X-Forwarded-For` header is believed. The default is none.
+use super::forwarded;
+
+/// The reverse proxies whose `X-Forwarded-For` or `Forwarded` header is believed. The default is none.
 ///
-/// Any client can send that header, so only the entries that your own proxies appended are read. Each listed proxy
-/// must append its peer's address. `Forwarded` and `X-Real-IP` are ignored.
+/// Any client can send these headers, so only the entries that your own proxies appended are read. Each listed proxy
+/// must append its peer's address. Only `X-Forwarded-For` is read, unless you choose
+/// [`using_forwarded`](Self::using_forwarded). `X-Real-IP` is ignored.
 ///
 /// ```
 /// use quorate_resilience::http_middleware::TrustedProxies;
@@ -25,12 +28,18 @@ use thiserror::Error;
 /// ```
 #[doc(alias("X-Forwarded-For", "real IP"))]
 #[derive(Clone, Debug, Default)]
-pub struct TrustedProxies(Arc<[IpNet]>);
+pub struct TrustedProxies {
+    networks: Networks,
+    uses_forwarded: bool,
+}
 
-/// An entry passed to [`TrustedProxies::new`] is neither an IP address nor a network.
+/// An entry in a list of networks, as for [`TrustedProxies::new`], is neither an IP address nor a network.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("trusted proxy {0:?} must be an IP address or a network such as \"10.0.0.0/8\"")]
-pub struct InvalidNetwork(String);
+#[error("{role} {text:?} must be an IP address or a network such as \"10.0.0.0/8\"")]
+pub struct InvalidNetwork {
+    role: &'static str,
+    text: String,
+}
 
 impl TrustedProxies {
     /// Trusts the given addresses and CIDR networks, IPv4 or IPv6.
@@ -39,31 +48,76 @@ impl TrustedProxies {
     ///
     /// [`InvalidNetwork`] for the first entry that is neither.
     pub fn new(networks: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, InvalidNetwork> {
-        let parse = |text: &str| {
-            let address = || text.parse::<IpAddr>().map(IpNet::from);
-            text.parse().or_else(|_| address()).map_err(|_| InvalidNetwork(text.to_owned()))
-        };
-        networks.into_iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>().map(Self)
+        Ok(Self { networks: Networks::parse("trusted proxy", networks)?, uses_forwarded: false })
+    }
+
+    /// Reads `Forwarded` (RFC 7239) instead of `X-Forwarded-For`. Choose the header that your proxies append to.
+    ///
+    /// There is no fallback from one to the other, because a proxy passes on the other header as the client wrote it.
+    ///
+    /// ```
+    /// use quorate_resilience::http_middleware::TrustedProxies;
+    ///
+    /// let proxies = TrustedProxies::new(["10.0.0.0/8"])?.using_forwarded();
+    /// let mut headers = http::HeaderMap::new();
+    /// headers.insert("forwarded", r#"for="[2001:db8::7]:4711";proto=https"#.parse()?);
+    /// assert_eq!(proxies.client_ip("10.1.2.3".parse()?, &headers).to_string(), "2001:db8::7");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("Forwarded"))]
+    #[must_use]
+    pub fn using_forwarded(self) -> Self {
+        Self { uses_forwarded: true, ..self }
     }
 
     /// Returns the address of the client of a request that arrived from `peer`.
     ///
-    /// Starting at `peer`, it follows `X-Forwarded-For` from right to left and returns the first address that is not
-    /// trusted. If the entries end or one is malformed, it returns the last address reached. An IPv4-mapped address is
-    /// returned as IPv4.
+    /// Starting at `peer`, it follows the header from right to left and returns the first address that is not trusted.
+    /// If the entries end, or one is malformed or hides its address, it returns the last address reached. An IPv4-mapped
+    /// address is returned as IPv4.
     pub fn client_ip(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
-        let lines = headers.get_all("x-forwarded-for").into_iter().rev();
-        let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
-        let mut hops = entries.map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty());
+        let lines = |name| headers.get_all(name).into_iter().rev().map(HeaderValue::as_bytes);
+        if self.uses_forwarded {
+            return self.follow(peer, lines("forwarded").flat_map(forwarded::hops));
+        }
+        let entries = lines("x-forwarded-for").flat_map(|line| line.rsplit(|byte| *byte == b','));
+        self.follow(peer, entries.map(<[u8]>::trim_ascii).filter(|entry| !entry.is_empty()).map(parse_hop))
+    }
+
+    /// Returns whether `address` is a trusted proxy. An IPv4-mapped address counts as IPv4.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.networks.contains(address.to_canonical())
+    }
+
+    fn follow(&self, peer: IpAddr, mut hops: impl Iterator<Item = Option<IpAddr>>) -> IpAddr {
         let mut client = peer.to_canonical();
-        while self.contains(client) {
-            let Some(hop) = hops.next().and_then(parse_hop) else { break };
+        while self.networks.contains(client) {
+            let Some(hop) = hops.next().flatten() else { break };
             client = hop.to_canonical();
         }
         client
     }
+}
 
-    fn contains(&self, address: IpAddr) -> bool {
+/// A set of addresses and CIDR networks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Networks(Arc<[IpNet]>);
+
+impl Networks {
+    /// `role` names an entry in the error.
+    pub(super) fn parse(
+        role: &'static str,
+        networks: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<Self, InvalidNetwork> {
+        let parse = |text: &str| {
+            let address = || text.parse::<IpAddr>().map(IpNet::from);
+            text.parse().or_else(|_| address()).map_err(|_| InvalidNetwork { role, text: text.to_owned() })
+        };
+        networks.into_iter().map(|text| parse(text.as_ref())).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// `address` must be canonical.
+    pub(super) fn contains(&self, address: IpAddr) -> bool {
         let mapped = match address {
             IpAddr::V4(address) => address.to_ipv6_mapped(),
             IpAddr::V6(address) => address,

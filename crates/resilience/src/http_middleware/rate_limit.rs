@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use http::request::Parts;
 use http::{Request, Response};
@@ -13,8 +13,10 @@ use pin_project_lite::pin_project;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::TrustedProxies;
+use super::proxies::Networks;
+use super::quota_headers::{Policy, QuotaHeaders};
 use super::refusal::{Protocol, Refusal};
+use super::{InvalidNetwork, TrustedProxies};
 use crate::{Clock, ConfigError, IpPrefix, KeyedLimiter, KeysFull, Quota, TokioClock, seed};
 
 /// A tower layer that gives each client its own rate limit, and answers the excess with 429 and `Retry-After`.
@@ -28,13 +30,27 @@ use crate::{Clock, ConfigError, IpPrefix, KeyedLimiter, KeysFull, Quota, TokioCl
 /// [`with_capacity`](Self::with_capacity).
 #[doc(alias("429", "throttle", "governor"))]
 #[derive(Clone)]
-pub struct RateLimitLayer {
+pub struct RateLimitLayer(Arc<Limits>);
+
+#[derive(Clone)]
+struct Limits {
     limiter: Arc<KeyedLimiter>,
-    check: Arc<Check>,
+    identify: Arc<Identify>,
+    exemptions: Vec<Arc<Exemption>>,
+    exempt_networks: Vec<Networks>,
+    /// Set if responses get quota headers.
+    policy: Option<Policy>,
 }
 
-/// Finds a request's key and takes a permit for it.
-type Check = dyn Fn(&KeyedLimiter, &Parts) -> Result<(), Refusal> + Send + Sync;
+/// Finds a request's client, or `None` if its peer address is missing.
+type Identify = dyn Fn(&KeyedLimiter, &Parts) -> Option<Client> + Send + Sync;
+type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
+
+struct Client {
+    /// The hash of its key in the limiter.
+    hash: u64,
+    address: Option<IpAddr>,
+}
 
 impl RateLimitLayer {
     /// Limits each IPv4 address and each IPv6 /64 network. No header is believed.
@@ -47,6 +63,9 @@ impl RateLimitLayer {
     /// | axum, with `into_make_service_with_connect_info` | `\|peer: &ConnectInfo<SocketAddr>\| peer.0` |
     /// | tonic | `TcpConnectInfo::remote_addr` |
     /// | hyper, after you insert the address | `\|peer: &SocketAddr\| *peer` |
+    ///
+    /// With the feature `axum`, a `MockConnectInfo<SocketAddr>` stands in for a missing `ConnectInfo<SocketAddr>`, as it
+    /// does for axum's extractor.
     pub fn per_ip<T, A>(quota: Quota, peer: impl Fn(&T) -> A + Send + Sync + 'static) -> Self
     where
         T: Send + Sync + 'static,
@@ -55,7 +74,7 @@ impl RateLimitLayer {
         Self::per_ip_behind(TrustedProxies::default(), quota, peer)
     }
 
-    /// Like [`per_ip`](Self::per_ip), but takes the address from `X-Forwarded-For` if the peer is one of `proxies`.
+    /// Like [`per_ip`](Self::per_ip), but takes the address from a forwarding header if the peer is one of `proxies`.
     pub fn per_ip_behind<T, A>(
         proxies: TrustedProxies,
         quota: Quota,
@@ -66,9 +85,12 @@ impl RateLimitLayer {
         A: Into<Option<SocketAddr>>,
     {
         Self::new(quota, move |limiter, request| {
-            let peer = request.extensions.get().and_then(|info| peer(info).into()).ok_or(Refusal::NoPeer)?;
-            let client = IpPrefix::of(proxies.client_ip(peer.ip(), &request.headers));
-            limiter.check(TokioClock::new().now(), &client).map_err(Refusal::Rejected)
+            let peer = match request.extensions.get() {
+                Some(info) => peer(info),
+                None => peer(&*mock_connect_info(request)?),
+            };
+            let address = proxies.client_ip(peer.into()?.ip(), &request.headers);
+            Some(Client { hash: limiter.hash_of(&IpPrefix::of(address)), address: Some(address) })
         })
     }
 
@@ -90,7 +112,7 @@ impl RateLimitLayer {
         Self::new(quota, move |limiter, request| {
             let key = key(request);
             let key = key.as_ref().map_or(&[][..], AsRef::as_ref);
-            limiter.check(TokioClock::new().now(), key).map_err(Refusal::Rejected)
+            Some(Client { hash: limiter.hash_of(key), address: None })
         })
     }
 
@@ -100,18 +122,117 @@ impl RateLimitLayer {
     ///
     /// [`ConfigError`] unless `keys` is 1 to 2^28.
     pub fn with_capacity(self, keys: usize) -> Result<Self, ConfigError> {
-        Ok(Self { limiter: limiter(self.limiter.quota(), keys)?, ..self })
+        let limiter = limiter(self.0.limiter.quota(), keys)?;
+        Ok(self.change(|limits| limits.limiter = limiter))
+    }
+
+    /// Exempts the requests that `is_exempt` accepts. They take no permit and get no quota headers.
+    ///
+    /// Exemptions add up. Do not decide by a header that any client can send.
+    ///
+    /// ```
+    /// use quorate_resilience::{Quota, http_middleware::RateLimitLayer};
+    ///
+    /// let layer = RateLimitLayer::per_ip(Quota::per_second(10, 20)?, |peer: &std::net::SocketAddr| *peer)
+    ///     .exempt(|request| request.uri.path() == "/ready")
+    ///     .exempt_networks(["192.168.0.0/16"])?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("skip", "allowlist"))]
+    #[must_use]
+    pub fn exempt(self, is_exempt: impl Fn(&Parts) -> bool + Send + Sync + 'static) -> Self {
+        self.change(|limits| limits.exemptions.push(Arc::new(is_exempt)))
+    }
+
+    /// Exempts clients in the given addresses and CIDR networks. A [`per_key`](Self::per_key) layer knows no addresses,
+    /// so there it exempts none.
+    ///
+    /// Behind trusted proxies, the address from [`TrustedProxies::client_ip`] is compared. That is the proxy's own if it
+    /// names no client, so exempting a proxy is safe only if it names each one.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidNetwork`] for the first entry that is neither.
+    pub fn exempt_networks(
+        self,
+        networks: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Result<Self, InvalidNetwork> {
+        let networks = Networks::parse("exempt client", networks)?;
+        Ok(self.change(|limits| limits.exempt_networks.push(networks)))
+    }
+
+    /// Adds the `RateLimit` and `RateLimit-Policy` headers of the IETF draft to responses, including rejections.
+    ///
+    /// ```text
+    /// RateLimit-Policy: "10-per-1s";q=10;w=1
+    /// RateLimit: "10-per-1s";r=19;t=1
+    /// ```
+    ///
+    /// `q` permits per `w` seconds is the sustained rate. `r` is what remains of the client's burst, and `t` the seconds
+    /// until it gains a permit, rounded up. Admitted clients beyond the table's capacity get no headers.
+    #[doc(alias("RateLimit", "X-RateLimit-Remaining"))]
+    #[must_use]
+    pub fn with_quota_headers(self) -> Self {
+        self.change(|limits| limits.policy = Some(Policy::of(limits.limiter.quota())))
     }
 
     fn new(
         quota: Quota,
-        check: impl Fn(&KeyedLimiter, &Parts) -> Result<(), Refusal> + Send + Sync + 'static,
+        identify: impl Fn(&KeyedLimiter, &Parts) -> Option<Client> + Send + Sync + 'static,
     ) -> Self {
-        Self {
+        Self(Arc::new(Limits {
             limiter: limiter(quota, KEYS).expect("the default capacity is in range"),
-            check: Arc::new(check),
-        }
+            identify: Arc::new(identify),
+            exemptions: Vec::new(),
+            exempt_networks: Vec::new(),
+            policy: None,
+        }))
     }
+
+    fn change(mut self, change: impl FnOnce(&mut Limits)) -> Self {
+        change(Arc::make_mut(&mut self.0));
+        self
+    }
+}
+
+impl Limits {
+    /// Takes a permit for a request, unless it is exempt.
+    fn check(&self, request: &Parts) -> (Result<(), Refusal>, Option<QuotaHeaders>) {
+        if self.exemptions.iter().any(|is_exempt| is_exempt(request)) {
+            return (Ok(()), None);
+        }
+        let Some(client) = (self.identify)(&self.limiter, request) else {
+            return (Err(Refusal::NoPeer), None);
+        };
+        let is_exempt = |address| self.exempt_networks.iter().any(|networks| networks.contains(address));
+        if client.address.is_some_and(is_exempt) {
+            return (Ok(()), None);
+        }
+        let now = TokioClock::new().now();
+        let checked = self.limiter.check_hash(now, client.hash, 1);
+        let headers = self.policy.as_ref().and_then(|policy| {
+            let (remaining, refill) = match checked {
+                Ok(()) => self.limiter.left_and_refill(now, client.hash)?,
+                Err(rejected) => (0, rejected.retry_after?),
+            };
+            Some(policy.headers(remaining, refill))
+        });
+        (checked.map_err(Refusal::Rejected), headers)
+    }
+}
+
+/// The `ConnectInfo` that axum's extractor would make from a `MockConnectInfo`, if `T` is that type.
+#[cfg(feature = "axum")]
+fn mock_connect_info<T: 'static>(request: &Parts) -> Option<Box<T>> {
+    use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
+
+    let MockConnectInfo::<SocketAddr>(peer) = *request.extensions.get()?;
+    (Box::new(ConnectInfo(peer)) as Box<dyn std::any::Any>).downcast().ok()
+}
+
+#[cfg(not(feature = "axum"))]
+fn mock_connect_info<T>(_request: &Parts) -> Option<Box<T>> {
+    None
 }
 
 impl<S> Layer<S> for RateLimitLayer {
@@ -124,7 +245,7 @@ impl<S> Layer<S> for RateLimitLayer {
 
 impl fmt::Debug for RateLimitLayer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RateLimitLayer({:?})", self.limiter)
+        write!(f, "RateLimitLayer({:?})", self.0.limiter)
     }
 }
 
@@ -150,7 +271,8 @@ where
 
     fn call(&mut self, request: Request<In>) -> Self::Future {
         let (head, body) = request.into_parts();
-        let state = match (self.layer.check)(&self.layer.limiter, &head) {
+        let (checked, headers) = self.layer.0.check(&head);
+        let state = match checked {
             Ok(()) => State::Admitted { future: self.inner.call(Request::from_parts(head, body)) },
             Err(refusal) => {
                 // Release any capacity that `poll_ready` reserved.
@@ -158,7 +280,7 @@ where
                 State::Refused { refusal, protocol: Protocol::of(&head.headers) }
             }
         };
-        RateLimitFuture { state }
+        RateLimitFuture { state, headers }
     }
 }
 
@@ -167,6 +289,7 @@ pin_project! {
     pub struct RateLimitFuture<F> {
         #[pin]
         state: State<F>,
+        headers: Option<QuotaHeaders>,
     }
 }
 
@@ -182,12 +305,15 @@ impl<F: Future<Output = Result<Response<B>, E>>, B: Default, E> Future for RateL
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        match self.project().state.project() {
-            StateProjection::Admitted { future } => future.poll(cx),
-            StateProjection::Refused { refusal, protocol } => {
-                Poll::Ready(Ok(refusal.into_response(*protocol)))
-            }
+        let this = self.project();
+        let mut response = match this.state.project() {
+            StateProjection::Admitted { future } => ready!(future.poll(cx))?,
+            StateProjection::Refused { refusal, protocol } => refusal.into_response(*protocol),
+        };
+        if let Some(headers) = this.headers.take() {
+            headers.append_to(response.headers_mut());
         }
+        Poll::Ready(Ok(response))
     }
 }
 

@@ -79,7 +79,8 @@ impl Refusal {
             Self::NoPeer => (
                 StatusCode::INTERNAL_SERVER_ERROR,
                 13,
-                "RateLimitLayer found no peer address; with axum, serve `into_make_service_with_connect_info`",
+                "RateLimitLayer found no peer address; with axum, serve `into_make_service_with_connect_info`, \
+                 or enable the feature `axum` for `MockConnectInfo`",
             ),
         }
     }

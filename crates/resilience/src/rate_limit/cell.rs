@@ -65,6 +65,17 @@ impl Cell {
         u32::try_from(term.whole().saturating_sub(used) / term.interval()).unwrap_or(u32::MAX)
     }
 
+    /// The available permits, and the time until one more is available or the burst is full.
+    #[cfg(feature = "http")]
+    pub(super) fn left_and_refill(&self, asked: Asked<'_>) -> (u32, Duration) {
+        let word = self.0.load(Ordering::Acquire);
+        let (epoch, term) = asked.terms.current();
+        let used = used(asked.terms, word, epoch, term, asked.moment());
+        let left = term.whole().saturating_sub(used) / term.interval();
+        let refill = used.saturating_sub(term.whole().saturating_sub((left + 1) * term.interval()));
+        (u32::try_from(left).unwrap_or(u32::MAX), term.time_of(refill))
+    }
+
     /// Fast path for one permit without waiting. Returns the updated word.
     #[inline]
     pub(super) fn take_one(&self, asked: Asked<'_>) -> Result<u64, Rejected> {

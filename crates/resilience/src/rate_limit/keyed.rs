@@ -156,7 +156,20 @@ impl KeyedLimiter {
         if permits == 0 { Ok(()) } else { self.check_hash(now, key.hash(self.seed), permits) }
     }
 
-    fn check_hash(&self, now: Time, hash: u64, permits: u32) -> Result<(), Rejected> {
+    /// The hash that identifies `key`.
+    #[cfg(feature = "http")]
+    pub(crate) fn hash_of<K: LimiterKey + ?Sized>(&self, key: &K) -> u64 {
+        key.hash(self.seed).max(CHANGING_HANDS + 1)
+    }
+
+    /// A key's available permits and the time until its next, if it has a slot.
+    #[cfg(feature = "http")]
+    pub(crate) fn left_and_refill(&self, now: Time, hash: u64) -> Option<(u32, Duration)> {
+        let (set, place) = self.find(self.sets_of(hash), hash)?;
+        Some(place.cell.left_and_refill(self.asked(set, now)))
+    }
+
+    pub(crate) fn check_hash(&self, now: Time, hash: u64, permits: u32) -> Result<(), Rejected> {
         let hash = hash.max(CHANGING_HANDS + 1);
         loop {
             let sets = self.sets_of(hash);

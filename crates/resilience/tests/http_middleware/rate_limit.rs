@@ -1,7 +1,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use axum::extract::ConnectInfo;
+use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
 use axum::{Router, routing::any};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use proptest::prelude::*;
@@ -94,6 +94,7 @@ fn the_client_is_the_last_untrusted_hop() {
         }
         assert_eq!(proxies.client_ip(peer.parse().unwrap(), &headers).to_string(), client, "{lines:?}");
     }
+    assert!(proxies.contains("::ffff:10.0.0.1".parse().unwrap()) && !proxies.contains([192, 0, 2, 1].into()));
     let error = TrustedProxies::new(["10.0.0.0/33"]).unwrap_err();
     assert!(error.to_string().contains("10.0.0.0/33"));
 }
@@ -154,4 +155,64 @@ async fn a_refusal_releases_the_inner_services_capacity() {
         assert_eq!(response.unwrap().status(), status);
     }
     assert!(tokio::time::timeout(Duration::from_secs(1), service.clone().ready()).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn mock_connect_info_stands_in_for_a_missing_peer() {
+    let mock = MockConnectInfo(SocketAddr::from(([192, 0, 2, 1], 1)));
+    let app = app(RateLimitLayer::per_ip(one_per(1_000), peer)).layer(mock);
+    assert_eq!(send(&app, Request::get("/")).await.status(), 200);
+    assert_eq!(send(&app, from("192.0.2.1")).await.status(), 429);
+    assert_eq!(send(&app, from("192.0.2.2")).await.status(), 200, "the real peer comes first");
+}
+
+#[tokio::test(start_paused = true)]
+async fn exempt_requests_take_no_permit() {
+    let proxies = TrustedProxies::new(["10.0.0.1"]).unwrap();
+    let layer = RateLimitLayer::per_ip_behind(proxies, one_per(1_000), peer).with_quota_headers();
+    assert!(
+        layer.clone().exempt_networks(["lan"]).unwrap_err().to_string().starts_with("exempt client \"lan\"")
+    );
+    let app =
+        app(layer.exempt(|request| request.uri.path() == "/two").exempt_networks(["10.0.0.0/8"]).unwrap());
+    let via_proxy = |client| from("10.0.0.1").header("x-forwarded-for", client);
+    for _ in 0..2 {
+        for request in [
+            Request::get("/two"),
+            from("192.0.2.1").uri("/two"),
+            from("::ffff:10.1.1.1"),
+            via_proxy("10.2.2.2"),
+        ] {
+            let response = send(&app, request).await;
+            assert!(response.status() == 200 && !response.headers().contains_key("ratelimit"));
+        }
+    }
+    assert_eq!(send(&app, via_proxy("192.0.2.1")).await.status(), 200);
+    assert_eq!(send(&app, via_proxy("10.2.2.2, 192.0.2.1")).await.status(), 429);
+    assert_eq!(send(&app, from("192.0.2.1").header("x-forwarded-for", "10.2.2.2")).await.status(), 429);
+}
+
+#[tokio::test(start_paused = true)]
+async fn quota_headers_count_down_and_agree_with_retry_after() {
+    let quota = Quota::new(6, Duration::from_secs(60), 2).unwrap();
+    let app = app(RateLimitLayer::per_ip(quota, peer).with_quota_headers());
+    for (after, status, limit) in
+        [(0, 200, "r=1;t=10"), (3, 200, "r=0;t=7"), (1, 429, "r=0;t=6"), (6, 200, "r=0;t=10")]
+    {
+        tokio::time::advance(Duration::from_secs(after)).await;
+        let response = send(&app, from("192.0.2.1")).await;
+        assert_eq!(response.status(), status);
+        assert_eq!(response.headers()["ratelimit-policy"], r#""6-per-60s";q=6;w=60"#);
+        assert_eq!(response.headers()["ratelimit"], format!(r#""6-per-60s";{limit}"#));
+        assert!(status == 200 || response.headers()["retry-after"] == "6");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nested_layers_list_each_policy_that_was_asked_for() {
+    let layer = |millis| RateLimitLayer::per_ip(one_per(millis), peer);
+    let app = app(layer(100).with_quota_headers()).layer(layer(1)).layer(layer(2_500).with_quota_headers());
+    let response = send(&app, from("192.0.2.1")).await;
+    let policies: Vec<_> = response.headers().get_all("ratelimit-policy").into_iter().collect();
+    assert_eq!(policies, [r#""10-per-1s";q=10;w=1"#, r#""1-per-3s";q=1;w=3"#]);
 }
