@@ -1,4 +1,6 @@
-use quorate_resilience::{ConfigError, Outcome};
+use std::fmt;
+
+use quorate_resilience::{ConfigError, NotSent, Outcome};
 
 /// A balancer could not be created or changed. Nothing took effect.
 #[derive(Debug, thiserror::Error)]
@@ -37,17 +39,16 @@ impl Error {
 }
 
 /// No backend can take the request. Nothing was sent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+///
+/// Its source is [`NotSent`], which tells retry layers that any request is safe to repeat.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum NoBackend {
     /// The backend list is empty.
-    #[error("no usable backend: the backend list is empty")]
     Empty,
     /// Each backend is unhealthy, ejected, draining or of weight 0.
-    #[error("no usable backend: each one is unhealthy, ejected, draining or of weight 0")]
     Unavailable,
     /// This request has already tried each usable backend.
-    #[error("no usable backend: this request has already tried each one")]
     AllTried,
 }
 
@@ -55,5 +56,21 @@ impl NoBackend {
     /// Returns [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
+    }
+}
+
+impl fmt::Display for NoBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "no usable backend: the backend list is empty",
+            Self::Unavailable => "no usable backend: each one is unhealthy, ejected, draining or of weight 0",
+            Self::AllTried => "no usable backend: this request has already tried each one",
+        })
+    }
+}
+
+impl std::error::Error for NoBackend {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&NotSent)
     }
 }

@@ -70,6 +70,7 @@ mod deserialize;
 mod error;
 mod heap;
 mod lists;
+mod not_sent;
 mod quantile;
 mod rate;
 mod seed;
@@ -80,6 +81,7 @@ pub use caller::{Caller, Priority};
 #[cfg(feature = "serde")]
 pub use deserialize::deserialize_duration;
 pub use error::{ConfigError, Rejected, RejectedBy};
+pub use not_sent::NotSent;
 pub use quantile::Quantile;
 pub use quorate_core::{Backoff, Jitter, Liveness, NodeId, Outcome, Rng, Time};
 pub use rate::Rate;
