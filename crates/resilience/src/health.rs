@@ -23,6 +23,7 @@
 mod asking;
 mod config;
 mod endpoint;
+mod outliers;
 mod readiness;
 mod shared;
 
@@ -56,7 +57,10 @@ use crate::{ConfigError, Rate};
 /// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`] consecutive
 ///   failures or timeouts.
 /// - Each ejection rests on results that arrived after the previous one ended.
-/// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`].
+/// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`], or while no other is usable and not draining. When
+///   no such endpoint is left, the next view ends the ejections of those that can take over.
+/// - A passing check that began during an ejection ends it. If the endpoint is ejected again before it has served a
+///   healthy interval, only a pass that follows a failed check does, so a check that misses the fault misleads once.
 /// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`] of the
 ///   checked endpoints are usable, or none has been checked.
 /// - Late and duplicate check results are ignored.
@@ -120,6 +124,8 @@ pub struct EndpointView {
     pub is_usable: bool,
     /// Whether outlier detection has ejected it.
     pub is_ejected: bool,
+    /// Whether its active health checks have marked it unhealthy.
+    pub fails_checks: bool,
     /// The fraction of its normal traffic to send, reduced during slow start.
     pub weight: Rate,
 }
@@ -173,6 +179,14 @@ impl Health {
             self.has_news = true;
             endpoint.noted.ask_at.map(|at| self.asks.remove(&(at, node)));
         }
+    }
+
+    /// Sets whether the caller withholds calls from an endpoint, for example to restart it.
+    ///
+    /// The view still reports its health. It cannot take over from an ejected endpoint, and it starts slowly afterwards.
+    pub fn set_draining(&mut self, now: Time, node: NodeId, is_draining: bool) {
+        let now = self.advance(now);
+        self.change(node, |endpoint| endpoint.set_draining(now, is_draining));
     }
 
     /// Starts and returns the next health check that is due, if any.
@@ -242,6 +256,7 @@ impl Health {
     /// Returns a snapshot of all endpoints.
     pub fn view(&mut self, now: Time) -> HealthView {
         let now = self.advance(now);
+        self.readmit_if_none_serves(now);
         let judged = self.endpoints.values().filter(|endpoint| endpoint.standing != Standing::Unproven);
         let (usable, judged) = judged.fold((0, 0), |(usable, judged), endpoint| {
             (usable + u64::from(endpoint.is_usable()), judged + 1)
@@ -254,6 +269,7 @@ impl Health {
             node: *node,
             is_usable: is_panicking || endpoint.is_usable(),
             is_ejected: endpoint.ejected_until.is_some(),
+            fails_checks: endpoint.standing == Standing::Unwell,
             weight: if is_panicking { Rate::ALL } else { endpoint.weight(now, self.config.slow_start) },
         });
         HealthView { endpoints: endpoints.collect(), is_panicking }
@@ -312,71 +328,12 @@ impl Health {
     fn step(&self) -> Duration {
         (self.config.slow_start / 10).max(Duration::from_millis(1))
     }
-
-    /// Ejects those whose rates are bad, and starts counting anew.
-    fn look(&mut self, now: Time) {
-        let outliers = self.config.outliers;
-        let counted = |endpoint: &Endpoint| endpoint.calls >= outliers.minimum_calls;
-        let rates: Vec<(NodeId, f64)> = self
-            .endpoints
-            .iter()
-            .filter(|(_, endpoint)| counted(endpoint))
-            .map(|(node, endpoint)| (*node, 1.0 - endpoint.failures as f64 / endpoint.calls as f64))
-            .collect();
-        let floor = floor(&rates, outliers.deviations, outliers.least_distance);
-        let mut worst: Vec<(NodeId, f64)> = rates
-            .into_iter()
-            .filter(|(node, rate)| {
-                let endpoint = &self.endpoints[node];
-                let failing = outliers.failure_rate > Rate::ZERO
-                    && outliers.failure_rate.is_reached(endpoint.failures, endpoint.calls);
-                failing || floor.is_some_and(|floor| *rate < floor)
-            })
-            .collect();
-        for (node, endpoint) in &mut self.endpoints {
-            // `worst` is still sorted by node. Too few calls to judge are healthy only if none failed.
-            let is_outlier = worst.binary_search_by_key(node, |(node, _)| *node).is_ok();
-            endpoint.end_interval(if counted(endpoint) { !is_outlier } else { endpoint.failures == 0 });
-        }
-        worst.sort_by(|(_, left), (_, right)| left.total_cmp(right));
-        for (node, _) in worst {
-            self.eject(now, node);
-        }
-    }
-
-    fn eject(&mut self, now: Time, node: NodeId) {
-        let all = self.endpoints.len();
-        let outliers = self.config.outliers;
-        let share = all as u64 * u64::from(outliers.ejected_max.get()) / 1_000_000;
-        let most = share.max(u64::from(all > 1 && outliers.ejected_max > Rate::ZERO));
-        if self.ejected as u64 >= most {
-            return;
-        }
-        self.change(node, |endpoint| {
-            if endpoint.ejected_until.is_none() {
-                endpoint.eject(now, outliers.eject_for, outliers.eject_max);
-            }
-        });
-    }
 }
 
 /// Reschedules a node in a timer index.
 fn note(list: &mut BTreeSet<(Time, NodeId)>, node: NodeId, before: Option<Time>, after: Option<Time>) {
     before.map(|at| list.remove(&(at, node)));
     after.map(|at| list.insert((at, node)));
-}
-
-/// The success rate below which an endpoint is an outlier.
-fn floor(rates: &[(NodeId, f64)], thousandths: u32, least: Rate) -> Option<f64> {
-    const ENOUGH: usize = 5;
-    if rates.len() < ENOUGH || thousandths == 0 {
-        return None;
-    }
-    let count = rates.len() as f64;
-    let mean = rates.iter().map(|(_, rate)| rate).sum::<f64>() / count;
-    let variance = rates.iter().map(|(_, rate)| (rate - mean) * (rate - mean)).sum::<f64>() / count;
-    let distance = variance.sqrt() * f64::from(thousandths) / 1_000.0;
-    Some(mean - distance.max(f64::from(least.get()) / 1e6))
 }
 
 /// Suspects unhealthy and ejected endpoints, but not unknown or unchecked ones. It ignores panic mode.

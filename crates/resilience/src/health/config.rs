@@ -55,7 +55,8 @@ pub struct OutlierConfig {
     /// Base ejection time, 1 ms to `eject_max`. Default: 30 s.
     ///
     /// Repeated ejections last one, two, three times as long, up to `eject_max`. Each healthy interval (`every`) that
-    /// the endpoint spends wholly in service takes one step back.
+    /// the endpoint spends wholly in service takes one step back. Active checks can end an ejection sooner; see
+    /// [`Health`](crate::Health#guarantees).
     pub eject_for: Duration,
     /// Maximum ejection time, up to 1 day. Default: 5 minutes.
     pub eject_max: Duration,

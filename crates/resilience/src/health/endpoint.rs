@@ -21,6 +21,13 @@ pub(super) struct Endpoint {
     ejections: u32,
     /// Whether it was ejected at any time in the current interval.
     was_ejected: bool,
+    /// Whether a passing check ends the current ejection.
+    may_return_early: bool,
+    /// Whether a check ended an ejection and calls have not yet proved it right.
+    is_on_probation: bool,
+    /// Whether the pending check began before the ejection, so that its pass says nothing about a recovery.
+    is_check_stale: bool,
+    pub(super) is_draining: bool,
     pub(super) failures_in_a_row: u32,
     pub(super) calls: u64,
     pub(super) failures: u64,
@@ -54,6 +61,10 @@ impl Endpoint {
             ejected_until: None,
             ejections: 0,
             was_ejected: false,
+            may_return_early: false,
+            is_on_probation: false,
+            is_check_stale: false,
+            is_draining: false,
             failures_in_a_row: 0,
             calls: 0,
             failures: 0,
@@ -75,6 +86,22 @@ impl Endpoint {
         self.standing == Standing::Well && self.ejected_until.is_none()
     }
 
+    /// Whether it can take calls when it is not ejected.
+    pub(super) fn can_serve(&self) -> bool {
+        self.standing == Standing::Well && !self.is_draining
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.can_serve() && self.ejected_until.is_none()
+    }
+
+    /// Sets whether it is draining. The end of a drain restarts slow start.
+    pub(super) fn set_draining(&mut self, now: Time, is_draining: bool) {
+        if std::mem::replace(&mut self.is_draining, is_draining) && !is_draining {
+            self.usable_since = self.usable_since.map(|_| now);
+        }
+    }
+
     /// Applies a check result.
     pub(super) fn answered(&mut self, now: Time, good: bool, checks: &CheckConfig) {
         self.open = None;
@@ -87,6 +114,13 @@ impl Endpoint {
             (Standing::Well, false) if self.streak >= checks.fall => Standing::Unwell,
             (standing, _) => standing,
         };
+        let is_stale = std::mem::take(&mut self.is_check_stale);
+        // A check that sees the fault can be trusted to see the recovery.
+        self.may_return_early |= !good;
+        if good && !is_stale && self.may_return_early && self.ejected_until.is_some() {
+            self.is_on_probation = true;
+            self.readmit(now);
+        }
         self.settle(now);
     }
 
@@ -95,6 +129,8 @@ impl Endpoint {
         self.ejections += u32::from(first.saturating_mul(self.ejections) < longest);
         self.ejected_until = Some(now + first.saturating_mul(self.ejections).min(longest));
         (self.calls, self.failures, self.failures_in_a_row, self.was_ejected) = (0, 0, 0, true);
+        self.may_return_early = !self.is_on_probation || !self.streak_is_good;
+        self.is_check_stale = self.open.is_some();
         self.settle(now);
     }
 
@@ -102,6 +138,8 @@ impl Endpoint {
     pub(super) fn end_interval(&mut self, is_healthy: bool) {
         if is_healthy && !self.was_ejected {
             self.ejections = self.ejections.saturating_sub(1);
+            // Calls that hang have no result, so an interval without successes proves nothing.
+            self.is_on_probation &= self.calls == self.failures;
         }
         (self.calls, self.failures, self.was_ejected) = (0, 0, self.ejected_until.is_some());
     }
