@@ -1,4 +1,5 @@
-use std::collections::BTreeMap;
+mod shared;
+
 use std::fmt::{self, Display};
 use std::hash::BuildHasher;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,15 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use futures_core::Stream;
 use quorate_resilience::{Clock, Health, HealthConfig, TokioClock};
-use tokio::sync::Notify;
 
-use crate::config::BACKENDS_MAX;
-use crate::ewma::Ewma;
-use crate::in_flight::InFlight;
-use crate::pick::Slot;
-use crate::registry::{Registry, id_of};
+pub(crate) use self::shared::Shared;
+use crate::registry::Registry;
 use crate::routes::{Random, Routes};
-use crate::tasks::{self, Check, Executor, Task};
+use crate::tasks::{self, Check, Executor};
 use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Policy, Tried, tried};
 
 /// A load balancer over backends of type `T`. Clones are cheap and share all state.
@@ -28,21 +25,6 @@ use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Polic
 #[doc(alias("load balancer", "load balancing", "upstream", "cluster"))]
 pub struct Balancer<T> {
     shared: Arc<Shared<T>>,
-}
-
-pub(crate) struct Shared<T> {
-    routes: Arc<ArcSwap<Routes<T>>>,
-    random: Random,
-    pub(crate) config: Config,
-    pub(crate) clock: TokioClock,
-    registry: Mutex<Registry<T>>,
-    /// Wakes the maintenance task.
-    pub(crate) wake: Arc<Notify>,
-    /// Notified when the routes are replaced.
-    published: Arc<Notify>,
-    maintenance: Mutex<Option<Task>>,
-    follower: Mutex<Option<Task>>,
-    executor: Executor,
 }
 
 impl<T: Send + Sync + 'static> Balancer<T> {
@@ -114,7 +96,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
         let shared = Arc::new(Shared {
-            routes: Arc::new(ArcSwap::from_pointee(Routes { tiers: Vec::new(), ring: None, backends: 0 })),
+            routes: Arc::new(ArcSwap::from_pointee(Routes::default())),
             random: Random(seed.into()),
             config,
             clock: TokioClock::new(),
@@ -158,6 +140,8 @@ impl<T> Balancer<T> {
 
     /// Picks a backend that is not in `tried`, and adds it. Use it for each attempt of a request that may be retried.
     ///
+    /// After the first attempt, it prefers backends without recent failures.
+    ///
     /// ```
     /// use quorate_balance::{Balancer, NoBackend, Policy, Tried};
     ///
@@ -177,6 +161,26 @@ impl<T> Balancer<T> {
     #[inline]
     pub fn pick_untried(&self, tried: &mut Tried) -> Result<Pick<T>, NoBackend> {
         self.choose(tried).inspect(|pick| tried.insert(pick.slot.id))
+    }
+
+    /// Like [`pick_untried`](Self::pick_untried), but when no usable backend is left to try, it goes on to the ejected
+    /// ones and then to those that fail their checks. Health lags behind a restart, so they may work again.
+    ///
+    /// # Errors
+    ///
+    /// [`NoBackend`] if each backend is draining or has been tried.
+    #[doc(alias("fail open"))]
+    pub fn pick_last_resort(&self, tried: &mut Tried) -> Result<Pick<T>, NoBackend> {
+        let Shared { routes, random, config, clock, .. } = &*self.shared;
+        let now = (config.policy == Policy::PeakEwma).then(|| clock.now());
+        loop {
+            if let Some(pick) =
+                Pick::start(routes.load().choose_last_resort(config.policy, tried, random, now)?, now)
+            {
+                tried.insert(pick.slot.id);
+                return Ok(pick);
+            }
+        }
     }
 
     /// Replaces the backend list. The order does not matter, and of two backends with one name the first counts.
@@ -226,26 +230,22 @@ impl<T> Balancer<T> {
     /// [`Error::UnknownBackend`].
     pub fn drain(&self, name: impl Display) -> Result<Drain<T>, Error> {
         let mut registry = self.shared.registry();
-        let entry = registry.entry(name.to_string())?;
-        entry.is_drained = true;
-        let slot = entry.slot.clone();
+        let slot = registry.set_drained(self.shared.clock.now(), name.to_string(), true)?;
         // In this order, a pick that finds the backend closed also finds routes without it.
-        self.shared.publish(&registry);
+        self.shared.apply(&mut registry);
         slot.in_flight.close();
         Ok(Drain(slot))
     }
 
-    /// Undoes [`drain`](Self::drain).
+    /// Undoes [`drain`](Self::drain). The backend ramps up over [`Config::slow_start`].
     ///
     /// # Errors
     ///
     /// [`Error::UnknownBackend`].
     pub fn resume(&self, name: impl Display) -> Result<(), Error> {
         let mut registry = self.shared.registry();
-        let entry = registry.entry(name.to_string())?;
-        entry.is_drained = false;
-        entry.slot.in_flight.open();
-        self.shared.publish(&registry);
+        registry.set_drained(self.shared.clock.now(), name.to_string(), false)?.in_flight.open();
+        self.shared.apply(&mut registry);
         Ok(())
     }
 
@@ -295,62 +295,6 @@ impl<T> Balancer<T> {
 
     pub(crate) fn is_usable(&self, pick: &Pick<T>) -> bool {
         self.shared.routes.load().tiers.iter().any(|tier| tier.member(pick.slot.id).is_some())
-    }
-}
-
-impl<T> Shared<T> {
-    pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<T>> {
-        lock(&self.registry)
-    }
-
-    pub(crate) fn update<A>(
-        self: &Arc<Self>,
-        backends: impl IntoIterator<Item: Into<Backend<A>>>,
-        mut connect: impl FnMut(A) -> T,
-    ) -> Result<(), Error> {
-        let mut by_id = BTreeMap::new();
-        for backend in backends.into_iter().map(Into::into) {
-            by_id.entry(id_of(&backend.name)).or_insert(backend);
-            if by_id.len() > BACKENDS_MAX {
-                return Err(Error::TooManyBackends { max: BACKENDS_MAX });
-            }
-        }
-        let mut registry = self.registry();
-        let now = self.clock.now();
-        let gone = registry.replace(now, by_id, |id, name, address| Slot {
-            in_flight: InFlight::default(),
-            ewma: Ewma::new(self.config.ewma_decay),
-            id,
-            name,
-            value: connect(address),
-            clock: self.clock,
-            idle: Notify::new(),
-            shared: Arc::downgrade(self),
-        });
-        registry.refresh(now);
-        self.publish(&registry);
-        // Dropping a value runs the user's code, so release the lock first.
-        drop(registry);
-        drop(gone);
-        self.wake.notify_one();
-        Ok(())
-    }
-
-    pub(crate) fn record_failure(&self, slot: &Arc<Slot<T>>) {
-        let mut registry = self.registry();
-        let now = self.clock.now();
-        if registry.record_failure(now, slot, &self.config) {
-            registry.refresh(now);
-            self.publish(&registry);
-            self.wake.notify_one();
-        }
-    }
-
-    /// Replaces the routes. The caller holds the registry's lock, which orders the replacements.
-    pub(crate) fn publish(&self, registry: &Registry<T>) {
-        let routes = registry.routes(&self.config, &self.routes.load(), &self.random);
-        self.routes.store(Arc::new(routes));
-        self.published.notify_waiters();
     }
 }
 

@@ -22,7 +22,7 @@ pub enum Policy {
     #[default]
     PowerOfTwo,
     /// Power of two choices by latency times requests in flight. The latency estimate is a moving average that jumps
-    /// to each new peak. A failure at least doubles it, so a backend that fails fast does not attract requests.
+    /// to each new peak. A failure at least doubles it, and it rises while requests hang.
     PeakEwma,
     /// Session affinity on a consistent hash ring; see [`Balancer::pick_by_key`](crate::Balancer::pick_by_key).
     /// Requests without a key use [`PowerOfTwo`](Self::PowerOfTwo).
@@ -58,7 +58,7 @@ pub struct Config {
     /// saves cross-zone traffic but loads the remaining local backends more. Default: 70 %.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::zone_failover_below"))]
     pub zone_failover_below: Rate,
-    /// Time for a new or recovered backend to ramp from 10 % to its full weight, up to 1 hour. Backends that are added
+    /// Time for a new, recovered or resumed backend to ramp from 10 % to its full weight, up to 1 hour. Backends that are added
     /// to an empty list start at full weight. Default: zero, which disables slow start.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::slow_start"))]
     pub slow_start: Duration,
@@ -69,8 +69,13 @@ pub struct Config {
     /// Timing of active health checks. Only [`with_health_check`](crate::Balancer::with_health_check) uses it.
     pub checks: CheckConfig,
     /// Passive outlier detection, from the results that picks record. By default, five consecutive failures eject a
-    /// backend for 30 s, and at most 10 % of the backends, or one, are ejected at once.
+    /// backend for 30 s, and at most 10 % of the backends, or one, are ejected at once. Any further such backend
+    /// gets a tenth of its weight until a request succeeds. The last usable backend is not ejected.
     pub outliers: OutlierConfig,
+    /// How long a backend may answer nothing, while others answer, before requests that a timeout around `Balance` drops
+    /// count as its failures. Only time in which such a request waits counts. Zero disables the rule. Default: 1 s.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::silence_max"))]
+    pub silence_max: Duration,
     /// Panic threshold: while a smaller fraction of the backends is healthy, health is ignored. Default: zero, which
     /// disables it.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::panic_below"))]
@@ -125,6 +130,7 @@ impl From<Policy> for Config {
             ewma_decay: Duration::from_secs(10),
             checks: CheckConfig::default(),
             outliers: OutlierConfig::default(),
+            silence_max: Duration::from_secs(1),
             panic_below: Rate::ZERO,
             seed: None,
         }
@@ -155,6 +161,7 @@ mod fields {
         zone_failover_below: Rate = Deserialize::deserialize;
         slow_start: Duration = deserialize_duration;
         ewma_decay: Duration = deserialize_duration;
+        silence_max: Duration = deserialize_duration;
         panic_below: Rate = Deserialize::deserialize;
         seed: Option<u64> = Deserialize::deserialize;
     }

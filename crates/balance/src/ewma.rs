@@ -12,6 +12,8 @@ use quorate_resilience::Time;
 pub(crate) struct Ewma {
     /// The tick of the last update, and the estimate in nanoseconds as an `f32`. Zero before the first sample.
     state: AtomicU64,
+    /// The start in nanoseconds, plus one, of the first request since one last ended. Zero if there is none.
+    waiting_since: AtomicU64,
     decay_per_tick: f32,
 }
 
@@ -26,19 +28,31 @@ pub(crate) enum Ending {
 
 impl Ewma {
     pub(crate) fn new(decay: Duration) -> Self {
-        Self { state: AtomicU64::new(0), decay_per_tick: (1 << TICK_BITS) as f32 / decay.as_nanos() as f32 }
+        let decay_per_tick = (1 << TICK_BITS) as f32 / decay.as_nanos() as f32;
+        Self { state: AtomicU64::new(0), waiting_since: AtomicU64::new(0), decay_per_tick }
+    }
+
+    /// Notes the start of a request. Call [`observe`](Self::observe) when it ends.
+    #[inline]
+    pub(crate) fn begin(&self, now: Time) {
+        if self.waiting_since.load(Relaxed) == 0 {
+            self.waiting_since.store(now.as_nanos() + 1, Relaxed);
+        }
     }
 
     /// The estimate in nanoseconds, or `None` before the first sample. It decays while no sample arrives, so a backend
-    /// that was slow is tried again.
+    /// that was slow is tried again. It is at least the time for which requests have hung.
     #[inline]
     pub(crate) fn estimate(&self, now: Time) -> Option<f32> {
         let state = self.state.load(Relaxed);
-        (state != 0).then(|| self.decayed(state, now).0)
+        // Without a waiting request, this wraps to a time in the future.
+        let hung = now.as_nanos().saturating_sub(self.waiting_since.load(Relaxed).wrapping_sub(1));
+        (state != 0).then(|| self.decayed(state, now).0.max(hung as i64 as f32))
     }
 
     #[inline]
     pub(crate) fn observe(&self, start: Time, now: Time, ending: Ending) {
+        self.waiting_since.store(0, Relaxed);
         let latency = now.as_nanos().saturating_sub(start.as_nanos()).max(1) as f32;
         let mut state = self.state.load(Relaxed);
         loop {

@@ -44,6 +44,10 @@ impl InFlight {
         self.0.fetch_add(SUCCESS, Ordering::Relaxed);
     }
 
+    pub(crate) fn has_successes(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= SUCCESS
+    }
+
     pub(crate) fn take_successes(&self) -> u64 {
         self.0.fetch_and(SUCCESS - 1, Ordering::Relaxed) / SUCCESS
     }

@@ -28,6 +28,7 @@
 //!
 //! | Feature | Default | Enables |
 //! |---|---|---|
+//! | `http` | no | `StreamingBalance`, whose HTTP requests count until the response body ends |
 //! | `serde` | no | `Deserialize` for [`Config`] and [`Policy`] |
 //! | `tower` | no | `Balance`, a tower service |
 
@@ -42,6 +43,7 @@ mod ewma;
 mod in_flight;
 mod pick;
 mod registry;
+mod results;
 mod routes;
 mod schedule;
 #[cfg(feature = "tower")]
@@ -54,10 +56,14 @@ pub use balancer::Balancer;
 pub use config::{Config, Policy};
 pub use error::{Error, NoBackend};
 pub use pick::{Drain, Pick};
+#[cfg(feature = "http")]
+pub use quorate_resilience::http_middleware::GuardedBody;
 pub use quorate_resilience::{CheckConfig, OutlierConfig, Rate};
 pub use quorate_ring::KeyHash;
 #[cfg(feature = "tower")]
 pub use service::{Balance, ResponseFuture};
+#[cfg(feature = "http")]
+pub use service::{StreamingBalance, StreamingFuture};
 pub use tried::Tried;
 
 #[cfg(doctest)]

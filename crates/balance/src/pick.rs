@@ -1,6 +1,8 @@
+use std::cell::Cell;
 use std::fmt;
 use std::ops::Deref;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use quorate_resilience::{Clock, NodeId, Time, TokioClock};
@@ -9,12 +11,14 @@ use tokio::sync::Notify;
 use crate::balancer::Shared;
 use crate::ewma::{Ending, Ewma};
 use crate::in_flight::InFlight;
+use crate::results::Suspicion;
 
 /// A guard for one request to the picked backend. It dereferences to the backend's value.
 ///
 /// The request counts as in flight until the guard is dropped, so keep it while a response body streams. Record the
 /// result with [`success`](Self::success) or [`failure`](Self::failure); only the first call counts. A guard that is
-/// dropped without a result counts as cancelled, which does not affect the backend's health.
+/// dropped without a result counts as cancelled, which does not affect the backend's health, so record your own
+/// timeout as a failure. For a streamed response, see [`responded`](Self::responded).
 #[must_use = "the request counts as in flight only while the guard lives"]
 pub struct Pick<T> {
     pub(crate) slot: Arc<Slot<T>>,
@@ -26,10 +30,22 @@ enum Progress {
     Started,
     /// The policy measures latency.
     StartedAt(Time),
-    Recorded,
-    /// A success that `drop` counts, which saves an atomic operation.
+    /// The response future was pending at its last poll, when [`RESPONSES`] had the value `responses`.
     #[cfg_attr(not(feature = "tower"), expect(dead_code))]
-    Succeeded,
+    Pending {
+        since: Time,
+        is_timed: bool,
+        responses: u32,
+    },
+    /// The latency is recorded. Without another result, `drop` counts a success.
+    Responded,
+    Recorded,
+}
+
+thread_local! {
+    /// Counts the response futures that complete on this thread, to tell why another is dropped. A timeout drops a
+    /// future right after it polls it. Hedging drops it after the winner completes.
+    static RESPONSES: Cell<u32> = const { Cell::new(0) };
 }
 
 /// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes nothing.
@@ -42,6 +58,10 @@ pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 pub(crate) struct Slot<T> {
     pub(crate) in_flight: InFlight,
     pub(crate) ewma: Ewma,
+    /// A [`Suspicion`].
+    pub(crate) suspicion: AtomicU8,
+    /// Whether a streamed response has begun since the last report of successes.
+    pub(crate) has_responded: AtomicBool,
     pub(crate) clock: TokioClock,
     pub(crate) value: T,
     /// The hash of the name.
@@ -57,6 +77,9 @@ impl<T> Pick<T> {
     pub(crate) fn start(slot: &Arc<Slot<T>>, start: Option<Time>) -> Option<Self> {
         let pick =
             Self { slot: slot.clone(), progress: start.map_or(Progress::Started, Progress::StartedAt) };
+        if let Some(start) = start {
+            slot.ewma.begin(start);
+        }
         slot.in_flight.enter().then_some(pick)
     }
 
@@ -88,29 +111,86 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Records a success and ends the request.
+    /// Records the latency of a response that has begun to stream, and leaves the result open. Takes no lock.
+    ///
+    /// Call [`failure`](Self::failure) if the stream then breaks. Otherwise dropping the guard counts as a success.
+    #[inline]
+    pub fn responded(&mut self) {
+        if self.record(Ending::Success) {
+            self.progress = Progress::Responded;
+            self.slot.has_responded.store(true, Relaxed);
+        }
+    }
+
+    /// Whether the backend is ejected or unhealthy, or has enough consecutive failures for an ejection. Takes no lock.
+    ///
+    /// After a failure, it tells a failover from a broken backend apart from a retry of a request that may fail anywhere.
+    pub fn is_failing(&self) -> bool {
+        self.slot.is_suspected_beyond(Suspicion::ErrorProne)
+    }
+
+    /// Records a success and ends the request, with one atomic operation.
     #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn finish_successfully(mut self) {
         if self.record(Ending::Success) {
-            self.progress = Progress::Succeeded;
+            self.progress = Progress::Responded;
         }
+    }
+
+    /// Notes a poll of the response future, so that a timeout which drops the guard can count against the backend.
+    #[cfg(feature = "tower")]
+    #[inline]
+    pub(crate) fn track<R>(&mut self, poll: std::task::Poll<R>) -> std::task::Poll<R> {
+        let responses = RESPONSES.get();
+        if poll.is_ready() {
+            RESPONSES.set(responses.wrapping_add(1));
+            return poll;
+        }
+        let (since, is_timed) = match self.progress {
+            Progress::Started => (self.slot.clock.now(), false),
+            Progress::StartedAt(since) => (since, true),
+            Progress::Pending { since, is_timed, .. } => (since, is_timed),
+            Progress::Responded | Progress::Recorded => return poll,
+        };
+        self.progress = Progress::Pending { since, is_timed, responses };
+        poll
     }
 
     /// Returns whether this is the request's first result.
     #[inline]
     fn record(&mut self, ending: Ending) -> bool {
         match self.progress {
-            Progress::Started => {}
+            Progress::Started | Progress::Responded => {}
             Progress::StartedAt(start) => self.slot.observe(start, ending),
-            Progress::Recorded | Progress::Succeeded => return false,
+            Progress::Pending { since, is_timed, responses } => {
+                self.end_wait(since, is_timed, responses, ending)
+            }
+            Progress::Recorded => return false,
         }
         self.progress = Progress::Recorded;
         true
     }
+
+    #[inline(never)]
+    fn end_wait(&self, since: Time, is_timed: bool, responses: u32, ending: Ending) {
+        if is_timed {
+            self.slot.observe(since, ending);
+        }
+        if ending == Ending::Cancelled && responses == RESPONSES.get() {
+            if let Some(shared) = self.slot.shared.upgrade() {
+                shared.record_abandoned(&self.slot, since);
+            }
+        }
+    }
 }
 
 impl<T> Slot<T> {
+    #[inline]
+    pub(crate) fn is_suspected_beyond(&self, suspicion: Suspicion) -> bool {
+        self.suspicion.load(Relaxed) > suspicion as u8
+    }
+
     /// Not inlined, so that the guard's code stays small enough to be.
     #[inline(never)]
     fn observe(&self, start: Time, ending: Ending) {
@@ -144,8 +224,9 @@ impl<T> Deref for Pick<T> {
 impl<T> Drop for Pick<T> {
     #[inline]
     fn drop(&mut self) {
+        let has_succeeded = matches!(self.progress, Progress::Responded);
         self.record(Ending::Cancelled);
-        if self.slot.in_flight.leave(matches!(self.progress, Progress::Succeeded).into()) {
+        if self.slot.in_flight.leave(has_succeeded.into()) {
             self.slot.idle.notify_waiters();
         }
     }

@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_resilience::{Health, Liveness, NodeId, Time};
+use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
+use crate::affinity::Affinity;
 use crate::pick::Slot;
+use crate::results::{Results, Suspicion};
 use crate::routes::{Candidate, Random, Routes, Tier};
-use crate::{Backend, BackendState, BackendStatus, Config, Error, Policy, affinity};
+use crate::{Backend, BackendState, BackendStatus, Config, Error, Policy};
 
 pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
     pub(crate) health: Health,
     is_panicking: bool,
+    /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests too.
+    pub(crate) are_all_failing: bool,
 }
 
 pub(crate) struct Entry<T> {
@@ -21,18 +26,23 @@ pub(crate) struct Entry<T> {
     weight: u32,
     zone: Option<String>,
     /// Set by `Balancer::drain`.
-    pub(crate) is_drained: bool,
+    is_drained: bool,
     /// Never `Draining`.
     health: BackendState,
+    /// Whether it fails its active checks, which an ejection hides in `health`.
+    fails_checks: bool,
+    /// Whether it has enough consecutive failures for an ejection, even if the cap prevents one.
+    is_failing: bool,
+    results: Results,
     /// The slow-start step, 1 to [`STEPS`].
     step: u32,
-    /// Whether it joined an empty list and has not failed since, and so skips slow start.
+    /// Whether it joined an empty list and has been in service since, and so skips slow start.
     is_initial: bool,
 }
 
 impl<T> Registry<T> {
     pub(crate) fn new(health: Health) -> Self {
-        Self { entries: BTreeMap::new(), health, is_panicking: false }
+        Self { entries: BTreeMap::new(), health, is_panicking: false, are_all_failing: false }
     }
 
     /// Adds backends that are not in the list yet, reweights the others, and returns the entries that are gone.
@@ -54,37 +64,64 @@ impl<T> Registry<T> {
                 zone: None,
                 is_drained: false,
                 health: BackendState::Unchecked,
+                fails_checks: false,
+                is_failing: false,
+                results: Results::default(),
                 step: STEPS,
                 is_initial,
             });
             (entry.weight, entry.zone) = (weight, zone);
             self.health.insert(now, id);
+            self.health.set_draining(now, id, entry.is_draining());
         }
         gone
     }
 
-    pub(crate) fn entry(&mut self, name: String) -> Result<&mut Entry<T>, Error> {
-        self.entries.get_mut(&id_of(&name)).ok_or(Error::UnknownBackend(name))
+    pub(crate) fn set_drained(
+        &mut self,
+        now: Time,
+        name: String,
+        is_drained: bool,
+    ) -> Result<Arc<Slot<T>>, Error> {
+        let entry = self.entries.get_mut(&id_of(&name)).ok_or(Error::UnknownBackend(name))?;
+        entry.is_drained = is_drained;
+        self.health.set_draining(now, entry.slot.id, entry.is_draining());
+        Ok(entry.slot.clone())
     }
 
-    /// Records a failure after the successes that preceded it. Returns whether that ejected the backend.
+    /// Records a failure after the successes that preceded it. Returns whether the routes need a rebuild.
     pub(crate) fn record_failure(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> bool {
-        // A backend that was removed and added again does not inherit the failures of its old requests.
-        if !self.entries.get(&slot.id).is_some_and(|entry| Arc::ptr_eq(&entry.slot, slot)) {
-            return false;
-        }
+        let Some(entry) = entry_of(&mut self.entries, slot) else { return false };
         let was_suspected = self.health.is_suspected(slot.id);
-        report_successes(&mut self.health, now, slot, config);
+        entry.report_successes(&mut self.health, now, config);
+        entry.results.failed();
         self.health.record(now, slot.id, false);
-        self.health.is_suspected(slot.id) != was_suspected
+        entry.judge(config) || self.health.is_suspected(slot.id) != was_suspected
+    }
+
+    /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.
+    pub(crate) fn record_abandoned(
+        &mut self,
+        now: Time,
+        slot: &Arc<Slot<T>>,
+        sent: Time,
+        config: &Config,
+    ) -> Option<u32> {
+        let entry = entry_of(&mut self.entries, slot)?;
+        entry.report_successes(&mut self.health, now, config);
+        let since = entry.results.abandoned(sent, now, config.silence_max)?;
+        // If no backend answers, the requests may just be slow.
+        self.entries.values().find(|other| other.has_answered_since(since))?;
+        let requests = entry_of(&mut self.entries, slot)?.results.take_abandoned();
+        Some(requests.min(config.outliers.consecutive.max(1)))
     }
 
     pub(crate) fn record_successes(&mut self, now: Time, config: &Config) {
-        self.entries.values().for_each(|entry| report_successes(&mut self.health, now, &entry.slot, config));
+        self.entries.values_mut().for_each(|entry| entry.report_successes(&mut self.health, now, config));
     }
 
     /// Brings each entry's health up to date. Returns whether the routes need a rebuild.
-    pub(crate) fn refresh(&mut self, now: Time) -> bool {
+    pub(crate) fn refresh(&mut self, now: Time, config: &Config) -> bool {
         let view = self.health.view(now);
         let mut changed = std::mem::replace(&mut self.is_panicking, view.is_panicking) != view.is_panicking;
         for endpoint in view.endpoints {
@@ -96,7 +133,7 @@ impl<T> Registry<T> {
                 (.., true) => BackendState::Healthy,
                 _ => BackendState::Unchecked,
             };
-            entry.is_initial &= !is_suspected;
+            entry.is_initial &= !is_suspected && !entry.is_draining();
             let step =
                 if entry.is_initial { STEPS } else { (endpoint.weight.get() * STEPS / 1_000_000).max(1) };
             if health != entry.health {
@@ -104,17 +141,28 @@ impl<T> Registry<T> {
                 if matches!(entry.health, BackendState::Ejected | BackendState::Unhealthy) {
                     // The penalty for its failures would keep a recovered backend idle.
                     entry.slot.ewma.reset();
+                    entry.results.recovered();
                 }
             }
-            changed |= (health, step) != (entry.health, entry.step);
-            (entry.health, entry.step) = (health, step);
+            let new = (health, step, endpoint.fails_checks);
+            changed |= new != (entry.health, entry.step, entry.fails_checks);
+            (entry.health, entry.step, entry.fails_checks) = new;
+            changed |= entry.judge(config);
         }
+        let mut serving =
+            self.entries.values().filter(|it| it.health == BackendState::Healthy && !it.is_draining());
+        self.are_all_failing = serving.all(|entry| entry.is_failing);
         changed
     }
 
-    /// Builds the tiers: the local zone, the other zones, and backends that await their first check.
+    /// Builds the tiers: the local zone, the other zones, backends that await their first check, and the last resorts.
     pub(crate) fn routes(&self, config: &Config, previous: &Routes<T>, random: &Random) -> Routes<T> {
-        let is_usable = |entry: &Entry<T>| self.is_panicking || entry.health == BackendState::Healthy;
+        let is_usable = |entry: &Entry<T>| match entry.health {
+            BackendState::Healthy => true,
+            BackendState::Ejected if self.are_all_failing && !entry.fails_checks => true,
+            _ => self.is_panicking,
+        };
+        let is_throttled = |entry: &Entry<T>| entry.is_failing && !self.is_panicking;
         let is_local = |entry: &Entry<T>| config.zone.is_some() && entry.zone == config.zone;
         let weight = |entry: &Entry<T>| match config.policy {
             Policy::RoundRobin => entry.weight.min(1),
@@ -125,25 +173,32 @@ impl<T> Registry<T> {
         for entry in self.entries.values().filter(|it| is_local(it) && it.health != BackendState::Unchecked) {
             let weight = u64::from(weight(entry));
             local_total += weight;
-            local_healthy += if is_usable(entry) && !entry.is_drained { weight } else { 0 };
+            local_healthy +=
+                if is_usable(entry) && !is_throttled(entry) && !entry.is_drained { weight } else { 0 };
         }
         let prefers_local = config.zone_failover_below.is_reached(local_healthy, local_total);
 
-        let mut tiers = [const { Vec::new() }; 3];
+        let mut tiers = [const { Vec::new() }; 5];
         for entry in self.entries.values().filter(|entry| !entry.is_draining()) {
             let tier = match entry.health {
                 _ if is_usable(entry) => usize::from(prefers_local && !is_local(entry)),
                 BackendState::Unchecked => 2,
-                _ => continue,
+                _ => 3 + usize::from(entry.fails_checks),
             };
-            tiers[tier].push(Candidate { slot: &entry.slot, weight: weight(entry), step: entry.step });
+            let step = match entry.health {
+                _ if is_throttled(entry) => 1,
+                BackendState::Ejected => STEPS,
+                _ => entry.step,
+            };
+            tiers[tier].push(Candidate { slot: &entry.slot, weight: weight(entry), step });
         }
-        let ring = (config.policy == Policy::Affinity).then(|| {
+        let affinity = (config.policy == Policy::Affinity).then(|| {
             let weights: Vec<_> = self.entries.iter().map(|(id, entry)| (*id, entry.weight)).collect();
-            affinity::ring(&weights, previous.ring.as_ref())
+            Affinity::new(&weights, previous.affinity.as_ref())
         });
-        let tiers = tiers.iter().filter_map(|tier| Tier::new(tier, previous, random)).collect();
-        Routes { tiers, ring, backends: self.entries.len() }
+        let [tiers, last_resort] = [&tiers[..3], &tiers[3..]]
+            .map(|tiers| tiers.iter().filter_map(|tier| Tier::new(tier, previous, random)).collect());
+        Routes { tiers, last_resort, affinity, backends: self.entries.len() }
     }
 }
 
@@ -156,6 +211,39 @@ impl<T> Entry<T> {
             state: if self.is_draining() { BackendState::Draining } else { self.health },
             in_flight: self.slot.in_flight.count(),
         }
+    }
+
+    /// `Health` takes one result per call, so the batch is capped to bound the time under the lock.
+    fn report_successes(&mut self, health: &mut Health, now: Time, config: &Config) {
+        let successes =
+            self.slot.in_flight.take_successes().min(SUCCESSES_MAX.max(config.outliers.minimum_calls));
+        (0..successes).for_each(|_| health.record(now, self.slot.id, true));
+        if self.slot.has_responded.swap(false, Relaxed) || successes > 0 {
+            self.results.answered(now, successes as u32);
+        }
+    }
+
+    fn has_answered_since(&self, since: Time) -> bool {
+        self.results.answered_at > since
+            || self.slot.in_flight.has_successes()
+            || self.slot.has_responded.load(Relaxed)
+    }
+
+    /// Applies the recent results to picks. Returns whether the routes need a rebuild.
+    fn judge(&mut self, config: &Config) -> bool {
+        let OutlierConfig { consecutive, ejected_max, .. } = config.outliers;
+        let is_failing =
+            ejected_max > Rate::ZERO && (1..=self.results.failures_in_a_row).contains(&consecutive);
+        let suspicion =
+            if is_failing || matches!(self.health, BackendState::Ejected | BackendState::Unhealthy) {
+                Suspicion::Failing
+            } else if self.results.is_error_prone() {
+                Suspicion::ErrorProne
+            } else {
+                Suspicion::None
+            };
+        self.slot.suspicion.store(suspicion as u8, Relaxed);
+        std::mem::replace(&mut self.is_failing, is_failing) != is_failing
     }
 
     fn is_draining(&self) -> bool {
@@ -177,10 +265,12 @@ pub(crate) fn id_of(name: &str) -> NodeId {
     NodeId::new(KeyHash::of(name.as_bytes()).get())
 }
 
-/// `Health` takes one result per call, so the batch is capped to bound the time under the lock.
-fn report_successes<T>(health: &mut Health, now: Time, slot: &Slot<T>, config: &Config) {
-    let successes = slot.in_flight.take_successes().min(SUCCESSES_MAX.max(config.outliers.minimum_calls));
-    (0..successes).for_each(|_| health.record(now, slot.id, true));
+/// A backend that was removed and added again does not inherit the results of its old requests.
+fn entry_of<'a, T>(
+    entries: &'a mut BTreeMap<NodeId, Entry<T>>,
+    slot: &Arc<Slot<T>>,
+) -> Option<&'a mut Entry<T>> {
+    entries.get_mut(&slot.id).filter(|entry| Arc::ptr_eq(&entry.slot, slot))
 }
 
 const STEPS: u32 = 10;

@@ -4,17 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use quorate_resilience::{NodeId, Time};
-use quorate_ring::Ring;
 
+use crate::affinity::Affinity;
 use crate::pick::Slot;
+use crate::results::Suspicion;
 use crate::schedule::{Schedule, below};
-use crate::{NoBackend, Policy, Tried, affinity, tried};
+use crate::{NoBackend, Policy, Tried, tried};
 
 pub(crate) struct Routes<T> {
     /// The usable backends, in order of preference. No tier is empty.
     pub(crate) tiers: Vec<Tier<T>>,
+    /// The ejected backends, and then those that fail their checks. No tier is empty.
+    pub(crate) last_resort: Vec<Tier<T>>,
     /// Present under [`Policy::Affinity`].
-    pub(crate) ring: Option<Ring>,
+    pub(crate) affinity: Option<Affinity>,
     /// The length of the backend list.
     pub(crate) backends: usize,
 }
@@ -45,6 +48,13 @@ pub(crate) struct Candidate<'a, T> {
     pub(crate) step: u32,
 }
 
+/// The backends that an attempt may go to.
+#[derive(Clone, Copy)]
+pub(crate) struct Eligible<'a> {
+    tried: &'a Tried,
+    suspicion_max: Suspicion,
+}
+
 /// A SplitMix64 generator that threads share.
 ///
 /// Racing threads may draw the same number. That does no harm here, and saves an atomic read-modify-write. The
@@ -62,21 +72,62 @@ impl<T> Routes<T> {
         random: &Random,
         now: Option<Time>,
     ) -> Result<&Arc<Slot<T>>, NoBackend> {
-        for tier in &self.tiers {
-            let member = match (&self.ring, tried.key) {
-                (Some(ring), Some(key)) => affinity::choose(ring, tier, key, tried),
-                _ if tried.is_empty() => Some(tier.first_attempt(policy, random, now)),
-                _ => tier.retry(policy, tried, random, now),
-            };
-            if let Some(member) = member {
-                return Ok(&member.slot);
-            }
-        }
-        Err(match (self.backends, self.tiers.len()) {
+        let member = match (self.tiers.first(), &self.affinity, tried.key) {
+            (None, ..) => None,
+            _ if !tried.is_empty() => self.retry(&self.tiers, policy, tried, random, now),
+            (Some(tier), Some(affinity), Some(key)) => affinity.choose(tier, key, Eligible::all()),
+            (Some(tier), ..) => Some(tier.first_attempt(policy, random, now)),
+        };
+        member.map(|member| &member.slot).ok_or_else(|| self.no_backend(self.tiers.len()))
+    }
+
+    /// Like [`choose`](Self::choose), but goes on to the backends that are out of service.
+    pub(crate) fn choose_last_resort(
+        &self,
+        policy: Policy,
+        tried: &Tried,
+        random: &Random,
+        now: Option<Time>,
+    ) -> Result<&Arc<Slot<T>>, NoBackend> {
+        self.choose(policy, tried, random, now).or_else(|_| {
+            let member = self.retry(&self.last_resort, policy, tried, random, now);
+            member
+                .map(|member| &member.slot)
+                .ok_or(self.no_backend(self.tiers.len() + self.last_resort.len()))
+        })
+    }
+
+    /// Chooses among the least suspected of the untried backends, since a request has few attempts.
+    #[cold]
+    fn retry<'a>(
+        &self,
+        tiers: &'a [Tier<T>],
+        policy: Policy,
+        tried: &Tried,
+        random: &Random,
+        now: Option<Time>,
+    ) -> Option<&'a Member<T>> {
+        [Suspicion::None, Suspicion::ErrorProne, Suspicion::Failing].into_iter().find_map(|suspicion_max| {
+            let eligible = Eligible { tried, suspicion_max };
+            tiers.iter().find_map(|tier| match (&self.affinity, tried.key) {
+                (Some(affinity), Some(key)) => affinity.choose(tier, key, eligible),
+                _ => tier.retry(policy, eligible, random, now),
+            })
+        })
+    }
+
+    fn no_backend(&self, tiers: usize) -> NoBackend {
+        match (self.backends, tiers) {
             (0, _) => NoBackend::Empty,
             (_, 0) => NoBackend::Unavailable,
             _ => NoBackend::AllTried,
-        })
+        }
+    }
+}
+
+impl<T> Default for Routes<T> {
+    fn default() -> Self {
+        Self { tiers: Vec::new(), last_resort: Vec::new(), affinity: None, backends: 0 }
     }
 }
 
@@ -101,9 +152,7 @@ impl<T> Tier<T> {
         });
         let members: Vec<_> = members.collect();
         let identity = |member: &Member<T>| (member.id, member.weight);
-        let same = previous
-            .tiers
-            .iter()
+        let same = (previous.tiers.iter().chain(&previous.last_resort))
             .find(|tier| tier.members.iter().map(identity).eq(members.iter().map(identity)));
         let schedule = match same {
             Some(tier) => tier.schedule.clone(),
@@ -122,7 +171,7 @@ impl<T> Tier<T> {
         match policy {
             Policy::RoundRobin | Policy::WeightedRoundRobin => &self.members[self.schedule.next()],
             Policy::LeastRequests => {
-                self.least_loaded(&self.members[self.schedule.next()], &tried::NONE, random)
+                self.least_loaded(&self.members[self.schedule.next()], Eligible::all(), random)
             }
             Policy::PowerOfTwo | Policy::PeakEwma | Policy::Affinity => {
                 let [first, second] = self.schedule.sample(random.next());
@@ -132,27 +181,32 @@ impl<T> Tier<T> {
     }
 
     /// Retries leave the round robin alone. Otherwise a failing backend's turn would come round again sooner.
-    #[cold]
-    fn retry(&self, policy: Policy, tried: &Tried, random: &Random, now: Option<Time>) -> Option<&Member<T>> {
-        let first = self.sample_untried(tried, random)?;
+    fn retry(
+        &self,
+        policy: Policy,
+        eligible: Eligible<'_>,
+        random: &Random,
+        now: Option<Time>,
+    ) -> Option<&Member<T>> {
+        let first = self.sample(eligible, random)?;
         Some(match policy {
             Policy::RoundRobin | Policy::WeightedRoundRobin => first,
-            Policy::LeastRequests => self.least_loaded(first, tried, random),
+            Policy::LeastRequests => self.least_loaded(first, eligible, random),
             Policy::PowerOfTwo | Policy::PeakEwma | Policy::Affinity => {
-                better(first, self.sample_untried(tried, random)?, now)
+                better(first, self.sample(eligible, random)?, now)
             }
         })
     }
 
-    /// A weighted random choice among the untried members.
-    fn sample_untried(&self, tried: &Tried, random: &Random) -> Option<&Member<T>> {
-        let is_untried = |member: &&Member<T>| !tried.contains(member.id);
+    /// A weighted random choice among the eligible members.
+    fn sample(&self, eligible: Eligible<'_>, random: &Random) -> Option<&Member<T>> {
+        let is_eligible = |member: &&Member<T>| eligible.allows(member);
         let mut draws = (0..4).map(|_| &self.members[self.schedule.sample(random.next())[0]]);
-        draws.find(is_untried).or_else(|| {
-            let mut untried = self.members.iter().filter(is_untried);
-            let point = random.next().checked_rem(untried.clone().map(|member| member.weight).sum())?;
+        draws.find(is_eligible).or_else(|| {
+            let mut members = self.members.iter().filter(is_eligible);
+            let point = random.next().checked_rem(members.clone().map(|member| member.weight).sum())?;
             let mut sum = 0;
-            untried.find(|member| {
+            members.find(|member| {
                 sum += member.weight;
                 point < sum
             })
@@ -161,7 +215,12 @@ impl<T> Tier<T> {
 
     /// Keeps `first` if it is idle, so that shares follow the weights under light load.
     #[inline]
-    fn least_loaded<'a>(&'a self, first: &'a Member<T>, tried: &Tried, random: &Random) -> &'a Member<T> {
+    fn least_loaded<'a>(
+        &'a self,
+        first: &'a Member<T>,
+        eligible: Eligible<'_>,
+        random: &Random,
+    ) -> &'a Member<T> {
         if first.slot.in_flight.count() == 0 {
             return first;
         }
@@ -170,7 +229,7 @@ impl<T> Tier<T> {
         let mut best = (first.load(), first);
         for member in back.iter().chain(front) {
             let load = member.load();
-            if load < best.0 && !tried.contains(member.id) {
+            if load < best.0 && eligible.allows(member) && member.may_relieve(first) {
                 best = (load, member);
                 if load <= 1.0 {
                     break;
@@ -181,7 +240,28 @@ impl<T> Tier<T> {
     }
 }
 
+impl Eligible<'_> {
+    #[inline]
+    fn all() -> Self {
+        Self { tried: &tried::NONE, suspicion_max: Suspicion::Failing }
+    }
+
+    #[inline]
+    pub(crate) fn allows<T>(self, member: &Member<T>) -> bool {
+        !self.tried.contains(member.id)
+            && (self.suspicion_max == Suspicion::Failing
+                || !member.slot.is_suspected_beyond(self.suspicion_max))
+    }
+}
+
 impl<T> Member<T> {
+    /// Whether this backend may take a turn of `other`. One that fails fast looks idle, and would take them all.
+    #[inline]
+    fn may_relieve(&self, other: &Self) -> bool {
+        let allowed = Suspicion::ErrorProne as u8;
+        self.slot.suspicion.load(Relaxed) <= other.slot.suspicion.load(Relaxed).min(allowed)
+    }
+
     /// The load with one more request, at least 1.
     #[inline]
     fn load(&self) -> f32 {
@@ -215,7 +295,8 @@ fn better<'a, T>(first: &'a Member<T>, second: &'a Member<T>, now: Option<Time>)
         Some(now) => first.expected_latency(now) <= second.expected_latency(now),
         None => first.slot.in_flight.count() == 0 || first.load() <= second.load(),
     };
-    if keep_first { first } else { second }
+    // `|` avoids a branch that would be mispredicted half of the time.
+    if keep_first | !second.may_relieve(first) { first } else { second }
 }
 
 /// The SplitMix64 finaliser.

@@ -1,5 +1,7 @@
 //! The tower service.
 
+#[cfg(feature = "http")]
+mod streaming;
 mod waiting;
 
 use std::fmt;
@@ -12,6 +14,8 @@ use pin_project_lite::pin_project;
 use quorate_ring::KeyHash;
 use tower_service::Service;
 
+#[cfg(feature = "http")]
+pub use self::streaming::{StreamingBalance, StreamingFuture};
 use self::waiting::Waiting;
 use crate::balancer::lock;
 use crate::routes::Routes;
@@ -31,11 +35,12 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 /// let snapshots = futures_util::stream::iter([["10.0.0.1:80", "10.0.0.2:80"]]);
 /// let balancer = Balancer::new(Policy::PeakEwma)?;
 /// balancer.follow_with(snapshots, |address: &'static str| {
-///     service_fn(move |path: &'static str| async move { std::io::Result::Ok(format!("{address}{path}")) })
+///     service_fn(move |path: String| async move { std::io::Result::Ok(format!("{address}{path}")) })
 /// });
 /// balancer.ready().await;
 ///
-/// let response = Balance::new(balancer).oneshot("/users").await?;
+/// let service = Balance::new(balancer);
+/// let response = tokio::spawn(async move { service.oneshot("/users".to_owned()).await }).await??;
 /// assert!(response.ends_with(":80/users"));
 /// # Ok(()) }
 /// ```
@@ -48,13 +53,16 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 ///
 /// # Results
 ///
-/// A request is in flight until its response future completes. A dropped future counts as cancelled, so only a timeout
-/// inside the backend's service counts as a failure. A backend whose `poll_ready` fails gets a failure, and the request
-/// goes to another one.
+/// A request is in flight until its response future completes. For HTTP, use `until_body_ends` (feature `http`) to count
+/// the response body too. A backend whose `poll_ready` fails gets a failure, and the request goes to another one.
+///
+/// A dropped future counts as cancelled, unless its backend has answered nothing for
+/// [`Config::silence_max`](crate::Config::silence_max) while others have. A timeout around this service therefore ejects
+/// a frozen backend. A hedged request that is dropped because another one won does not count.
 ///
 /// # Errors
 ///
-/// The boxed error downcasts to [`NoBackend`] or to the backend's own error.
+/// The boxed error downcasts to [`NoBackend`], in which case nothing was sent, or to the backend's own error.
 pub struct Balance<S: Service<R>, R> {
     balancer: Balancer<S>,
     is_failure: IsFailure<S, R>,
@@ -68,6 +76,7 @@ pub struct Balance<S: Service<R>, R> {
 type RoutesCache<S> = Cache<Arc<ArcSwap<Routes<S>>>, Arc<Routes<S>>>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type IsFailure<S, R> = fn(&Result<<S as Service<R>>::Response, <S as Service<R>>::Error>) -> bool;
+type Responded<S, R> = (Result<<S as Service<R>>::Response, <S as Service<R>>::Error>, Pick<S>);
 type TriedOf<R> = fn(&R) -> Option<&Mutex<Tried>>;
 
 pin_project! {
@@ -205,17 +214,30 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Future for ResponseFuture<
 
     #[inline]
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let (result, pick) = ready!(self.poll_response(context))?;
+        pick.finish_successfully();
+        Poll::Ready(result.map_err(Into::into))
+    }
+}
+
+impl<S: Service<R, Error: Into<BoxError>> + Clone, R> ResponseFuture<S, R> {
+    /// Records a failure, but leaves a success to the caller. The outer error means that nothing was sent.
+    #[inline]
+    fn poll_response(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Responded<S, R>, BoxError>> {
         let mut this = self.project();
         loop {
             match this.state.as_mut().project() {
                 StateProjection::Sent { response, pick } => {
-                    let result = ready!(response.poll(context));
-                    match pick.take() {
-                        Some(mut pick) if (this.is_failure)(&result) => pick.failure(),
-                        Some(pick) => pick.finish_successfully(),
-                        None => {}
+                    let poll = response.poll(context);
+                    let result = ready!(pick.as_mut().expect(POLLED_AGAIN).track(poll));
+                    let mut pick = pick.take().expect(POLLED_AGAIN);
+                    if (this.is_failure)(&result) {
+                        pick.failure();
                     }
-                    return Poll::Ready(result.map_err(Into::into));
+                    return Poll::Ready(Ok((result, pick)));
                 }
                 StateProjection::Waiting { waiting } => {
                     let sent = ready!(waiting.poll_send(context))?;
@@ -244,3 +266,5 @@ impl<S: Service<R>, R> fmt::Debug for ResponseFuture<S, R> {
         f.debug_struct("ResponseFuture").finish_non_exhaustive()
     }
 }
+
+const POLLED_AGAIN: &str = "a future is not polled after it completes";

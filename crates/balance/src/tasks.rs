@@ -81,7 +81,7 @@ fn pass<T: Send + Sync + 'static>(
             checks.spawn(run_check(check.clone(), entry.slot.clone(), question));
         }
     }
-    if registry.refresh(now) {
+    if registry.refresh(now, &shared.config) {
         shared.publish(&registry);
     }
     let report_at = now + shared.config.outliers.every / 10;

@@ -5,7 +5,11 @@ use quorate_balance::{Balancer, Policy, Tried};
 use crate::support::*;
 
 fn owners(balancer: &Balancer<usize>) -> Vec<usize> {
-    (0..4_000u32).map(|key| *balancer.pick_by_key(key.to_le_bytes()).expect("a usable backend")).collect()
+    owners_of(balancer, 4_000)
+}
+
+fn owners_of(balancer: &Balancer<usize>, keys: u32) -> Vec<usize> {
+    (0..keys).map(|key| *balancer.pick_by_key(key.to_le_bytes()).expect("a usable backend")).collect()
 }
 
 fn share(owners: &[usize], backend: usize) -> usize {
@@ -68,4 +72,61 @@ async fn a_new_backend_takes_its_keys_gradually_and_each_moves_once() {
         before = after;
     }
     assert_near(share(&before, 3), 1_000, 20);
+}
+
+/// Asserts that keys move only to or from `backend`, and returns how many of 12,000 do.
+fn moved(before: &[u32], after: &[u32], backend: usize) -> usize {
+    let [before, after] =
+        [before, after].map(|weights| owners_of(&balancer(config(Policy::Affinity), weights), 12_000));
+    let moves: Vec<_> = before.into_iter().zip(after).filter(|(from, to)| from != to).collect();
+    let others = moves.iter().filter(|(from, to)| *from != backend && *to != backend).count();
+    assert_eq!(others, 0, "keys moved between other backends");
+    moves.len()
+}
+
+#[test]
+fn one_more_backend_takes_only_its_share_of_keys() {
+    for weight in [1, 100, 65_535, u32::MAX] {
+        assert_near(moved(&[weight; 32], &[weight; 33], 32), 12_000 / 33, 25);
+    }
+}
+
+#[test]
+fn a_change_of_one_weight_moves_only_that_backends_keys() {
+    for weight in [0, 20, 4_000, u32::MAX] {
+        moved(&[10, 100, 200, 5_000], &[weight, 100, 200, 5_000], 0);
+        moved(&[10, 100, 200], &[weight, 100, 200], 0);
+    }
+}
+
+/// The first is the placement of version 0.1.1.
+#[test]
+fn placement_is_frozen_at_high_weights() {
+    let placed = |weights: &[u32]| owners(&balancer(config(Policy::Affinity), weights));
+    assert_eq!(placed(&[100; 32])[..12], [9, 22, 19, 10, 15, 2, 11, 7, 0, 12, 7, 25]);
+    assert_eq!(placed(&[9_000, 500, 4_000])[..12], [0, 0, 0, 0, 0, 2, 0, 2, 0, 2, 2, 0]);
+}
+
+#[test]
+fn keys_follow_weights_on_and_off_the_ring() {
+    let owners = owners(&balancer(config(Policy::Affinity), &[500, 500, 4_000]));
+    [400, 400, 3_200].into_iter().zip(0..).for_each(|(keys, at)| assert_near(share(&owners, at), keys, 15));
+}
+
+#[test]
+fn placement_does_not_depend_on_earlier_lists() {
+    let updated = balancer(config(Policy::Affinity), &[3, 1, 5_000, 2, 7]);
+    for weights in [&[3, 2, 1, 2][..], &[3, 9_000, 0, 2, 1, 1]] {
+        updated.update(weighted(weights)).unwrap();
+        assert_eq!(owners(&updated), owners(&balancer(config(Policy::Affinity), weights)));
+    }
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_full_ring_moves_at_most_twice_the_least_share() {
+    let [before, after] =
+        [32, 33].map(|count| owners(&balancer(config(Policy::Affinity), &vec![3_000; count])));
+    let moved = before.iter().zip(&after).filter(|(from, to)| from != to).count();
+    assert!(moved < 4_000 * 7 / 100, "{moved}");
 }

@@ -1,25 +1,11 @@
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use quorate_balance::BackendState::{Ejected, Healthy, Unchecked, Unhealthy};
-use quorate_balance::{Balancer, Config, NoBackend, Policy, Rate};
+use quorate_balance::{Balancer, NoBackend, Policy, Rate};
 
 use crate::support::*;
-
-/// A balancer whose checks take 10 ms, and the bit set of the backends that fail them.
-fn checked(config: Config, backends: usize) -> (Balancer<usize>, Arc<AtomicU32>) {
-    let down = Arc::new(AtomicU32::new(0));
-    let seen = down.clone();
-    let check = move |backend: &usize| {
-        let is_up = seen.load(Relaxed) >> backend & 1 == 0;
-        pass(10).map(move |()| is_up)
-    };
-    let balancer = Balancer::with_health_check(config, check).expect("valid config");
-    balancer.update(0..backends).expect("short list");
-    (balancer, down)
-}
 
 #[tokio::test(start_paused = true)]
 async fn consecutive_failures_eject_at_once_and_for_30_seconds() {

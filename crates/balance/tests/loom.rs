@@ -44,6 +44,22 @@ fn a_drain_that_has_to_wait_is_woken_and_no_success_is_lost() {
 }
 
 #[test]
+fn no_request_seems_to_hang_once_all_have_ended() {
+    loom::model(|| {
+        let ewma = Arc::new(Ewma::new(Duration::from_secs(10)));
+        let request = |ewma: &Ewma| {
+            ewma.begin(Time::ZERO);
+            ewma.observe(Time::ZERO, Time::from_millis(1), Ending::Success);
+        };
+        let other = ewma.clone();
+        let other = spawn(move || request(&other));
+        request(&ewma);
+        other.join().unwrap();
+        assert!(ewma.estimate(Time::from_millis(1_000)).unwrap() <= 1e6);
+    });
+}
+
+#[test]
 fn a_latency_peak_survives_a_concurrent_sample() {
     loom::model(|| {
         let (ewma, now) = (Arc::new(Ewma::new(Duration::from_secs(10))), Time::from_millis(1_000));

@@ -3,8 +3,11 @@
 mod affinity;
 mod config;
 mod health;
+mod outages;
 mod policies;
 mod service;
+mod silence;
+mod streaming;
 mod support;
 mod updates;
 mod zones;

@@ -1,5 +1,8 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_balance::{Backend, BackendState, Balancer, Config, Pick, Policy, Tried};
 
 pub(crate) const POLICIES: [Policy; 6] = [
@@ -26,6 +29,19 @@ pub(crate) fn balancer(config: Config, weights: &[u32]) -> Balancer<usize> {
     let balancer = Balancer::new(config).expect("valid config");
     balancer.update(weighted(weights)).expect("short list");
     balancer
+}
+
+/// A balancer whose checks take 10 ms, and the bit set of the backends that fail them.
+pub(crate) fn checked(config: Config, backends: usize) -> (Balancer<usize>, Arc<AtomicU32>) {
+    let down = Arc::new(AtomicU32::new(0));
+    let seen = down.clone();
+    let check = move |backend: &usize| {
+        let is_up = seen.load(Relaxed) >> backend & 1 == 0;
+        pass(10).map(move |()| is_up)
+    };
+    let balancer = Balancer::with_health_check(config, check).expect("valid config");
+    balancer.update(0..backends).expect("short list");
+    (balancer, down)
 }
 
 pub(crate) fn next(balancer: &Balancer<usize>) -> usize {

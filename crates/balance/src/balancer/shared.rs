@@ -1,0 +1,104 @@
+//! The state that a balancer's handles and tasks share, and the changes that take its lock.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use arc_swap::ArcSwap;
+use quorate_resilience::{Clock, Time, TokioClock};
+use tokio::sync::Notify;
+
+use super::lock;
+use crate::config::BACKENDS_MAX;
+use crate::ewma::Ewma;
+use crate::in_flight::InFlight;
+use crate::pick::Slot;
+use crate::registry::{Registry, id_of};
+use crate::routes::{Random, Routes};
+use crate::tasks::{Executor, Task};
+use crate::{Backend, Config, Error};
+
+pub(crate) struct Shared<T> {
+    pub(super) routes: Arc<ArcSwap<Routes<T>>>,
+    pub(super) random: Random,
+    pub(crate) config: Config,
+    pub(crate) clock: TokioClock,
+    pub(super) registry: Mutex<Registry<T>>,
+    /// Wakes the maintenance task.
+    pub(crate) wake: Arc<Notify>,
+    /// Notified when the routes are replaced.
+    pub(super) published: Arc<Notify>,
+    pub(super) maintenance: Mutex<Option<Task>>,
+    pub(super) follower: Mutex<Option<Task>>,
+    pub(super) executor: Executor,
+}
+
+impl<T> Shared<T> {
+    pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<T>> {
+        lock(&self.registry)
+    }
+
+    pub(crate) fn update<A>(
+        self: &Arc<Self>,
+        backends: impl IntoIterator<Item: Into<Backend<A>>>,
+        mut connect: impl FnMut(A) -> T,
+    ) -> Result<(), Error> {
+        let mut by_id = BTreeMap::new();
+        for backend in backends.into_iter().map(Into::into) {
+            by_id.entry(id_of(&backend.name)).or_insert(backend);
+            if by_id.len() > BACKENDS_MAX {
+                return Err(Error::TooManyBackends { max: BACKENDS_MAX });
+            }
+        }
+        let mut registry = self.registry();
+        let now = self.clock.now();
+        let gone = registry.replace(now, by_id, |id, name, address| Slot {
+            in_flight: InFlight::default(),
+            ewma: Ewma::new(self.config.ewma_decay),
+            suspicion: 0.into(),
+            has_responded: false.into(),
+            id,
+            name,
+            value: connect(address),
+            clock: self.clock,
+            idle: Notify::new(),
+            shared: Arc::downgrade(self),
+        });
+        self.apply(&mut registry);
+        // Dropping a value runs the user's code, so release the lock first.
+        drop(registry);
+        drop(gone);
+        Ok(())
+    }
+
+    pub(crate) fn record_failure(&self, slot: &Arc<Slot<T>>) {
+        let mut registry = self.registry();
+        if registry.record_failure(self.clock.now(), slot, &self.config) {
+            self.apply(&mut registry);
+        } else if registry.are_all_failing {
+            // Look for another backend's success now, rather than at the next report.
+            self.wake.notify_one();
+        }
+    }
+
+    /// Records that the caller gave up on a request that had waited since `sent`.
+    pub(crate) fn record_abandoned(&self, slot: &Arc<Slot<T>>, sent: Time) {
+        if !self.config.silence_max.is_zero() {
+            let failures = self.registry().record_abandoned(self.clock.now(), slot, sent, &self.config);
+            (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
+        }
+    }
+
+    /// Makes a change of the registry take effect.
+    pub(super) fn apply(&self, registry: &mut Registry<T>) {
+        registry.refresh(self.clock.now(), &self.config);
+        self.publish(registry);
+        self.wake.notify_one();
+    }
+
+    /// Replaces the routes. The caller holds the registry's lock, which orders the replacements.
+    pub(crate) fn publish(&self, registry: &Registry<T>) {
+        let routes = registry.routes(&self.config, &self.routes.load(), &self.random);
+        self.routes.store(Arc::new(routes));
+        self.published.notify_waiters();
+    }
+}
