@@ -57,8 +57,7 @@ use crate::{ConfigError, Rate};
 /// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`] consecutive
 ///   failures or timeouts.
 /// - Each ejection rests on results that arrived after the previous one ended.
-/// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`], or while no other is usable and not draining. When
-///   no such endpoint is left, the next view ends the ejections of those that can take over.
+/// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`].
 /// - A passing check that began during an ejection ends it. If the endpoint is ejected again before it has served a
 ///   healthy interval, only a pass that follows a failed check does, so a check that misses the fault misleads once.
 /// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`] of the
@@ -81,6 +80,7 @@ pub struct Health {
     /// Check timeouts and ejection ends.
     dues: BTreeSet<(Time, NodeId)>,
     ejected: usize,
+    keeps_last: bool,
     questions: u64,
     look_at: Option<Time>,
     /// When the last slow start ends; `stepped` is its latest published step.
@@ -144,6 +144,7 @@ impl Health {
             asks: BTreeSet::new(),
             dues: BTreeSet::new(),
             ejected: 0,
+            keeps_last: false,
             questions: 0,
             look_at: None,
             slow_until: Time::ZERO,
@@ -152,6 +153,15 @@ impl Health {
             time: Onward::default(),
             rng: Rng::from_seed(crate::seed::or_own(config.seed)),
         })
+    }
+
+    /// Keeps the last endpoint in service, for a load balancer that does not use panic mode.
+    ///
+    /// An endpoint is then ejected only while another is usable and not [draining](Self::set_draining). When none is
+    /// left, the next view ends the ejections of those that can take over. Failed checks still make an endpoint unusable.
+    #[must_use]
+    pub fn keeping_last_endpoint(self) -> Self {
+        Self { keeps_last: true, ..self }
     }
 
     /// Adds an endpoint unless it is already present. Returns `false` if that would exceed `endpoints_max`.
@@ -183,10 +193,12 @@ impl Health {
 
     /// Sets whether the caller withholds calls from an endpoint, for example to restart it.
     ///
-    /// The view still reports its health. It cannot take over from an ejected endpoint, and it starts slowly afterwards.
+    /// The view still reports its health. It starts slowly when the drain ends.
     pub fn set_draining(&mut self, now: Time, node: NodeId, is_draining: bool) {
-        let now = self.advance(now);
-        self.change(node, |endpoint| endpoint.set_draining(now, is_draining));
+        if self.endpoints.get(&node).is_some_and(|endpoint| endpoint.is_draining != is_draining) {
+            let now = self.advance(now);
+            self.change(node, |endpoint| endpoint.set_draining(now, is_draining));
+        }
     }
 
     /// Starts and returns the next health check that is due, if any.

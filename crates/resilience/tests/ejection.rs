@@ -128,7 +128,7 @@ fn a_check_that_sees_the_fault_ends_each_ejection() {
 
 #[test]
 fn the_last_host_that_can_serve_is_not_left_ejected() {
-    let (mut health, now, other) = (pair(), Time::from_millis(1), NodeId::new(1));
+    let (mut health, now, other) = (pair().keeping_last_endpoint(), Time::from_millis(1), NodeId::new(1));
     health.set_draining(now, other, true);
     fail_five(&mut health, now);
     assert!(!is_ejected(&mut health, now));

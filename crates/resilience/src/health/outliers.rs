@@ -45,7 +45,7 @@ impl Health {
         let most = share.max(u64::from(all > 1 && outliers.ejected_max > Rate::ZERO));
         let has_substitute =
             || self.endpoints.iter().any(|(other, endpoint)| *other != node && endpoint.is_serving());
-        if self.ejected as u64 >= most || !has_substitute() {
+        if self.ejected as u64 >= most || (self.keeps_last && !has_substitute()) {
             return;
         }
         self.change(node, |endpoint| {
@@ -56,7 +56,7 @@ impl Health {
     }
 
     pub(super) fn readmit_if_none_serves(&mut self, now: Time) {
-        if self.ejected == 0 || self.endpoints.values().any(Endpoint::is_serving) {
+        if !self.keeps_last || self.ejected == 0 || self.endpoints.values().any(Endpoint::is_serving) {
             return;
         }
         let ejected = self.endpoints.iter().filter(|(_, endpoint)| endpoint.can_serve());
