@@ -57,11 +57,11 @@ pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 #[repr(C)]
 pub(crate) struct Slot<T> {
     pub(crate) in_flight: InFlight,
-    pub(crate) ewma: Ewma,
     /// A [`Suspicion`].
     pub(crate) suspicion: AtomicU8,
     /// Whether a streamed response has begun since the last report of successes.
     pub(crate) has_responded: AtomicBool,
+    pub(crate) ewma: Ewma,
     pub(crate) clock: TokioClock,
     pub(crate) value: T,
     /// The hash of the name.

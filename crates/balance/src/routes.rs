@@ -291,12 +291,13 @@ impl Random {
 /// The better of two choices: by latency if `now` is set, and otherwise by requests in flight.
 #[inline]
 fn better<'a, T>(first: &'a Member<T>, second: &'a Member<T>, now: Option<Time>) -> &'a Member<T> {
-    let keep_first = match now {
+    let is_first_better = match now {
         Some(now) => first.expected_latency(now) <= second.expected_latency(now),
-        None => first.slot.in_flight.count() == 0 || first.load() <= second.load(),
+        None if first.slot.in_flight.count() == 0 => return first,
+        None => first.load() <= second.load(),
     };
     // `|` avoids a branch that would be mispredicted half of the time.
-    if keep_first | !second.may_relieve(first) { first } else { second }
+    if is_first_better | !second.may_relieve(first) { first } else { second }
 }
 
 /// The SplitMix64 finaliser.

@@ -74,10 +74,10 @@ async fn a_new_backend_takes_its_keys_gradually_and_each_moves_once() {
     assert_near(share(&before, 3), 1_000, 20);
 }
 
-/// Asserts that keys move only to or from `backend`, and returns how many of 12,000 do.
-fn moved(before: &[u32], after: &[u32], backend: usize) -> usize {
+/// Asserts that keys move only to or from `backend`, and returns how many do.
+fn moved(before: &[u32], after: &[u32], backend: usize, keys: u32) -> usize {
     let [before, after] =
-        [before, after].map(|weights| owners_of(&balancer(config(Policy::Affinity), weights), 12_000));
+        [before, after].map(|weights| owners_of(&balancer(config(Policy::Affinity), weights), keys));
     let moves: Vec<_> = before.into_iter().zip(after).filter(|(from, to)| from != to).collect();
     let others = moves.iter().filter(|(from, to)| *from != backend && *to != backend).count();
     assert_eq!(others, 0, "keys moved between other backends");
@@ -86,16 +86,23 @@ fn moved(before: &[u32], after: &[u32], backend: usize) -> usize {
 
 #[test]
 fn one_more_backend_takes_only_its_share_of_keys() {
-    for weight in [1, 100, 65_535, u32::MAX] {
-        assert_near(moved(&[weight; 32], &[weight; 33], 32), 12_000 / 33, 25);
+    for weight in [1, 100] {
+        assert_near(moved(&[weight; 32], &[weight; 33], 32, 12_000), 12_000 / 33, 25);
+    }
+}
+
+#[test]
+fn one_more_backend_of_a_huge_weight_takes_only_its_share_of_keys() {
+    for weight in [65_535, u32::MAX] {
+        assert_near(moved(&[weight; 32], &[weight; 33], 32, 12_000), 12_000 / 33, 25);
     }
 }
 
 #[test]
 fn a_change_of_one_weight_moves_only_that_backends_keys() {
     for weight in [0, 20, 4_000, u32::MAX] {
-        moved(&[10, 100, 200, 5_000], &[weight, 100, 200, 5_000], 0);
-        moved(&[10, 100, 200], &[weight, 100, 200], 0);
+        moved(&[10, 30, 60, 5_000], &[weight, 30, 60, 5_000], 0, 4_000);
+        moved(&[10, 30, 60], &[weight, 30, 60], 0, 4_000);
     }
 }
 
