@@ -7,7 +7,7 @@
 //! | Hold a permit until a body ends | [`UntilBodyEndsLayer`], [`GuardedBody`] |
 //! | Classify a server's own responses | [`ByServerStatus`] |
 //! | Report whether dependencies work | [`ReadinessEndpoint`] |
-//! | Retry a client's requests | [`ClientLayer`] |
+//! | Retry the requests of hyper, reqwest or tonic | [`ClientLayer`] |
 //! | Classify responses in your own pipeline | [`ByStatus`] |
 //!
 //! The server layers keep the inner service's error type, so axum needs no `HandleErrorLayer`. They reject a gRPC request
@@ -35,6 +35,8 @@
 mod body;
 mod client;
 mod forwarded;
+#[cfg(feature = "tonic")]
+mod grpc;
 mod load_shed;
 mod proxies;
 mod quota_headers;
@@ -45,8 +47,18 @@ mod server_status;
 mod status;
 mod until_body_ends;
 
+#[cfg(feature = "reqwest")]
+pub use reqwest;
+#[cfg(feature = "tonic")]
+pub use tonic;
+
 pub use self::body::{BodyEnd, GuardedBody};
+pub use self::client::body::ReplayBody;
+pub use self::client::error::ClientError;
+pub use self::client::replay::{ReplayLayer, ReplayService};
 pub use self::client::{ClientLayer, ClientService};
+#[cfg(feature = "tonic")]
+pub use self::grpc::ByGrpcStatus;
 pub use self::load_shed::{LoadShedLayer, LoadShedService};
 pub use self::proxies::{InvalidNetwork, TrustedProxies};
 pub use self::rate_limit::{RateLimitLayer, RateLimitService};
@@ -54,6 +66,17 @@ pub use self::readiness::ReadinessEndpoint;
 pub use self::server_status::ByServerStatus;
 pub use self::status::ByStatus;
 pub use self::until_body_ends::{UntilBodyEndsLayer, UntilBodyEndsService};
+
+/// Shared with the client in `quorate-balance`. It is not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::client::body::{Replay, Upload};
+    pub use super::client::error::{Summary, timed_out};
+    pub use super::client::proof::{causes, grpc_deadline, is_grpc, is_idempotent, update_grpc_timeout};
+    #[cfg(feature = "reqwest")]
+    pub use super::client::with_reqwest::{Reqwest, from_reqwest, to_reqwest};
+    pub use super::status::classify_response;
+}
 
 #[cfg(doctest)]
 #[doc = include_str!("../docs/http.md")]

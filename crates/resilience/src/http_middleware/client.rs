@@ -1,51 +1,69 @@
 //! Retries and timeouts for HTTP clients.
 
+pub(super) mod body;
+pub(super) mod error;
+pub(super) mod proof;
+pub(super) mod replay;
+#[cfg(feature = "reqwest")]
+pub(super) mod with_reqwest;
+
 use std::error::Error;
 use std::future::Future;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::{Request, Response};
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use pin_project_lite::pin_project;
 use quorate_core::Outcome;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::ByStatus;
+use super::{ByStatus, ClientError, ReplayBody, ReplayLayer};
 use crate::{
     BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
     RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
 };
 
 type BoxError = Box<dyn Error + Send + Sync>;
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+const REPLAY_LIMIT: usize = 1 << 20;
 
 /// A tower layer that retries an HTTP client's requests where RFC 9110, section 9.2.2, allows it.
 ///
 /// ```
-/// use http_body_util::Full;
+/// use axum::body::Body;
 /// use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 /// use quorate_resilience::http_middleware::ClientLayer;
+/// use tower::Layer;
 ///
-/// let client = Client::builder(TokioExecutor::new()).build_http::<Full<&[u8]>>();
-/// let client = tower::ServiceBuilder::new().layer(ClientLayer::new()).service(client);
+/// let hyper = Client::builder(TokioExecutor::new()).build_http::<Body>();
+/// let client = ClientLayer::new().with_body(Body::new).layer(hyper);
 /// ```
 ///
 /// - A request is idempotent if its method is GET, HEAD, OPTIONS, TRACE, PUT or DELETE, or if it has an `Idempotency-Key`
 ///   header. It is retried after an error, a timeout or a status that [`ByStatus`] calls transient.
-/// - Any other request is retried only if the connection was refused.
+/// - Any other request is retried only with proof that it was not sent.
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
+/// - Timeouts end at the response head.
 ///
-/// Timeouts end at the response head. The request body must be `Clone`, as `Full`, `Empty` and `String` are. For streamed
-/// bodies, which include tonic's, use [`PipelineLayer::once`] with [`ByStatus`].
+/// | Inner client | Layer | Error |
+/// |---|---|---|
+/// | hyper with any body, or a tonic channel | [`with_body`](Self::with_body) | [`ClientError`] |
+/// | `reqwest::Client` (feature `reqwest`) | this one | [`ClientError`] |
+/// | hyper with a body that is `Clone` | this one | [`CallError`] |
+///
+/// In the last form, the proof is hyper's own connection error, a bare `io::Error` of kind `ConnectionRefused`, or
+/// [`NotSent`](crate::NotSent). A service between this layer and hyper must keep the request's extensions.
 #[doc(alias("retry", "Retry-After"))]
 #[derive(Clone, Debug)]
 pub struct ClientLayer {
-    idempotent: PipelineLayer<TokioClock, ByResponse>,
-    other: PipelineLayer<TokioClock, ByResponse>,
+    idempotent: PipelineLayer<TokioClock>,
+    other: PipelineLayer<TokioClock>,
 }
 
 impl ClientLayer {
@@ -73,9 +91,21 @@ impl ClientLayer {
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
         let layer = |stages| {
             let pipeline = Pipeline::new("http client", TokioClock::new(), stages)?;
-            Ok(PipelineLayer::new(Arc::new(pipeline)).judged(ByResponse))
+            Ok(PipelineLayer::new(Arc::new(pipeline)))
         };
         Ok(Self { idempotent: layer(stages.clone().idempotent())?, other: layer(stages)? })
+    }
+
+    /// Converts to a layer that takes any request body and replays it, up to a limit.
+    ///
+    /// `wrap` makes the inner client's body type: pass `axum::body::Body::new`, `tonic::body::Body::new` for a tonic
+    /// channel, or `|body| body` for a hyper client that has no other use.
+    pub fn with_body<B>(self, wrap: fn(ReplayBody) -> B) -> ReplayLayer<B> {
+        ReplayLayer::new(self, wrap)
+    }
+
+    fn pipeline(&self, is_idempotent: bool) -> PipelineLayer<TokioClock> {
+        if is_idempotent { self.idempotent.clone() } else { self.other.clone() }
     }
 }
 
@@ -113,26 +143,36 @@ where
         self.inner.poll_ready(cx).map_err(|error| CallError::failed(error, Outcome::NotDone))
     }
 
-    fn call(&mut self, request: Request<In>) -> Self::Future {
-        let is_idempotent =
-            request.method().is_idempotent() || request.headers().contains_key("idempotency-key");
-        let layer = if is_idempotent { &self.layer.idempotent } else { &self.layer.other };
+    fn call(&mut self, mut request: Request<In>) -> Self::Future {
+        let judge = ByResponse(watch_connection(&mut request));
+        let layer = self.layer.pipeline(proof::is_idempotent(request.method(), request.headers()));
         let clone = self.inner.clone();
-        layer.layer(std::mem::replace(&mut self.inner, clone)).call(request)
+        layer.judged(judge).layer(std::mem::replace(&mut self.inner, clone)).call(request)
     }
 }
 
-/// [`ByStatus`], which also knows that a request was not sent if its connection was refused.
-#[derive(Clone, Copy, Debug)]
-pub struct ByResponse;
+/// Asks hyper to report when the request gets a connection. Returns `None` if the caller has asked already, because a
+/// request has room for one listener.
+fn watch_connection<B>(request: &mut Request<B>) -> Option<CaptureConnection> {
+    let theirs = std::mem::take(request.extensions_mut());
+    let (count, connection) = (theirs.len(), capture_connection(request));
+    request.extensions_mut().extend(theirs);
+    (request.extensions().len() > count).then_some(connection)
+}
+
+/// [`ByStatus`], which also knows when a request was not sent.
+#[derive(Clone, Debug)]
+pub struct ByResponse(Option<CaptureConnection>);
 
 impl<B> Judge<Response<B>, BoxError> for ByResponse {
     fn judge(&self, result: &Result<Response<B>, BoxError>) -> Verdict {
-        let error = result.as_ref().err().map(|error| &**error as &(dyn Error + 'static));
-        let is_refused = std::iter::successors(error, |error| (*error).source())
-            .filter_map(|error| error.downcast_ref::<io::Error>())
-            .any(|error| error.kind() == io::ErrorKind::ConnectionRefused);
-        if is_refused { Verdict::Failure(Failure::new(Outcome::NotDone)) } else { ByStatus.judge(result) }
+        let Err(error) = result else { return ByStatus.judge(result) };
+        // A connection error may be that of a redirect's target. Then either hyper has connected before, or the error is
+        // wrapped by a client that hides its connections, such as reqwest.
+        let has_connected = self.0.as_ref().is_none_or(|capture| capture.connection_metadata().is_some());
+        let is_not_sent = !has_connected
+            && proof::declares_not_sent(&**error).unwrap_or_else(|| proof::is_connect(&**error));
+        Verdict::Failure(Failure::new(if is_not_sent { Outcome::NotDone } else { Outcome::Unknown }))
     }
 }
 

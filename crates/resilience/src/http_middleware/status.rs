@@ -26,23 +26,33 @@ pub struct ByStatus;
 
 impl<B, E> Judge<Response<B>, E> for ByStatus {
     fn judge(&self, result: &Result<Response<B>, E>) -> Verdict {
-        let transient = Failure::new(Outcome::Unknown);
-        let Ok(response) = result else { return Verdict::Failure(transient) };
-        let headers = response.headers();
-        let failure = match (response.status().as_u16(), text(headers, "grpc-status")) {
-            (200, Some("8" | "14")) | (429 | 503, _) => transient.for_load(),
-            (200, Some("2" | "4" | "13" | "15")) => Failure::permanent(Outcome::Unknown),
-            (200, Some(status)) if status != "0" => return Verdict::Neither,
-            (..400, _) => return Verdict::Success,
-            (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::Neither,
-            _ => transient,
-        };
-        Verdict::Failure(match text(headers, "grpc-retry-pushback-ms") {
-            // gRPC proposal A6: a value that does not parse means "do not retry".
-            Some(millis) => failure.with_pushback_millis(millis.parse().unwrap_or(-1)),
-            None => retry_after(headers).map_or(failure, |hint| failure.with_hint(hint)),
-        })
+        match result {
+            Ok(response) => classify_response(response),
+            Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
+        }
     }
+}
+
+/// [`ByStatus`] for a borrowed response.
+pub fn classify_response<B>(response: &Response<B>) -> Verdict {
+    classify(response.status().as_u16(), text(response.headers(), "grpc-status"), response.headers())
+}
+
+pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderMap) -> Verdict {
+    let transient = Failure::new(Outcome::Unknown);
+    let failure = match (status, grpc_status) {
+        (200, Some("8" | "14")) | (429 | 503, _) => transient.for_load(),
+        (200, Some("2" | "4" | "13" | "15")) => Failure::permanent(Outcome::Unknown),
+        (200, Some(status)) if status != "0" => return Verdict::Neither,
+        (..400, _) => return Verdict::Success,
+        (400..=407 | 409..=499 | 501 | 505, _) => return Verdict::Neither,
+        _ => transient,
+    };
+    Verdict::Failure(match text(headers, "grpc-retry-pushback-ms") {
+        // gRPC proposal A6: a value that does not parse means "do not retry".
+        Some(millis) => failure.with_pushback_millis(millis.parse().unwrap_or(-1)),
+        None => retry_after(headers).map_or(failure, |hint| failure.with_hint(hint)),
+    })
 }
 
 #[expect(clippy::disallowed_methods, reason = "without `Date`, an HTTP date is relative to the wall clock")]

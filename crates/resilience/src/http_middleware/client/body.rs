@@ -1,0 +1,325 @@
+//! Request bodies that can be sent again.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::{fmt, mem};
+
+use bytes::{Buf, Bytes};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
+use http_body_util::combinators::UnsyncBoxBody;
+use tokio::time::Instant;
+
+use super::{BoxError, proof};
+
+/// The request body of one attempt, as the inner HTTP client gets it.
+///
+/// It repeats what earlier attempts have read from the caller's body, and then continues with that body. Nothing is read
+/// ahead, so streaming and bidirectional calls are not delayed. The default value is an empty body.
+pub struct ReplayBody {
+    source: Arc<Mutex<Source>>,
+    progress: Arc<Mutex<Progress>>,
+    frames_read: usize,
+    bytes_read: u64,
+}
+
+/// The caller's request body. Frames are recorded until the last clone is dropped.
+#[derive(Clone)]
+pub struct Replay(Arc<Recording>);
+
+struct Recording {
+    source: Arc<Mutex<Source>>,
+    uploads: Mutex<Vec<Arc<Mutex<Progress>>>>,
+}
+
+/// Observes one attempt's body. Dropping it aborts the upload, unless the attempt was [`answered`](Self::answered).
+pub struct Upload(Arc<Mutex<Progress>>);
+
+struct Source {
+    /// `None` after its end or its error.
+    body: Option<UnsyncBoxBody<Bytes, BoxError>>,
+    has_failed: bool,
+    size: SizeHint,
+    /// The frames from number `discarded` on.
+    frames: Vec<Frame<Bytes>>,
+    discarded: usize,
+    /// The bytes that may still be recorded, or `None` once recording has stopped.
+    room: Option<usize>,
+    last_frame: Option<Instant>,
+    /// The attempts that wait for a frame. `body` wakes only the one that polled it last.
+    waiting: Vec<Waker>,
+}
+
+#[derive(Default)]
+struct Progress {
+    was_read: bool,
+    has_failed: bool,
+    is_answered: bool,
+    is_aborted: bool,
+    last_frame: Option<Instant>,
+    /// Set while the attempt waits for the caller's body.
+    waker: Option<Waker>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the request body cannot be sent again: it failed, or it exceeds the replay limit")]
+struct NotReplayable;
+
+#[derive(Debug, thiserror::Error)]
+#[error("the attempt was abandoned before the request body ended")]
+struct Aborted;
+
+impl Replay {
+    /// Records up to `limit` bytes of `body`.
+    pub fn new<B: Body<Error: Into<BoxError>> + Send + 'static>(body: B, limit: usize) -> Self {
+        if body.is_end_stream() {
+            return Self::from_bytes(Bytes::new());
+        }
+        let size = body.size_hint();
+        let room = (size.lower() <= limit as u64).then_some(limit);
+        let body = body.map_frame(|frame| frame.map_data(|mut data| data.copy_to_bytes(data.remaining())));
+        Self::from_parts(Some(body.map_err(Into::into).boxed_unsync()), size, Vec::new(), room)
+    }
+
+    /// A body that is already in memory, and so needs no limit.
+    pub fn from_bytes(bytes: Bytes) -> Self {
+        let size = SizeHint::with_exact(bytes.len() as u64);
+        let frames = if bytes.is_empty() { Vec::new() } else { vec![Frame::data(bytes)] };
+        Self::from_parts(None, size, frames, None)
+    }
+
+    fn from_parts(
+        body: Option<UnsyncBoxBody<Bytes, BoxError>>,
+        size: SizeHint,
+        frames: Vec<Frame<Bytes>>,
+        room: Option<usize>,
+    ) -> Self {
+        let (has_failed, discarded, last_frame, waiting) = Default::default();
+        let source = Source { body, has_failed, size, frames, discarded, room, last_frame, waiting };
+        Self(Arc::new(Recording { source: Arc::new(Mutex::new(source)), uploads: Mutex::default() }))
+    }
+
+    /// Starts an attempt's body. It aborts the uploads of answered attempts, whose responses are being retried.
+    pub fn start(&self) -> (ReplayBody, Upload) {
+        let progress = Arc::<Mutex<Progress>>::default();
+        let mut uploads = lock(&self.0.uploads);
+        uploads.iter().for_each(|earlier| abort_if(earlier, true));
+        uploads.push(progress.clone());
+        let upload = Upload(progress.clone());
+        (ReplayBody { source: self.0.source.clone(), progress, frames_read: 0, bytes_read: 0 }, upload)
+    }
+
+    /// Whether another attempt can send the whole body.
+    pub fn is_replayable(&self) -> bool {
+        let source = lock(&self.0.source);
+        source.discarded == 0 && !source.has_failed
+    }
+
+    /// Whether the caller's body returned an error, which is no fault of the server.
+    pub fn has_failed(&self) -> bool {
+        lock(&self.0.source).has_failed
+    }
+
+    /// When the caller's body last produced a frame.
+    pub fn last_frame(&self) -> Option<Instant> {
+        lock(&self.0.source).last_frame
+    }
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        lock(&self.source).room = None;
+    }
+}
+
+impl Upload {
+    /// Whether `error` proves that the attempt reached no server.
+    ///
+    /// A connection error alone does not: the inner client may have sent the request and then followed a redirect.
+    pub fn was_not_sent(&self, error: &(dyn Error + 'static)) -> bool {
+        let is_before_sending = || proof::causes(error).any(proof::is_before_sending);
+        !lock(&self.0).was_read && proof::declares_not_sent(error).unwrap_or_else(is_before_sending)
+    }
+
+    /// Since when the attempt has waited for the server, or `None` while it waits for the caller's body.
+    pub fn waiting_since(&self, start: Instant) -> Option<Instant> {
+        let progress = lock(&self.0);
+        progress.waker.is_none().then(|| progress.last_frame.unwrap_or(start))
+    }
+
+    /// Whether the request body returned an error to this attempt.
+    pub fn has_failed(&self) -> bool {
+        lock(&self.0).has_failed
+    }
+
+    /// Lets the upload continue beside the response.
+    pub fn answered(&mut self) {
+        lock(&self.0).is_answered = true;
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        abort_if(&self.0, false);
+    }
+}
+
+fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
+    let mut progress = lock(progress);
+    if progress.is_answered == is_answered {
+        progress.is_aborted = true;
+        let waker = progress.waker.take();
+        drop(progress);
+        waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Source {
+    fn poll_frame(
+        &mut self,
+        number: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let Some(index) = number.checked_sub(self.discarded).filter(|_| !self.has_failed) else {
+            return Poll::Ready(Some(Err(NotReplayable.into())));
+        };
+        if let Some(frame) = self.frames.get(index) {
+            return Poll::Ready(Some(Ok(copy(frame))));
+        }
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let Poll::Ready(next) = Pin::new(&mut *body).poll_frame(cx) else {
+            if !self.waiting.iter().any(|waker| waker.will_wake(cx.waker())) {
+                self.waiting.push(cx.waker().clone());
+            }
+            return Poll::Pending;
+        };
+        if !matches!(next, Some(Ok(_))) || body.is_end_stream() {
+            self.body = None;
+        }
+        self.last_frame = Some(Instant::now());
+        match &next {
+            Some(Ok(frame)) => self.record(frame),
+            Some(Err(_)) => self.has_failed = true,
+            None => {}
+        }
+        Poll::Ready(next)
+    }
+
+    fn record(&mut self, frame: &Frame<Bytes>) {
+        // Empty frames cost a byte, so that their number is bounded too.
+        let cost = frame.data_ref().map_or(0, |data| data.len().max(1));
+        self.room = self.room.and_then(|room| room.checked_sub(cost));
+        match self.room {
+            Some(_) => self.frames.push(copy(frame)),
+            None => self.discarded += mem::take(&mut self.frames).len() + 1,
+        }
+    }
+}
+
+impl ReplayBody {
+    /// Returns the whole body if it is one frame in memory. The attempt then counts as sent.
+    #[cfg(feature = "reqwest")]
+    pub(super) fn to_bytes(&self) -> Option<Bytes> {
+        let source = lock(&self.source);
+        let ([frame], None, 0, false) =
+            (&source.frames[..], &source.body, source.discarded, source.has_failed)
+        else {
+            return None;
+        };
+        lock(&self.progress).was_read = true;
+        frame.data_ref().cloned()
+    }
+
+    fn wake_others(&self) {
+        let waiting = mem::take(&mut lock(&self.source).waiting);
+        waiting.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Body for ReplayBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        {
+            let mut progress = lock(&self.progress);
+            if progress.is_aborted {
+                return Poll::Ready(Some(Err(Aborted.into())));
+            }
+            (progress.was_read, progress.waker) = (true, Some(cx.waker().clone()));
+        }
+        let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
+        if let Some(Ok(frame)) = &next {
+            self.frames_read += 1;
+            self.bytes_read += frame.data_ref().map_or(0, Bytes::len) as u64;
+        }
+        self.wake_others();
+        let mut progress = lock(&self.progress);
+        progress.has_failed |= matches!(next, Some(Err(_)));
+        (progress.last_frame, progress.waker) = (Some(Instant::now()), None);
+        Poll::Ready(next)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let source = lock(&self.source);
+        let is_end = source.body.is_none()
+            && !source.has_failed
+            && self.frames_read == source.discarded + source.frames.len();
+        // An empty body is never polled. hyper asks this instead, just before it writes the request's head.
+        lock(&self.progress).was_read |= is_end;
+        is_end
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let (source, mut hint) = (lock(&self.source), SizeHint::new());
+        hint.set_lower(source.size.lower().saturating_sub(self.bytes_read));
+        if let Some(upper) = source.size.upper() {
+            hint.set_upper(upper.saturating_sub(self.bytes_read));
+        }
+        hint
+    }
+}
+
+impl Drop for ReplayBody {
+    fn drop(&mut self) {
+        lock(&self.progress).waker = None;
+        self.wake_others();
+    }
+}
+
+impl Default for ReplayBody {
+    fn default() -> Self {
+        Self::from(Bytes::new())
+    }
+}
+
+impl From<Bytes> for ReplayBody {
+    fn from(bytes: Bytes) -> Self {
+        let (body, mut upload) = Replay::from_bytes(bytes).start();
+        upload.answered();
+        body
+    }
+}
+
+impl fmt::Debug for ReplayBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReplayBody").field("bytes_read", &self.bytes_read).finish_non_exhaustive()
+    }
+}
+
+fn copy(frame: &Frame<Bytes>) -> Frame<Bytes> {
+    match frame.trailers_ref() {
+        Some(trailers) => Frame::trailers(trailers.clone()),
+        None => Frame::data(frame.data_ref().cloned().unwrap_or_default()),
+    }
+}
+
+/// Ignores poisoning: a panic in the caller's body leaves the recorded frames valid.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,68 @@
+//! What a request and its error say about whether it may be sent again.
+
+use std::error::Error;
+use std::io;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Method};
+use quorate_core::{Outcome, Time};
+
+use super::{BoxError, ClientError};
+use crate::{BoxCallError, CallError, Deadline, NotSent};
+
+/// Whether RFC 9110, section 9.2.2, or an `Idempotency-Key` allows repeating the request.
+pub fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
+    method.is_idempotent() || headers.contains_key("idempotency-key")
+}
+
+/// Whether the request is a gRPC call.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// The deadline in the request's `grpc-timeout`, if any.
+pub fn grpc_deadline(now: Time, headers: &HeaderMap) -> Option<Deadline> {
+    Deadline::from_grpc_timeout(now, headers.get("grpc-timeout")?.to_str().ok()?)
+}
+
+/// Reduces the request's `grpc-timeout`, if it has one, to the time that is left.
+pub fn update_grpc_timeout(now: Time, deadline: Deadline, headers: &mut HeaderMap) {
+    let Some(value) = headers.get_mut("grpc-timeout") else { return };
+    if let Some(left) = deadline.to_grpc_timeout(now).and_then(|left| left.try_into().ok()) {
+        *value = left;
+    }
+}
+
+/// The error and its sources.
+pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
+}
+
+/// The statement of the outermost cause that has an outcome. It covers all of that layer's attempts, while the causes
+/// below it describe only the last.
+pub(in crate::http_middleware) fn declares_not_sent(error: &(dyn Error + 'static)) -> Option<bool> {
+    let outcome = causes(error).find_map(|error| {
+        (error.downcast_ref().map(ClientError::outcome))
+            .or_else(|| error.downcast_ref().map(CallError::<BoxError>::outcome))
+            .or_else(|| error.downcast_ref().map(|error: &BoxCallError| error.outcome()))
+            .or_else(|| error.is::<NotSent>().then_some(Outcome::NotDone))
+    });
+    outcome.map(|outcome| outcome == Outcome::NotDone)
+}
+
+/// Whether this error itself is a failure to connect.
+pub(super) fn is_connect(error: &(dyn Error + 'static)) -> bool {
+    error.downcast_ref().is_some_and(hyper_util::client::legacy::Error::is_connect)
+        || error
+            .downcast_ref()
+            .is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// Whether this error is a failure to connect, or a request that its connection never took.
+pub(super) fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
+    #[cfg(feature = "tonic")]
+    if error.is::<tonic::ConnectError>() {
+        return true;
+    }
+    is_connect(error) || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+}
