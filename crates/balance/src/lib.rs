@@ -15,6 +15,7 @@
 //!
 //! | To | Use |
 //! |---|---|
+//! | Call an HTTP or gRPC service, with discovery and retries | `Client` (feature `client`) |
 //! | Choose an algorithm | [`Policy`] |
 //! | Set zones, slow start and outlier detection | [`Config`] |
 //! | Run active health checks | [`Balancer::with_health_check`] |
@@ -28,6 +29,8 @@
 //!
 //! | Feature | Default | Enables |
 //! |---|---|---|
+//! | `client` | no | `Client`, an HTTP and gRPC client |
+//! | `reqwest`, `tonic` | no | `Client` with reqwest's types, and its errors as the source of tonic's `Status` |
 //! | `http` | no | `StreamingBalance`, whose HTTP requests count until the response body ends |
 //! | `serde` | no | `Deserialize` for [`Config`] and [`Policy`] |
 //! | `tower` | no | `Balance`, a tower service |
@@ -37,6 +40,8 @@
 mod affinity;
 mod backend;
 mod balancer;
+#[cfg(feature = "client")]
+pub mod client;
 mod config;
 mod error;
 mod ewma;
@@ -53,6 +58,8 @@ mod tried;
 
 pub use backend::{Backend, BackendState, BackendStatus};
 pub use balancer::Balancer;
+#[cfg(feature = "client")]
+pub use client::Client;
 pub use config::{Config, Policy};
 pub use error::{Error, NoBackend};
 pub use pick::{Drain, Pick};

@@ -1,0 +1,258 @@
+use std::fmt::{self, Display};
+use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_core::Stream;
+use futures_util::StreamExt;
+use http::request::Parts;
+use http::uri::{Authority, Scheme};
+use http::{Request, Response, Uri};
+use http_body::Body;
+use hyper_util::client::legacy::connect::Connection;
+use quorate_resilience::{RetryBudget, RetryConfig, RetryPolicy, Rng};
+use quorate_ring::KeyHash;
+use tower_service::Service;
+
+use super::call::Shared;
+use super::endpoint::Dialer;
+use super::health::HealthCheck;
+use super::transport::{Connect, Transport};
+use super::{BoxError, Client, ClientConfig, Connector, Endpoint, ReplayBody};
+use crate::{Backend, Balancer, Error};
+
+/// Configures a [`Client`]. [`backends`](Self::backends) or [`follow`](Self::follow) creates it.
+#[must_use]
+pub struct Builder {
+    config: ClientConfig,
+    origin: Option<String>,
+    health_check: Option<Result<HealthCheck, Error>>,
+    is_idempotent: fn(&Parts) -> bool,
+    key: fn(&Parts) -> Option<KeyHash>,
+    connect: Connect,
+    kind: Kind,
+}
+
+/// What `connect` creates.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Plain,
+    Tls,
+    Custom,
+    #[cfg_attr(not(feature = "reqwest"), expect(dead_code))]
+    Reqwest,
+}
+
+impl Builder {
+    /// Replaces the configuration, including timeouts that were set before. It takes a [`Policy`](crate::Policy) too.
+    pub fn config(self, config: impl Into<ClientConfig>) -> Self {
+        Self { config: config.into(), ..self }
+    }
+
+    /// Sets [`ClientConfig::timeout`], the limit for all attempts.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.config.timeout = timeout;
+        self
+    }
+
+    /// Sets [`ClientConfig::attempt_timeout`], the limit for a backend's silence.
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.config.attempt_timeout = timeout;
+        self
+    }
+
+    /// Sets the scheme and host of requests and health checks whose URI is only a path, such as
+    /// `https://orders.example.com`. The host is the name for the `Host` header and for TLS, and is not resolved.
+    pub fn origin(self, origin: &str) -> Self {
+        Self { origin: Some(origin.to_owned()), ..self }
+    }
+
+    /// Checks each backend with a GET request for `path`. It passes with a complete 2xx response.
+    pub fn health_check(self, path: &str) -> Self {
+        Self { health_check: Some(HealthCheck::http(path)), ..self }
+    }
+
+    /// Checks each backend with `grpc.health.v1.Health/Check`. An empty `service` asks about the whole server.
+    pub fn grpc_health_check(self, service: &str) -> Self {
+        Self { health_check: Some(HealthCheck::grpc(service)), ..self }
+    }
+
+    /// Declares more requests safe to repeat, such as gRPC methods that only read.
+    ///
+    /// GET, HEAD, OPTIONS, TRACE, PUT and DELETE are, and so is a request with an `Idempotency-Key` header.
+    pub fn idempotent_if(self, is_idempotent: fn(&Parts) -> bool) -> Self {
+        Self { is_idempotent, ..self }
+    }
+
+    /// Sets how to find a request's session key, for [`Policy::Affinity`](crate::Policy::Affinity).
+    pub fn key_by(self, key: fn(&Parts) -> Option<KeyHash>) -> Self {
+        Self { key, ..self }
+    }
+
+    /// Wraps each backend's TCP connector in a TLS connector, such as hyper-rustls's. The default scheme becomes https.
+    pub fn tls<C>(self, wrap: impl Fn(Connector) -> C + Send + Sync + 'static) -> Self
+    where
+        C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
+        C::Response: hyper::rt::Read + hyper::rt::Write + Connection + Unpin + Send,
+    {
+        let connect: Connect =
+            Arc::new(move |address, config| Transport::from_connector(wrap(Connector::new(address)), config));
+        Self { connect, kind: Kind::Tls, ..self }
+    }
+
+    /// Sends requests through your own service for each backend, such as a tonic channel.
+    ///
+    /// `connect` gets the backend's `host:port`, and must not block. Its service must connect there whatever the URI's
+    /// host. It is called again after a timeout or a broken connection, to replace the backend's connections.
+    pub fn transport<S, B>(self, connect: impl Fn(&Authority) -> S + Send + Sync + 'static) -> Self
+    where
+        S: Service<Request<ReplayBody>, Response = Response<B>, Error: Into<BoxError>, Future: Send>,
+        S: Clone + Send + Sync + 'static,
+        B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
+    {
+        let connect: Connect = Arc::new(move |address, _| Transport::from_service(connect(address)));
+        Self { connect, kind: Kind::Custom, ..self }
+    }
+
+    /// Sends requests through a reqwest client, with its TLS settings, proxies, default headers and redirects.
+    ///
+    /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request has one, for
+    /// the `Host` header.
+    #[cfg(feature = "reqwest")]
+    pub fn reqwest(self, client: super::reqwest::Client) -> Self {
+        let service = quorate_resilience::http_middleware::internal::Reqwest(client);
+        Self { kind: Kind::Reqwest, ..self.transport(move |_| service.clone()) }
+    }
+
+    /// Creates a client for a fixed list of `host:port` addresses, or [`Backend`]s of them.
+    ///
+    /// A host name is one backend, and is resolved for each new connection.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for an invalid setting or address, and the errors of [`Balancer::new`] and [`Balancer::update`].
+    pub fn backends<A: Display>(
+        self,
+        list: impl IntoIterator<Item: Into<Backend<A>>>,
+    ) -> Result<Client, Error> {
+        let list = list.into_iter().map(|backend| parse(backend.into())).collect::<Result<Vec<_>, _>>()?;
+        let (client, connect) = self.build(Arc::default())?;
+        client.balancer().update_with(list, connect)?;
+        Ok(client)
+    }
+
+    /// Creates a client that follows a stream of address lists, such as a watch of `quorate-discovery`.
+    ///
+    /// Requests wait for the first list for up to [`ClientConfig::attempt_timeout`]. An invalid address is logged and
+    /// left out. See [`Balancer::follow`] for the rest.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for an invalid setting, and the errors of [`Balancer::new`].
+    #[doc(alias("discover", "watch"))]
+    pub fn follow<A: Display, S>(self, lists: S) -> Result<Client, Error>
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
+    {
+        let is_starting = Arc::new(AtomicBool::new(true));
+        let (client, connect) = self.build(is_starting.clone())?;
+        let lists = lists.map(move |list| {
+            let parsed = list.into_iter().map(|backend| parse(backend.into()));
+            let valid: Vec<_> = parsed
+                .flat_map(|result| result.inspect_err(|error| tracing::warn!(%error, "ignoring a backend")))
+                .collect();
+            is_starting.fetch_and(!valid.is_empty(), Ordering::Relaxed);
+            valid
+        });
+        client.balancer().follow_with(lists, connect);
+        Ok(client)
+    }
+
+    fn build(self, is_starting: Arc<AtomicBool>) -> Result<(Client, impl Fn(Authority) -> Endpoint), Error> {
+        let Self { config, origin, health_check, is_idempotent, key, connect, kind } = self;
+        config.check()?;
+        let (scheme, name) = match origin {
+            Some(origin) => parse_origin(&origin).map(|(scheme, name)| (scheme, Some(name)))?,
+            None => (if kind == Kind::Tls { Scheme::HTTPS } else { Scheme::HTTP }, None),
+        };
+        if kind == Kind::Plain && scheme == Scheme::HTTPS {
+            return Err(Error::Config {
+                field: "origin",
+                range: "http without `tls`",
+                value: "https".into(),
+            });
+        }
+        let balancer = match health_check.transpose()? {
+            Some(check) => {
+                Balancer::with_health_check(config.balancer.clone(), move |endpoint: &Endpoint| {
+                    check.clone().passes(endpoint.clone())
+                })?
+            }
+            None => Balancer::new(config.balancer.clone())?,
+        };
+        let retry = RetryConfig { attempts: config.attempts, total: Duration::MAX, ..RetryConfig::default() };
+        #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
+        let seed = config.balancer.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
+        let shared = Shared {
+            balancer,
+            policy: RetryPolicy::new(retry).map_err(Error::from_health)?.idempotent(),
+            budget: RetryBudget::new(config.budget).map_err(Error::from_health)?,
+            config: config.clone(),
+            rng: Mutex::new(Rng::from_seed(seed)),
+            is_idempotent,
+            key,
+            has_tls: kind != Kind::Plain,
+            is_starting,
+        };
+        let dialer = Arc::new(Dialer { connect, config, scheme, name, routes_by_uri: kind == Kind::Reqwest });
+        Ok((Client(Arc::new(shared)), move |address| Endpoint::new(address, dialer.clone())))
+    }
+}
+
+fn parse(backend: Backend<impl Display>) -> Result<Backend<Authority>, Error> {
+    let Backend { name, value, weight, zone } = backend;
+    let text = value.to_string();
+    let is_valid =
+        |address: &Authority| address.port().is_some() && !address.host().is_empty() && !text.contains('@');
+    match text.parse().ok().filter(is_valid) {
+        Some(value) => Ok(Backend { name, value, weight, zone }),
+        None => Err(Error::Config { field: "backends", range: "host:port", value: format!("{text:?}") }),
+    }
+}
+
+fn parse_origin(origin: &str) -> Result<(Scheme, Authority), Error> {
+    let uri = origin.parse::<Uri>().ok().filter(|uri| uri.path() == "/" && uri.query().is_none());
+    let parts = uri.unwrap_or_default().into_parts();
+    let scheme = parts.scheme.filter(|scheme| [Scheme::HTTP, Scheme::HTTPS].contains(scheme));
+    let range = "http://host or https://host, with an optional port";
+    scheme.zip(parts.authority).ok_or_else(|| Error::Config {
+        field: "origin",
+        range,
+        value: format!("{origin:?}"),
+    })
+}
+
+impl Default for Builder {
+    fn default() -> Self {
+        Self {
+            config: ClientConfig::default(),
+            origin: None,
+            health_check: None,
+            is_idempotent: |_| false,
+            key: |_| None,
+            connect: Arc::new(|address, config| Transport::from_connector(Connector::new(address), config)),
+            kind: Kind::Plain,
+        }
+    }
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder")
+            .field("config", &self.config)
+            .field("transport", &self.kind)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,234 @@
+//! The balanced client's recipes, names and outcomes.
+
+use std::time::Duration;
+
+use axum::{Router, extract::Request, response::Redirect};
+use http::Uri;
+use quorate_balance::client::{ClientConfig, Connector};
+use quorate_balance::{Backend, BackendState, Client, Error, KeyHash, NoBackend, Policy};
+use quorate_discovery::{Discovery, Instance, Static};
+use quorate_example_clients::recipes;
+use quorate_resilience::Outcome;
+use tokio::time::{Instant, sleep};
+use tower::ServiceExt;
+
+use crate::support::*;
+
+#[tokio::test]
+async fn the_discovery_recipe_runs_in_a_spawned_task() {
+    let ((_socket, down), (up, _)) = (refusing(), echo().await);
+    let lists = Static::new();
+    lists.set("orders", [Instance::new("down", down), Instance::new("up", up)]).unwrap();
+    let discovery = Discovery::new(lists);
+    assert_eq!(
+        tokio::spawn(async move { recipes::discovered(&discovery).await }).await.unwrap().unwrap(),
+        200
+    );
+}
+
+#[tokio::test]
+async fn the_reqwest_recipe_places_one_order_while_a_backend_is_down() {
+    let ((_socket, down), (up, count)) = (refusing(), echo().await);
+    let addresses = [down, up];
+    assert_eq!(
+        tokio::spawn(async move { recipes::with_reqwest(&addresses).await }).await.unwrap().unwrap(),
+        "one book"
+    );
+    assert_eq!(count.get(), 1);
+}
+
+#[tokio::test]
+async fn the_axum_recipe_replays_the_incoming_body() {
+    let (failing, _) = answering(|_, _| status(502)).await;
+    let proxy = serve(recipes::forwarding(round_robin().backends([failing, echo().await.0]).unwrap())).await;
+    for _ in 0..4 {
+        let response =
+            reqwest::Client::new().put(format!("http://{proxy}/orders/7")).body("two books").send();
+        assert_eq!(response.await.unwrap().text().await.unwrap(), "two books");
+    }
+}
+
+#[tokio::test]
+async fn it_is_a_tower_service_that_can_be_shared() {
+    fn shared<T: Clone + Send + Sync + 'static>(value: T) -> T {
+        value
+    }
+    let client = shared(Client::builder().backends([echo().await.0]).unwrap());
+    let request = async move { client.oneshot(post("a")).await.unwrap() };
+    assert_eq!(text(tokio::spawn(request).await.unwrap()).await, "a");
+}
+
+#[tokio::test]
+async fn it_follows_changes_of_the_list() {
+    let ((first, _), (second, count), lists) = (echo().await, echo().await, Static::new());
+    lists.set("orders", [Instance::new("a", first)]).unwrap();
+    let client = Client::builder().follow(Discovery::new(lists.clone()).watch("orders").unwrap()).unwrap();
+    client.get("/").await.unwrap();
+    lists.set("orders", [Instance::new("b", &second)]).unwrap();
+    until(|| client.balancer().status()[0].name == second).await;
+    client.get("/").await.unwrap();
+    assert_eq!(count.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_waits_for_the_first_list_only_for_a_while() {
+    let late = futures_util::stream::once(async {
+        sleep(Duration::from_secs(45)).await;
+        ["no port", "a:1"]
+    });
+    let client = mock(Client::builder(), |_, _| async { status(200) }).follow(late).unwrap();
+    let error = client.send(post("")).await.unwrap_err();
+    assert_eq!((error.outcome(), error.downcast_ref()), (Outcome::NotDone, Some(&NoBackend::Empty)));
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(client.send(post("")).await.unwrap().status(), 200);
+    assert_eq!(client.balancer().status().len(), 1);
+}
+
+#[tokio::test]
+async fn the_host_header_is_the_uri_then_the_origin_then_the_address() {
+    let host = async |request: Request| request.headers()["host"].to_str().unwrap().to_owned();
+    let address = serve(Router::new().fallback(host)).await.replace("127.0.0.1", "localhost");
+    let plain = Client::builder().backends([&address]).unwrap();
+    let named = Client::builder().origin("http://orders.test").backends([&address]).unwrap();
+    assert_eq!(text(plain.get("/").await.unwrap()).await, address);
+    assert_eq!(text(named.get("/").await.unwrap()).await, "orders.test");
+    assert_eq!(text(named.get("http://other.test:81/").await.unwrap()).await, "other.test:81");
+}
+
+#[tokio::test]
+async fn the_tls_connector_gets_the_name_and_https_needs_one() {
+    let ((address, count), names) = (echo().await, Log::<Uri>::default());
+    let log = names.clone();
+    let tls = move |tcp: Connector| {
+        let log = log.clone();
+        tcp.map_request(move |uri: Uri| {
+            log.lock().unwrap().push(uri.clone());
+            uri
+        })
+    };
+    let client = Client::builder().origin("https://orders.test").tls(tls).backends([&address]).unwrap();
+    client.get("/").await.unwrap();
+    assert_eq!(*names.lock().unwrap(), ["https://orders.test/"]);
+
+    let error =
+        Client::builder().backends([&address]).unwrap().get("https://orders.test/").await.unwrap_err();
+    assert_eq!((error.outcome(), count.get()), (Outcome::NotDone, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_post_whose_handshake_hangs_is_not_done() {
+    let hang = |tcp: Connector| {
+        tcp.map_future(|_| {
+            std::future::pending::<Result<hyper_util::rt::TokioIo<tokio::net::TcpStream>, tower::BoxError>>()
+        })
+    };
+    let (_socket, address) = refusing();
+    let error = Client::builder().tls(hang).backends([address]).unwrap().send(post("a")).await.unwrap_err();
+    assert_eq!((error.outcome(), error.attempts()), (Outcome::NotDone, 3));
+}
+
+#[tokio::test]
+async fn a_post_is_retried_only_if_it_was_not_sent() {
+    for builder in [round_robin, || round_robin().reqwest(reqwest::Client::new())] {
+        for body in ["", "one book"] {
+            let ((_socket, down), (up, count)) = (refusing(), echo().await);
+            let client = builder().backends([&down, &up]).unwrap();
+            for _ in 0..4 {
+                assert_eq!(text(client.send(post(body)).await.unwrap()).await, body);
+            }
+            assert_eq!(count.get(), 4);
+        }
+        let client = builder().backends([closing_after("").await]).unwrap();
+        let error = client.send(post("")).await.unwrap_err();
+        assert_eq!((error.outcome(), error.attempts()), (Outcome::Unknown, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_post_whose_redirect_is_refused_is_sent_once() {
+    let ((_socket, down), count) = (refusing(), Count::default());
+    let counter = count.clone();
+    let address = serve(Router::new().fallback(async move |_: String| {
+        counter.add();
+        Redirect::to(&format!("http://{down}/"))
+    }));
+    let client = Client::builder().reqwest(reqwest::Client::new()).backends([address.await]).unwrap();
+    for (body, orders) in [("", 1), ("one book", 2)] {
+        let error = client.send(post(body)).await.unwrap_err();
+        assert_eq!((error.outcome(), count.get()), (Outcome::Unknown, orders));
+        assert!(error.downcast_ref::<reqwest::Error>().is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_backend_is_not_done_unless_an_earlier_attempt_was_sent() {
+    let client = mock(Client::builder(), |_, _| std::future::pending()).backends(["a:1"]).unwrap();
+    let sent = tokio::spawn(client.get("/"));
+    sleep(Duration::from_secs(1)).await;
+    client.balancer().drain("a:1").unwrap();
+    for (error, outcome) in
+        [(client.send(post("a")).await, Outcome::NotDone), (sent.await.unwrap(), Outcome::Unknown)]
+    {
+        let error = error.unwrap_err();
+        assert_eq!((error.outcome(), error.attempts()), (outcome, 3));
+        assert_eq!(error.downcast_ref(), Some(&NoBackend::Unavailable));
+    }
+}
+
+#[tokio::test]
+async fn health_checks_find_a_backend_that_is_not_ready() {
+    let (sick, (well, _)) = (serve(Router::new().fallback(async || status(503))).await, echo().await);
+    let client = Client::builder().health_check("/healthz").backends([&sick, &well]).unwrap();
+    until(|| {
+        (state(&client, &sick), state(&client, &well)) == (BackendState::Unhealthy, BackendState::Healthy)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_after_delays_a_retry_unless_one_backend_is_unavailable() {
+    for (code, backends, seconds) in
+        [(503, &["a:1", "b:1"][..], 0), (503, &["a:1"], 4), (429, &["a:1", "b:1"], 4)]
+    {
+        let (count, start) = (Count::default(), Instant::now());
+        let client = mock(Client::builder(), move |_, _| {
+            let mut response = status(if count.add() == 0 { code } else { 200 });
+            response.headers_mut().insert("retry-after", 4.into());
+            async { response }
+        });
+        let response = client.backends(backends).unwrap().get("/").await.unwrap();
+        assert_eq!((response.status().as_u16(), start.elapsed().as_secs()), (200, seconds));
+    }
+}
+
+#[tokio::test]
+async fn a_session_stays_on_its_backend() {
+    let builder = Client::builder()
+        .config(Policy::Affinity)
+        .key_by(|head| Some(KeyHash::of(head.uri.path().as_bytes())));
+    let client = mock(builder, |host, _| std::future::ready(http::Response::new(host.to_owned().into())));
+    let client = client.backends(["a:1", "b:1", "c:1"].map(Backend::new)).unwrap();
+    let first = text(client.get("/alice").await.unwrap()).await;
+    for _ in 0..10 {
+        assert_eq!(text(client.get("/alice").await.unwrap()).await, first);
+    }
+}
+
+#[tokio::test]
+async fn invalid_settings_name_their_field() {
+    let field = |builder: quorate_balance::client::Builder, address| match builder.backends([address]) {
+        Err(Error::Config { field, .. }) => field,
+        other => panic!("{other:?}"),
+    };
+    for address in ["a", "http://a:1", "user@a:1", ":1", "a:99999"] {
+        assert_eq!(field(Client::builder(), address), "backends");
+    }
+    for origin in ["a", "ftp://a", "http://a/path", "https://a"] {
+        assert_eq!(field(Client::builder().origin(origin), "a:1"), "origin");
+    }
+    assert_eq!(field(Client::builder().health_check("healthz"), "a:1"), "health_check");
+    assert_eq!(field(Client::builder().timeout(Duration::ZERO), "a:1"), "timeout");
+    let config: ClientConfig =
+        toml::from_str("attempts = 0\ntimeout = '2s'\nbalancer.policy = 'peak_ewma'").unwrap();
+    assert_eq!(field(Client::builder().config(config), "a:1"), "attempts");
+}

@@ -1,0 +1,165 @@
+//! The balanced client while backends fail.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_balance::{BackendState, Client, Policy};
+use quorate_resilience::Outcome;
+use tokio::io::AsyncWriteExt;
+use tokio::time::sleep;
+
+use crate::support::*;
+
+fn seeded(policy: Policy) -> quorate_balance::client::Builder {
+    let mut config = quorate_balance::Config::from(policy);
+    config.seed = Some(1);
+    Client::builder().config(config)
+}
+
+/// A host answers with the status in its name. Status 0 never answers.
+fn by_name(policy: Policy, hosts: &[&str], count: Count) -> Client {
+    let client = mock(seeded(policy), move |host, _| {
+        count.add();
+        let code = host[1..].parse().unwrap();
+        async move {
+            sleep(Duration::from_millis(match code {
+                0 => 1 << 30,
+                200 => 5,
+                _ => 0,
+            }))
+            .await;
+            status(code)
+        }
+    });
+    client.backends(hosts.iter().map(|host| format!("{host}:1"))).unwrap()
+}
+
+async fn no_get_fails_under_load_while_one_backend_works(policy: Policy) {
+    for hosts in [&["a0", "b200"][..], &["a0", "b0", "c200"], &["a500", "b503", "c200"]] {
+        let client = by_name(policy, hosts, Count::default());
+        for response in join_all((0..500).map(|_| tokio::spawn(client.get("/")))).await {
+            assert_eq!(response.unwrap().unwrap().status(), 200, "{hosts:?}");
+        }
+        let is_ejected = |host| state(&client, &format!("{host}:1")) == BackendState::Ejected;
+        assert!(hosts.iter().any(is_ejected), "{hosts:?}");
+    }
+}
+
+macro_rules! under_load {
+    ($($name:ident: $policy:ident,)*) => {$(
+        #[tokio::test(start_paused = true)]
+        async fn $name() {
+            no_get_fails_under_load_while_one_backend_works(Policy::$policy).await;
+        }
+    )*};
+}
+
+under_load! {
+    no_get_fails_with_round_robin: RoundRobin,
+    no_get_fails_with_weighted_round_robin: WeightedRoundRobin,
+    no_get_fails_with_least_requests: LeastRequests,
+    no_get_fails_with_power_of_two: PowerOfTwo,
+    no_get_fails_with_peak_ewma: PeakEwma,
+    no_get_fails_with_affinity: Affinity,
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_backend_is_ejected_if_the_caller_has_its_own_timeout() {
+    let client = by_name(Policy::RoundRobin, &["a0", "b200"], Count::default());
+    for _ in 0..30 {
+        let _ = tokio::time::timeout(Duration::from_millis(500), client.get("/")).await;
+    }
+    assert_eq!(state(&client, "a0:1"), BackendState::Ejected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_limits_retries_when_all_backends_fail() {
+    for hosts in [["a503", "b503", "c503"], ["a0", "b0", "c0"], ["a429", "b429", "c429"]] {
+        let count = Count::default();
+        let client = by_name(Policy::RoundRobin, &hosts, count.clone());
+        join_all((0..1000).map(|_| tokio::spawn(client.get("/")))).await;
+        assert!((1000..1500).contains(&count.get()), "{hosts:?}: {}", count.get());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_failing_url_does_not_affect_the_others() {
+    for backends in [&["a:1"][..], &["a:1", "b:1"], &["a:1", "b:1", "c:1", "d:1"]] {
+        let client = mock(seeded(Policy::PowerOfTwo), |_, request| async move {
+            status(if request.uri().path() == "/broken" { 500 } else { 200 })
+        });
+        let client = client.backends(backends).unwrap();
+        for _ in 0..20 {
+            assert_eq!(client.get("/broken").await.unwrap().status(), 500);
+        }
+        assert_eq!(client.get("/other").await.unwrap().status(), 200);
+        assert!(backends.iter().all(|backend| state(&client, backend) == BackendState::Healthy));
+    }
+}
+
+#[tokio::test]
+async fn a_frozen_server_is_left_and_ejected() {
+    for builder in [round_robin(), round_robin().reqwest(reqwest::Client::new())] {
+        let (frozen, (up, count)) = (frozen().await, echo().await);
+        let client = builder.backends([&frozen, &up]).unwrap();
+        let requests = join_all((0..20).map(|_| tokio::spawn(client.get("/"))));
+        let in_flight = || client.balancer().status().iter().map(|backend| backend.in_flight).sum::<u32>();
+        skip(Duration::from_secs(11), || count.get() == 10 && in_flight() == 10).await;
+        assert!(requests.await.into_iter().all(|response| response.unwrap().unwrap().status() == 200));
+        assert_eq!(state(&client, &frozen), BackendState::Ejected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_post_to_a_frozen_backend_is_sent_once() {
+    let count = Count::default();
+    let error = by_name(Policy::RoundRobin, &["a0", "b0"], count.clone()).send(post("a")).await.unwrap_err();
+    assert_eq!((error.outcome(), error.is_timeout(), count.get()), (Outcome::Unknown, true, 1));
+}
+
+#[tokio::test]
+async fn a_short_truncated_response_is_retried_and_its_server_ejected() {
+    let cut = closing_after("HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf").await;
+    let client = round_robin().backends([&cut, &answering(|_, _| "whole").await.0]).unwrap();
+    for _ in 0..12 {
+        assert_eq!(text(client.get("/").await.unwrap()).await, "whole");
+    }
+    assert_eq!(state(&client, &cut), BackendState::Ejected);
+}
+
+#[tokio::test]
+async fn a_server_that_truncates_streams_is_ejected() {
+    let cut = closing_after("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n4\r\nhalf\r\n").await;
+    let client = round_robin().backends([&cut, &echo().await.0]).unwrap();
+    let mut errors = Vec::new();
+    for _ in 0..20 {
+        errors.extend(http_body_util::BodyExt::collect(client.get("/").await.unwrap()).await.err());
+    }
+    assert_eq!((errors.len(), errors[0].outcome()), (5, Outcome::Unknown));
+    assert_eq!(state(&client, &cut), BackendState::Ejected);
+}
+
+#[tokio::test]
+async fn stale_pooled_connections_are_replaced() {
+    for builder in [Client::builder(), Client::builder().reqwest(reqwest::Client::new())] {
+        // Each connection serves one request, and closes when the next arrives. The first eight are open together.
+        let count = Count::default();
+        let address = raw(move |mut stream| {
+            let count = count.clone();
+            async move {
+                read_head(&mut stream).await;
+                count.add();
+                until(|| count.get() >= 8).await;
+                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
+                read_head(&mut stream).await
+            }
+        });
+        let mut config = quorate_balance::client::ClientConfig::default();
+        config.attempts = 1;
+        let client = builder.config(config).backends([address.await]).unwrap();
+        assert!(join_all((0..8).map(|_| client.get("/"))).await.iter().all(Result::is_ok));
+        for _ in 0..8 {
+            assert_eq!(client.get("/").await.unwrap().status(), 200);
+        }
+    }
+}
