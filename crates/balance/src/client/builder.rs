@@ -41,7 +41,6 @@ enum Kind {
     Plain,
     Tls,
     Custom,
-    #[cfg_attr(not(feature = "reqwest"), expect(dead_code))]
     Reqwest,
 }
 
