@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response, StatusCode};
+use http::{HeaderName, HeaderValue, Response, StatusCode};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
@@ -39,33 +39,33 @@ pub(crate) fn typed(content_type: &'static str, body: impl Into<Bytes>) -> Respo
     response
 }
 
-/// Whether a body is short enough to keep in memory, so that its request can be retried.
-pub(crate) fn is_short(body: &Incoming) -> bool {
-    body.size_hint().exact().is_some_and(|length| length <= BUFFER_MAX)
-}
-
 /// Passes a body on frame by frame, and fails if its sender stalls.
-pub(crate) struct Relay<F> {
+pub(crate) struct Relay {
     body: Incoming,
-    idle_timeout: Duration,
+    /// The fields that `Connection` named. They are removed from the trailers too.
+    hop_by_hop: Vec<HeaderName>,
+    pub(crate) idle_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
-    on_end: Option<F>,
 }
 
-impl<F: FnOnce() + Unpin> Relay<F> {
-    /// Calls `on_end` once the body is complete. It is dropped without a call if either side goes away first.
-    pub(crate) fn new(body: Incoming, idle_timeout: Duration, on_end: F) -> Self {
-        Self { body, idle_timeout, stalled: None, on_end: Some(on_end) }
+impl Relay {
+    pub(crate) fn new(body: Incoming, hop_by_hop: Vec<HeaderName>, idle_timeout: Duration) -> Self {
+        Self { body, hop_by_hop, idle_timeout, stalled: None }
+    }
+
+    /// Whether it is short enough to keep in memory, so that its request can be retried.
+    pub(crate) fn is_short(&self) -> bool {
+        self.body.size_hint().exact().is_some_and(|length| length <= BUFFER_MAX)
     }
 }
 
-impl<F: FnOnce() + Unpin> hyper::body::Body for Relay<F> {
+impl hyper::body::Body for Relay {
     type Data = Bytes;
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
-        let frame = match Pin::new(&mut this.body).poll_frame(cx) {
+        let mut frame = match Pin::new(&mut this.body).poll_frame(cx) {
             Poll::Ready(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
             Poll::Pending => {
                 ready!(
@@ -75,14 +75,8 @@ impl<F: FnOnce() + Unpin> hyper::body::Body for Relay<F> {
             }
         };
         this.stalled = None;
-        let is_complete = match &frame {
-            // hyper does not poll again after the last byte or the trailers.
-            Some(Ok(frame)) => frame.is_trailers() || this.body.is_end_stream(),
-            Some(Err(_)) => false,
-            None => true,
-        };
-        if let Some(on_end) = this.on_end.take_if(|_| is_complete) {
-            on_end();
+        if let Some(trailers) = frame.as_mut().and_then(|frame| frame.as_mut().ok()?.trailers_mut()) {
+            this.hop_by_hop.iter().for_each(|name| drop(trailers.remove(name)));
         }
         Poll::Ready(frame)
     }

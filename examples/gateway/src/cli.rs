@@ -1,6 +1,7 @@
 //! The command line.
 
 use std::future::pending;
+use std::io;
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::timeout;
 
 use crate::config::parse_duration;
 use crate::discovery::{self, Registry, Source};
@@ -31,14 +33,14 @@ struct Arguments {
 enum Command {
     /// Start the services and the gateway on free ports, show some requests and exit.
     Tour,
-    /// Run only the gateway.
+    /// Run only the gateway. SIGTERM drains it.
     Serve {
         /// The TOML configuration file.
         config: PathBuf,
         #[command(flatten)]
         source: Source,
     },
-    /// Validate a configuration file and print it with its defaults.
+    /// Validate a configuration file, print it with its defaults and warn of shadowed routes.
     Check {
         /// The TOML configuration file.
         config: PathBuf,
@@ -70,7 +72,13 @@ pub fn main() -> ExitCode {
         1 => Builder::new_current_thread().enable_all().build(),
         _ => Builder::new_multi_thread().worker_threads(threads).enable_all().build(),
     };
-    match runtime.map_err(BoxError::from).and_then(|runtime| runtime.block_on(run(arguments.command))) {
+    let run = |runtime: Runtime| {
+        let result = runtime.block_on(run(arguments.command));
+        // A host name lookup cannot be cancelled, and must not delay the exit.
+        runtime.shutdown_background();
+        result
+    };
+    match runtime.map_err(BoxError::from).and_then(run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -84,23 +92,7 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
         None => demo::serve().await,
         Some(Command::Tour) => demo::tour().await,
         Some(Command::Check { config }) => load(&config).map(|config| println!("{config:#?}")),
-        Some(Command::Serve { config, source }) => {
-            let config = load(&config)?;
-            let gateway = Gateway::new(&config)?;
-            if let Some(discovery) = source.connect().await? {
-                discovery::follow(&discovery, &gateway, &config)?;
-            }
-            let server = gateway.serve(config.listen).await?;
-            let admin = match config.admin {
-                Some(address) => Some(gateway.serve_admin(address).await?),
-                None => None,
-            };
-            println!("listening on {}", server.address());
-            if let Some(admin) = &admin {
-                println!("/metrics and /ready on {}", admin.address());
-            }
-            pending().await
-        }
+        Some(Command::Serve { config, source }) => serve(load(&config)?, source).await,
         Some(Command::Service { service, listen, delay, source, lease }) => {
             let server = service.start(listen, delay).await?;
             println!("listening on {}", server.address());
@@ -115,11 +107,50 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
     }
 }
 
+async fn serve(config: Config, source: Source) -> Result<(), BoxError> {
+    // Reporting a closed stderr on stderr would panic.
+    let log = tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false);
+    let _ = log.with_ansi(false).with_target(false).try_init();
+    let gateway = Gateway::new(&config)?;
+    if let Some(discovery) = source.connect().await? {
+        discovery::follow(&discovery, &gateway, &config)?;
+    }
+    let server = gateway.serve(config.listen).await?;
+    let terminated = sigterm()?;
+    let admin = match config.admin {
+        Some(address) => Some(gateway.serve_admin(address).await?),
+        None => None,
+    };
+    println!("listening on {}", server.address());
+    if let Some(admin) = &admin {
+        println!("/metrics and /ready on {}", admin.address());
+    }
+    terminated.await;
+    // Readiness probes fail from here on.
+    drop(admin);
+    tracing::info!("draining for up to {:?}", config.drain_timeout);
+    let drained = timeout(config.drain_timeout, server.drain()).await;
+    Ok(drained.map_err(|_| "`drain_timeout` has passed, and requests in flight were cut off")?)
+}
+
+/// Installs the handler at once, and returns the wait for the signal.
+fn sigterm() -> io::Result<impl Future<Output = ()>> {
+    #[cfg(unix)]
+    {
+        let mut signal = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+        Ok(async move { _ = signal.recv().await })
+    }
+    #[cfg(not(unix))]
+    Ok(pending())
+}
+
 /// Reads and validates a file, without contacting its backends.
 fn load(path: &Path) -> Result<Config, BoxError> {
     let load = || -> Result<_, BoxError> {
         let config: Config = std::fs::read_to_string(path)?.parse()?;
-        Gateway::new(&config.without_backends())?;
+        for warning in Gateway::new(&config.without_backends())?.unreachable_routes() {
+            eprintln!("warning: {}: {warning}", path.display());
+        }
         Ok(config)
     };
     load().map_err(|error| format!("{}: {error}", path.display()).into())

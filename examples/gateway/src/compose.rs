@@ -14,7 +14,8 @@ use serde_json::value::RawValue;
 use tokio::time::timeout;
 
 use crate::body::{Body, text, typed};
-use crate::upstream::{Payload, Upstream};
+use crate::exchange::{Forward, Payload};
+use crate::upstream::Upstream;
 
 /// One member of the composed JSON object.
 pub(crate) struct Part {
@@ -25,10 +26,10 @@ pub(crate) struct Part {
     pub(crate) is_optional: bool,
 }
 
-/// Requests all parts concurrently. `prefix` is the part of the path that the route matched.
+/// Requests all parts concurrently. `segments` is the number of path segments that the route matched.
 pub(crate) async fn compose(
     parts: &[Part],
-    prefix: &str,
+    segments: usize,
     mut request: Parts,
     limit: Duration,
 ) -> Response<Body> {
@@ -42,8 +43,9 @@ pub(crate) async fn compose(
         request.headers.remove(name);
     }
     request.headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
-    let rest =
-        request.uri.path_and_query().and_then(|it| it.as_str().strip_prefix(prefix)).unwrap_or_default();
+    let path = request.uri.path();
+    let matched = path.match_indices('/').nth(segments).map_or(path.len(), |(index, _)| index);
+    let rest = request.uri.path_and_query().and_then(|it| it.as_str().get(matched..)).unwrap_or_default();
     let members = Vec::from_iter(parts.iter().map(|part| part.member(request.clone(), rest, limit).boxed()));
     match try_join_all(members).await {
         Ok(members) => {
@@ -77,7 +79,10 @@ impl Part {
         let slash = if self.prefix.is_empty() && !rest.starts_with('/') { "/" } else { "" };
         let uri = format!("{}{slash}{rest}", self.prefix).parse();
         request.uri = uri.map_err(|error| text(StatusCode::URI_TOO_LONG, error))?;
-        let response = self.upstream.send(request, Payload::Buffered(bytes::Bytes::new())).await;
+        let response = self
+            .upstream
+            .send(&mut Forward::new(request, Payload::Buffered(bytes::Bytes::new()), None))
+            .await;
         if response.status().is_client_error() || response.status().is_server_error() {
             return Err(response);
         }
@@ -94,15 +99,17 @@ impl Part {
 }
 
 /// These describe the client's body or the composed response. A part must be whole and not compressed.
-const NOT_FOR_PARTS: [HeaderName; 9] = [
+const NOT_FOR_PARTS: [HeaderName; 11] = [
     header::ACCEPT_ENCODING,
     header::CONTENT_LENGTH,
+    header::EXPECT,
     header::IF_MATCH,
     header::IF_MODIFIED_SINCE,
     header::IF_NONE_MATCH,
     header::IF_RANGE,
     header::IF_UNMODIFIED_SINCE,
     header::RANGE,
+    header::TRAILER,
     header::TRANSFER_ENCODING,
 ];
 const PART_MAX: usize = 1 << 20;

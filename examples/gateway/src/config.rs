@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 use thiserror::Error;
 
+use crate::backends::Entry;
 use crate::server::Limits;
 
 /// A gateway's configuration, parsed from TOML. [`Gateway::new`](crate::Gateway::new) validates it.
@@ -29,6 +30,8 @@ pub struct Config {
     pub(crate) max_connections: NonZeroUsize,
     #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) idle_timeout: Duration,
+    #[serde(deserialize_with = "deserialize_duration")]
+    pub(crate) drain_timeout: Duration,
     pub(crate) trusted_proxies: Vec<String>,
     pub(crate) upstreams: BTreeMap<String, UpstreamConfig>,
     pub(crate) routes: Vec<RouteConfig>,
@@ -37,7 +40,7 @@ pub struct Config {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct UpstreamConfig {
-    pub(crate) backends: Vec<SocketAddr>,
+    pub(crate) backends: Vec<Entry>,
     pub(crate) policy: Policy,
     #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) slow_start: Duration,
@@ -129,6 +132,7 @@ impl Default for Config {
             max_requests: const { NonZeroU32::new(1_024).expect("not zero") },
             max_connections: limits.connections,
             idle_timeout: limits.idle_timeout,
+            drain_timeout: Duration::from_secs(25),
             trusted_proxies: Vec::new(),
             upstreams: BTreeMap::new(),
             routes: Vec::new(),

@@ -1,17 +1,16 @@
 //! Service discovery: services register themselves, and the gateway follows them.
 
-use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate_balance::Backend;
 use quorate_discovery::registry::{self, Client, Log, Memory};
 use quorate_discovery::{Discovery, Instance, Snapshot};
 use quorate_net::{ClusterId, Endpoint, EndpointConfig, Tcp};
 
+use crate::backends::{Entry, resolve};
 use crate::{BoxError, Config, Gateway, Service};
 
 /// Where instances are registered.
@@ -105,20 +104,17 @@ pub(crate) async fn stay_registered(
 /// Makes each upstream that lists no backends follow the service of its name.
 pub(crate) fn follow(discovery: &Discovery, gateway: &Gateway, config: &Config) -> Result<(), BoxError> {
     for (name, _) in config.upstreams.iter().filter(|(_, upstream)| upstream.backends.is_empty()) {
-        gateway.follow(name, discovery.watch(name)?.map(backends))?;
+        gateway.follow(name, resolve(discovery.watch(name)?.map(entries)))?;
     }
     Ok(())
 }
 
-fn backends(snapshot: Snapshot) -> Vec<Backend<SocketAddr>> {
-    let backend = |instance: &Instance| {
-        // `eprintln!` would panic once the log's reader has exited.
-        let ignore = |_: &_| {
-            _ = writeln!(io::stderr(), "ignoring {}: backends must be IP addresses", instance.address)
-        };
-        Some(Backend::new(instance.address.parse().inspect_err(ignore).ok()?).with_weight(instance.weight))
+fn entries(snapshot: Snapshot) -> Vec<Entry> {
+    let entry = |instance: &Instance| {
+        let ignore = |problem: &_| tracing::warn!("ignoring an instance: {problem}");
+        Entry::new(&instance.address, instance.weight).inspect_err(ignore).ok()
     };
-    snapshot.ready().filter_map(backend).collect()
+    snapshot.ready().filter_map(entry).collect()
 }
 
 fn parse_server(text: &str) -> Result<(u64, SocketAddr), BoxError> {

@@ -6,11 +6,11 @@ use quorate_balance::{Balancer, NoBackend, Pick, Tried};
 
 use crate::pool::Pool;
 
-/// Picks untried backends first. Then come those that refused a connection, since they may have restarted meanwhile:
-/// once, and once more after each failed attempt. Last, after a broken connection, come all backends again.
+/// Picks untried backends first, healthy ones before the others. Then come those that refused a connection, since they
+/// may have restarted meanwhile: once, and once more after each failed attempt. Last, after a broken connection, come
+/// all backends again.
 pub(crate) struct Failover<'a> {
-    /// In order of preference.
-    balancers: [&'a Balancer<Pool>; 2],
+    balancer: &'a Balancer<Pool>,
     tried: Tried,
     /// The backends that received the request and failed.
     failed: Vec<SocketAddr>,
@@ -19,9 +19,9 @@ pub(crate) struct Failover<'a> {
 }
 
 impl<'a> Failover<'a> {
-    pub(crate) fn new(balancers: [&'a Balancer<Pool>; 2]) -> Self {
+    pub(crate) fn new(balancer: &'a Balancer<Pool>) -> Self {
         Self {
-            balancers,
+            balancer,
             tried: Tried::new(),
             failed: Vec::new(),
             may_revisit_refused: true,
@@ -30,9 +30,8 @@ impl<'a> Failover<'a> {
     }
 
     pub(crate) fn pick(&mut self) -> Result<Pick<Pool>, NoBackend> {
-        let [first, second] = self.balancers;
         loop {
-            match first.pick_untried(&mut self.tried).or_else(|_| second.pick_untried(&mut self.tried)) {
+            match self.balancer.pick_last_resort(&mut self.tried) {
                 Ok(pick) if self.failed.contains(&pick.address) => continue,
                 Err(_) if self.may_revisit_refused => self.may_revisit_refused = false,
                 Err(_) if self.may_revisit_failed => {
@@ -51,7 +50,7 @@ impl<'a> Failover<'a> {
         (self.may_revisit_refused, self.may_revisit_failed) = (true, false);
     }
 
-    /// Records a broken connection. The backend may only have closed an idle connection, so it can be tried again.
+    /// Records a broken connection. The backend may have restarted, so it can be tried again.
     pub(crate) fn broke(&mut self, backend: SocketAddr) {
         self.failed(backend);
         self.may_revisit_failed = true;

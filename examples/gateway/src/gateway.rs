@@ -7,25 +7,30 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, Stream, StreamExt};
-use http::uri::Authority;
-use http::{Request, Response, StatusCode};
-use http_body_util::BodyExt;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::{FutureExt, Stream};
+use http::header::{CONNECTION, EXPECT};
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::{Body as _, Incoming};
 use quorate_balance::{Backend, BackendState};
 use quorate_resilience::http_middleware::{LoadShedLayer, ReadinessEndpoint, TrustedProxies};
 use tokio::time::{Instant, timeout};
 use tower::{Layer, ServiceExt, service_fn};
 
-use crate::body::{Body, full, is_short, text, typed};
+use crate::backends::LOOKUP_TIMEOUT;
+use crate::body::{Body, Relay, full, text, typed};
 use crate::compose::compose;
 use crate::config::{Config, ConfigError, check_timeout};
-use crate::headers::{authority, has_unknown_coding, prepare_request};
-use crate::metrics::Metrics;
-use crate::routes::{Action, Route, routing_path};
+use crate::exchange::{Forward, Payload};
+use crate::headers::{Answer, check_request, expects_continue, prepare_request};
+use crate::metrics::{Metrics, RouteSeries};
+use crate::pool::Pool;
+use crate::routes::{self, Action, Route};
 use crate::server::{Limits, Server};
-use crate::upstream::{Payload, Upstream};
+use crate::upstream::Upstream;
+use crate::uri::Host;
+use crate::wire::Interim;
 
 /// An API gateway.
 pub struct Gateway {
@@ -35,12 +40,25 @@ pub struct Gateway {
     load_shed: LoadShedLayer,
     limits: Limits,
     metrics: Metrics,
+    /// The series of requests that got no route.
+    unrouted: RouteSeries,
+}
+
+/// What the gateway knows of a request besides its message.
+struct Context<'a> {
+    route: &'a Route,
+    host: Host,
+    peer: SocketAddr,
+    interim: Option<Interim>,
+    /// Whether the client waits for 100 before it sends its body.
+    is_waiting: bool,
 }
 
 impl Gateway {
     /// Validates `config` and starts the health checks. Call it in a Tokio runtime.
     pub fn new(config: &Config) -> Result<Arc<Self>, ConfigError> {
         check_timeout("idle_timeout", config.idle_timeout)?;
+        check_timeout("drain_timeout", config.drain_timeout)?;
         if config.admin == Some(config.listen) && config.listen.port() != 0 {
             return Err(ConfigError::must_be("admin", "another address than `listen`", config.listen));
         }
@@ -66,7 +84,19 @@ impl Gateway {
             return Err(ConfigError::invalid("routes", "add at least one [[routes]] table"));
         }
         let limits = Limits { connections: config.max_connections, idle_timeout: config.idle_timeout };
-        Ok(Arc::new(Self { routes, upstreams, proxies, load_shed, limits, metrics }))
+        Ok(Arc::new(Self {
+            routes,
+            upstreams,
+            proxies,
+            load_shed,
+            limits,
+            metrics,
+            unrouted: RouteSeries::default(),
+        }))
+    }
+
+    pub(crate) fn unreachable_routes(&self) -> impl Iterator<Item = String> {
+        routes::unreachable(&self.routes)
     }
 
     /// Replaces an upstream's backends with each snapshot of a stream, such as one from service discovery.
@@ -77,8 +107,7 @@ impl Gateway {
         S: Stream<Item: IntoIterator<Item: Into<Backend<SocketAddr>>>> + Send + 'static,
     {
         let unknown = || ConfigError::invalid("upstreams", format!("none is named {upstream:?}"));
-        let snapshots = snapshots.map(|snapshot| snapshot.into_iter().map(Into::into).collect());
-        self.upstreams.get(upstream).ok_or_else(unknown)?.follow(snapshots);
+        self.upstreams.get(upstream).ok_or_else(unknown)?.balancer.follow_with(snapshots, Pool::new);
         Ok(())
     }
 
@@ -89,10 +118,13 @@ impl Gateway {
         }
     }
 
-    /// Serves clients on `address`.
+    /// Serves clients on `address`. It first waits up to 5 s for the backends' host names to resolve.
     pub async fn serve(self: &Arc<Self>, address: SocketAddr) -> io::Result<Server> {
+        let resolving = self.upstreams.values().filter(|upstream| upstream.has_host_names());
+        let _ = timeout(LOOKUP_TIMEOUT, join_all(resolving.map(|upstream| upstream.balancer.ready()))).await;
         let gateway = self.clone();
-        Server::start(address, self.limits, move |request, peer| gateway.clone().handle(request, peer)).await
+        let handler = move |request, peer, interim| gateway.clone().handle(request, peer, interim);
+        Server::with_interim(address, self.limits, handler).await
     }
 
     /// Serves `/metrics` and `/ready` on `address`. The gateway is ready if each upstream has a healthy backend.
@@ -125,44 +157,53 @@ impl Gateway {
         Server::start(address, self.limits, handler).await
     }
 
-    async fn handle(self: Arc<Self>, request: Request<Incoming>, peer: SocketAddr) -> Response<Body> {
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        peer: SocketAddr,
+        interim: Option<Interim>,
+    ) -> Response<Body> {
         let start = Instant::now();
-        let (head, body) = request.into_parts();
-        let (name, response) = match self.route(&head) {
-            Ok((route, authority)) => {
-                let Ok(response) = self.admit(route, &authority, peer, Request::from_parts(head, body)).await;
-                (route.name.as_str(), response)
+        let (mut head, body) = request.into_parts();
+        let expects = expects_continue(&head.headers);
+        let is_waiting = expects && interim.is_some() && !body.is_end_stream();
+        if expects && !is_waiting {
+            // RFC 9110, section 10.1.1: it means nothing in HTTP/1.0 or without a body.
+            head.headers.remove(EXPECT);
+        }
+        let (name, series, mut response) = match self.route(&mut head) {
+            Ok((route, host)) => {
+                let context = Context { route, host, peer, interim, is_waiting };
+                let Ok(response) = self.admit(&context, Request::from_parts(head, body)).await;
+                (route.name.as_str(), &route.series, response)
             }
-            Err((status, reason)) => ("", text(status, reason)),
+            Err((status, reason)) => ("", &self.unrouted, text(status, reason)),
         };
-        self.metrics.record(name, response.status(), start.elapsed());
+        if is_waiting && !response.status().is_success() {
+            // The client may or may not send the body now, so no further request can be parsed.
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        self.metrics.record(name, series, response.status(), start.elapsed());
         response
     }
 
-    fn route(&self, head: &http::request::Parts) -> Result<(&Route, Authority), (StatusCode, &'static str)> {
-        let authority =
-            authority(head).ok_or((StatusCode::BAD_REQUEST, "send exactly one valid Host header"))?;
-        let path = routing_path(head).ok_or((StatusCode::BAD_REQUEST, "the path is not in normal form"))?;
-        if has_unknown_coding(&head.headers) {
-            return Err((StatusCode::NOT_IMPLEMENTED, "the only transfer coding supported is chunked"));
-        }
-        let route = self.routes.iter().find(|route| route.matches(head, &authority, path));
-        Ok((route.ok_or((StatusCode::NOT_FOUND, "no route matches"))?, authority))
+    fn route(&self, head: &mut Parts) -> Result<(&Route, Host), Answer> {
+        let host = Host::of(head).ok_or((StatusCode::BAD_REQUEST, "send exactly one valid Host header"))?;
+        check_request(head)?;
+        Ok((routes::find(&self.routes, &host, head.uri.path(), &head.headers)?, host))
     }
 
     /// Applies the rate limit before load shedding, so that one client's excess takes no capacity.
     fn admit<'a>(
         &'a self,
-        route: &'a Route,
-        authority: &'a Authority,
-        peer: SocketAddr,
+        context: &'a Context<'a>,
         mut request: Request<Incoming>,
     ) -> BoxFuture<'a, Result<Response<Body>, Infallible>> {
-        let forward = move |request| self.forward(route, authority, peer, request).boxed();
+        let forward = move |request| self.forward(context, request).boxed();
         let service = self.load_shed.layer(service_fn(forward));
-        match &route.rate_limit {
+        match &context.route.rate_limit {
             Some(rate_limit) => {
-                request.extensions_mut().insert(peer);
+                request.extensions_mut().insert(context.peer);
                 Box::pin(rate_limit.layer(service).oneshot(request))
             }
             None => Box::pin(service.oneshot(request)),
@@ -171,31 +212,32 @@ impl Gateway {
 
     async fn forward(
         &self,
-        route: &Route,
-        authority: &Authority,
-        peer: SocketAddr,
+        context: &Context<'_>,
         request: Request<Incoming>,
     ) -> Result<Response<Body>, Infallible> {
         let (mut head, body) = request.into_parts();
-        let (client, idle_timeout) =
-            (self.proxies.client_ip(peer.ip(), &head.headers), self.limits.idle_timeout);
-        prepare_request(&mut head, authority, client);
-        let upstream = match &route.action {
+        let (peer, idle_timeout) = (context.peer.ip(), self.limits.idle_timeout);
+        let is_trusted = self.proxies.contains(peer);
+        let client =
+            if is_trusted { self.proxies.client_ip(peer, &head.headers) } else { peer.to_canonical() };
+        let hop_by_hop = prepare_request(&mut head, &context.host, client, is_trusted);
+        let upstream = match &context.route.action {
             Action::Forward(upstream) => upstream,
             Action::Compose(parts) => {
-                return Ok(Box::pin(compose(parts, &route.prefix, head, idle_timeout)).await);
+                return Ok(Box::pin(compose(parts, context.route.segments(), head, idle_timeout)).await);
             }
         };
+        let body = Relay::new(body, hop_by_hop, idle_timeout);
         let payload = if body.is_end_stream() {
             Payload::Buffered(bytes::Bytes::new())
-        } else if is_short(&body) {
-            match timeout(idle_timeout, body.collect()).await {
-                Ok(Ok(body)) => Payload::Buffered(body.to_bytes()),
-                _ => return Ok(text(StatusCode::BAD_REQUEST, "the request body broke off or stalled")),
-            }
+        } else if context.is_waiting {
+            Payload::Expected(body)
         } else {
-            Payload::streamed(body, idle_timeout)
+            match Payload::read(body).await {
+                Ok(payload) => payload,
+                Err(failed) => return Ok(failed.into_response()),
+            }
         };
-        Ok(upstream.send(head, payload).await)
+        Ok(upstream.send(&mut Forward::new(head, payload, context.interim.clone())).await)
     }
 }

@@ -3,34 +3,76 @@
 use std::net::IpAddr;
 
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, EXPECT, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRANSFER_ENCODING,
-    UPGRADE, VIA,
+    self, CONNECTION, CONTENT_LENGTH, EXPECT, HOST, MAX_FORWARDS, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION,
+    TE, TRANSFER_ENCODING, UPGRADE, VIA,
 };
 use http::request::Parts;
-use http::uri::Authority;
-use http::{HeaderMap, HeaderName, HeaderValue, Uri, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version};
 
-/// Returns the host that a request is for. It is `None` if that is missing, invalid or ambiguous.
-pub(crate) fn authority(request: &Parts) -> Option<Authority> {
-    let mut hosts = request.headers.get_all(HOST).into_iter();
-    let authority = match (request.uri.authority(), hosts.next(), hosts.next()) {
-        (Some(authority), _, None) => authority.clone(),
-        (None, Some(host), None) => Authority::try_from(host.as_bytes()).ok()?,
-        (None, None, _) if request.version == Version::HTTP_10 => Authority::from_static("localhost"),
-        _ => return None,
-    };
-    (!authority.as_str().contains('@')).then_some(authority)
+use crate::uri::Host;
+
+/// The gateway's own answer to a request that it does not forward.
+pub(crate) type Answer = (StatusCode, &'static str);
+
+/// Checks that a request may be forwarded at all, and counts down its `Max-Forwards`.
+pub(crate) fn check_request(request: &mut Parts) -> Result<(), Answer> {
+    let Parts { method, uri, headers, .. } = request;
+    if *method == Method::CONNECT {
+        return Err((StatusCode::NOT_IMPLEMENTED, "the gateway opens no tunnels"));
+    }
+    if uri.scheme_str().is_some_and(|scheme| !matches!(scheme, "http" | "https")) {
+        return Err((StatusCode::BAD_REQUEST, "the scheme must be http or https"));
+    }
+    if has_unknown_coding(headers) {
+        return Err((StatusCode::NOT_IMPLEMENTED, "the only transfer coding supported is chunked"));
+    }
+    // One entry is no loop, since gateways can be chained.
+    if tokens(headers, &VIA).filter(|hop| hop.ends_with(b" quorate")).count() >= HOPS_MAX {
+        return Err((StatusCode::LOOP_DETECTED, "the request is in a forwarding loop"));
+    }
+    if !matches!(*method, Method::OPTIONS | Method::TRACE) {
+        return Ok(());
+    }
+    let invalid = (StatusCode::BAD_REQUEST, "Max-Forwards must be a number");
+    let hops = headers.get(MAX_FORWARDS).map(|hops| number(hops.as_bytes()).ok_or(invalid)).transpose()?;
+    match (*method == Method::OPTIONS, hops, uri.path()) {
+        (true, Some(0), _) | (true, _, "*") => return Err((StatusCode::OK, "quorate gateway")),
+        (false, Some(0), _) => {
+            return Err((StatusCode::NOT_IMPLEMENTED, "the gateway does not answer TRACE"));
+        }
+        (_, Some(hops), _) => drop(headers.insert(MAX_FORWARDS, (hops.min(u32::MAX.into()) - 1).into())),
+        (_, None, _) => {}
+    }
+    Ok(())
 }
 
-/// Turns the head of a client's request into the head of a request to a backend.
-pub(crate) fn prepare_request(request: &mut Parts, authority: &Authority, client: IpAddr) {
+/// Whether the request has `Expect: 100-continue`.
+pub(crate) fn expects_continue(headers: &HeaderMap) -> bool {
+    tokens(headers, &EXPECT).any(|token| token.eq_ignore_ascii_case(b"100-continue"))
+}
+
+/// Turns the head of a client's request into the head of a request to a backend. Returns what `Connection` named.
+///
+/// `is_trusted` says whether the peer is a trusted proxy, which knows the scheme and host that the client used.
+pub(crate) fn prepare_request(
+    request: &mut Parts,
+    host: &Host,
+    client: IpAddr,
+    is_trusted: bool,
+) -> Vec<HeaderName> {
     let headers = &mut request.headers;
     let is_chunked = headers.contains_key(TRANSFER_ENCODING);
-    let accepts_trailers = tokens(headers, &TE).any(|token| token.eq_ignore_ascii_case(b"trailers"));
+    let is_old = request.version == Version::HTTP_10;
+    let accepts_trailers =
+        !is_old && tokens(headers, &TE).any(|token| token.eq_ignore_ascii_case(b"trailers"));
+    // Earlier entries may come from the client.
+    let from_proxy = |name| is_trusted.then(|| tokens(headers, &name).last()).flatten();
+    let is_https = from_proxy(X_FORWARDED_PROTO).is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"https"));
+    let first_host = from_proxy(X_FORWARDED_HOST).and_then(|host| Host::new(host.try_into().ok()?));
     // This comes first, so that `Connection` cannot name the headers added below.
-    remove_hop_by_hop(headers);
-    // The gateway answers `100-continue` itself. Backends must not believe what a client says about its own address.
-    for name in [EXPECT, http::header::FORWARDED, X_REAL_IP] {
+    let named = remove_hop_by_hop(headers);
+    // Backends must not believe what a client says about its own address.
+    for name in [header::FORWARDED, X_REAL_IP] {
         headers.remove(name);
     }
     if is_chunked {
@@ -41,24 +83,50 @@ pub(crate) fn prepare_request(request: &mut Parts, authority: &Authority, client
         headers.insert(TE, HeaderValue::from_static("trailers"));
         headers.insert(CONNECTION, HeaderValue::from_static("te"));
     }
-    let host = HeaderValue::from_str(authority.as_str()).expect("an authority is visible ASCII");
-    headers.insert(HOST, host.clone());
-    headers.insert(X_FORWARDED_HOST, host);
-    headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static("http"));
+    headers.insert(HOST, host.value.clone());
+    headers.insert(X_FORWARDED_HOST, first_host.as_ref().unwrap_or(host).value.clone());
+    headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(if is_https { "https" } else { "http" }));
     headers.insert(X_FORWARDED_FOR, client.to_string().try_into().expect("an address is visible ASCII"));
-    let via = if request.version == Version::HTTP_10 { "1.0 quorate" } else { "1.1 quorate" };
-    headers.append(VIA, HeaderValue::from_static(via));
+    headers.append(VIA, HeaderValue::from_static(if is_old { "1.0 quorate" } else { "1.1 quorate" }));
     request.version = Version::HTTP_11;
     if request.uri.authority().is_some() {
         request.uri = request.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
     }
+    named
 }
 
-/// Removes the headers that describe one connection, including those that `Connection` names.
-pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+/// Turns the head of a backend's response into the head of a response to a client. Returns what `Connection` named.
+pub(crate) fn prepare_response(
+    response: &mut http::response::Parts,
+) -> Result<Vec<HeaderName>, &'static str> {
+    let headers = &mut response.headers;
+    if response.status.is_informational() || has_unknown_coding(headers) {
+        return Err("it switches protocols or has an unknown transfer coding");
+    }
+    response.version = Version::HTTP_11;
+    let named = remove_hop_by_hop(headers);
+    // RFC 9110, section 8.6. hyper accepts a list of equal lengths, and any value if the response has no body.
+    if headers
+        .get_all(CONTENT_LENGTH)
+        .iter()
+        .enumerate()
+        .any(|(index, it)| index > 0 || number(it.as_bytes()).is_none())
+    {
+        let mut lengths = Vec::from_iter(tokens(headers, &CONTENT_LENGTH).map(number));
+        lengths.dedup();
+        match lengths[..] {
+            [Some(length)] => headers.insert(CONTENT_LENGTH, length.into()),
+            _ => headers.remove(CONTENT_LENGTH),
+        };
+    }
+    Ok(named)
+}
+
+/// Removes the headers that describe one connection, including those that `Connection` names. Returns the latter.
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Vec<HeaderName> {
     // Most messages have none, and a scan is cheaper than a lookup of each.
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
-        return;
+        return Vec::new();
     }
     if headers.contains_key(TRANSFER_ENCODING) {
         // RFC 9112, section 6.3: the length is wrong, and the next hop would believe it.
@@ -68,11 +136,28 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     for name in named.iter().chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
+    named
 }
 
-/// Whether the body has a transfer coding other than `chunked`, which hyper does not decode.
-pub(crate) fn has_unknown_coding(headers: &HeaderMap) -> bool {
-    tokens(headers, &TRANSFER_ENCODING).any(|token| !token.eq_ignore_ascii_case(b"chunked"))
+/// Removes the fields that would do harm if a recipient merged them into the headers (RFC 9110, section 6.5.1).
+pub(crate) fn remove_forbidden_trailers(trailers: &mut HeaderMap) {
+    for name in HOP_BY_HOP.iter().chain(&NOT_IN_TRAILERS) {
+        trailers.remove(name);
+    }
+}
+
+/// Whether the body has a transfer coding that hyper does not decode, which is any but one `chunked`.
+fn has_unknown_coding(headers: &HeaderMap) -> bool {
+    let mut codings = tokens(headers, &TRANSFER_ENCODING).filter(|coding| !coding.is_empty());
+    codings.next().is_some_and(|first| !first.eq_ignore_ascii_case(b"chunked") || codings.next().is_some())
+}
+
+/// Parses decimal digits, and saturates.
+fn number(digits: &[u8]) -> Option<u64> {
+    let add = |sum: u64, digit: &u8| {
+        Some(sum.saturating_mul(10).saturating_add(char::from(*digit).to_digit(10)?.into()))
+    };
+    digits.iter().try_fold(0, add).filter(|_| !digits.is_empty())
 }
 
 fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a [u8]> + use<'a> {
@@ -90,6 +175,26 @@ static HOP_BY_HOP: [HeaderName; 8] = [
     TRANSFER_ENCODING,
     UPGRADE,
 ];
+static NOT_IN_TRAILERS: [HeaderName; 17] = [
+    header::AUTHORIZATION,
+    header::CACHE_CONTROL,
+    header::CONTENT_ENCODING,
+    CONTENT_LENGTH,
+    header::CONTENT_RANGE,
+    header::CONTENT_TYPE,
+    header::COOKIE,
+    EXPECT,
+    header::FORWARDED,
+    HOST,
+    MAX_FORWARDS,
+    header::SET_COOKIE,
+    header::TRAILER,
+    X_FORWARDED_FOR,
+    X_FORWARDED_HOST,
+    X_FORWARDED_PROTO,
+    X_REAL_IP,
+];
+const HOPS_MAX: usize = 10;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");

@@ -1,15 +1,18 @@
 //! An API gateway on hyper, built from `quorate-balance` and `quorate-resilience`. `README.md` is its manual.
 //!
 //! A request passes through `server`, `gateway` (rate limit and load shedding), `routes`, `headers` and `upstream`
-//! (circuit breaker, load balancer and retries) to a connection from `pool`.
+//! (circuit breaker, load balancer and retries) to `exchange`, which sends it on a connection from `pool`.
 
+mod backends;
 mod body;
 mod cli;
 mod compose;
 mod config;
 mod demo;
 mod discovery;
+mod exchange;
 mod failover;
+mod failures;
 mod gateway;
 mod headers;
 mod metrics;
@@ -18,6 +21,8 @@ mod routes;
 mod server;
 mod services;
 mod upstream;
+mod uri;
+mod wire;
 
 pub use body::{Body, BoxError, full};
 pub use cli::main;

@@ -1,14 +1,14 @@
 //! Prometheus metrics.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::StatusCode;
 use prometheus::core::Collector;
 use prometheus::{
-    HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, Result, TextEncoder,
-    exponential_buckets,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, Result,
+    TextEncoder, exponential_buckets,
 };
 use quorate_balance::BackendState;
 use quorate_resilience::{Clock, TokioClock};
@@ -19,6 +19,13 @@ pub(crate) struct Metrics {
     requests: IntCounterVec,
     latency: HistogramVec,
     pub(crate) retries: IntCounterVec,
+}
+
+/// A route's most used series, which saves their lookup.
+#[derive(Default)]
+pub(crate) struct RouteSeries {
+    ok: OnceLock<IntCounter>,
+    latency: OnceLock<Histogram>,
 }
 
 impl Metrics {
@@ -33,9 +40,14 @@ impl Metrics {
     }
 
     /// `route` comes from the configuration, so clients cannot create label values.
-    pub(crate) fn record(&self, route: &str, status: StatusCode, took: Duration) {
-        self.requests.with_label_values(&[route, status.as_str()]).inc();
-        self.latency.with_label_values(&[route]).observe(took.as_secs_f64());
+    pub(crate) fn record(&self, route: &str, series: &RouteSeries, status: StatusCode, took: Duration) {
+        let requests = || self.requests.with_label_values(&[route, status.as_str()]);
+        if status == StatusCode::OK {
+            series.ok.get_or_init(requests).inc()
+        } else {
+            requests().inc()
+        }
+        series.latency.get_or_init(|| self.latency.with_label_values(&[route])).observe(took.as_secs_f64());
     }
 
     /// Returns the text exposition format. Gauges are read afresh, so removed backends leave no series behind.

@@ -4,23 +4,26 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use quorate_resilience::http_middleware::{RateLimitLayer, TrustedProxies};
 
 use crate::compose::Part;
 use crate::config::{ConfigError, RouteConfig, check_path};
+use crate::headers::Answer;
+use crate::metrics::RouteSeries;
 use crate::upstream::Upstream;
+use crate::uri::{Host, Path, has_prefix, normalize};
 
 pub(crate) struct Route {
     pub(crate) name: String,
     host: Option<String>,
-    /// It has no trailing slash, so the root is empty.
-    pub(crate) prefix: String,
+    /// It is in normal form and has no trailing slash, so the root is empty.
+    prefix: Vec<u8>,
     headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) rate_limit: Option<RateLimitLayer>,
     pub(crate) action: Action,
+    pub(crate) series: RouteSeries,
 }
 
 pub(crate) enum Action {
@@ -67,34 +70,68 @@ impl Route {
         Ok(Self {
             name: config.name.clone(),
             host: host.transpose()?,
-            prefix: check_path(field("path"), config.path.as_deref().unwrap_or("/"))?,
+            prefix: normalize(check_path(field("path"), config.path.as_deref().unwrap_or("/"))?.as_bytes()),
             headers: headers.collect::<Result<_, _>>()?,
             rate_limit: config.rate_limit.map(limit),
             action,
+            series: RouteSeries::default(),
         })
     }
 
-    /// `path` is the request's [`routing_path`].
-    pub(crate) fn matches(&self, request: &Parts, authority: &Authority, path: &str) -> bool {
-        let is_host = |host: &String| authority.host().trim_end_matches('.').eq_ignore_ascii_case(host);
+    /// The number of path segments that it matches.
+    pub(crate) fn segments(&self) -> usize {
+        self.prefix.iter().filter(|byte| **byte == b'/').count()
+    }
+
+    fn matches(&self, host: &Host, path: &[u8], headers: &HeaderMap) -> bool {
         let has_header =
-            |(name, value): &(_, HeaderValue)| request.headers.get_all(name).iter().any(|it| it == value);
-        path.strip_prefix(&self.prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-            && self.host.as_ref().is_none_or(is_host)
+            |(name, value): &(_, HeaderValue)| headers.get_all(name).iter().any(|it| it == value);
+        has_prefix(path, &self.prefix)
+            && self.host.as_ref().is_none_or(|name| host.name().eq_ignore_ascii_case(name.as_bytes()))
             && self.headers.iter().all(has_header)
+    }
+
+    /// Whether it matches every request that `later` does.
+    fn shadows(&self, later: &Self) -> bool {
+        let is_host = |name: &String| later.host.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name));
+        has_prefix(&later.prefix, &self.prefix)
+            && self.host.as_ref().is_none_or(is_host)
+            && self.headers.iter().all(|header| later.headers.contains(header))
     }
 }
 
-/// Returns the request's path, unless a backend might resolve it to a path of another route.
-///
-/// That is so for empty, `.` and `..` segments, and for percent-encoded slashes, letters and digits.
-pub(crate) fn routing_path(request: &Parts) -> Option<&str> {
-    let path = request.uri.path();
-    let escapes = path.split('%').skip(1).filter_map(|rest| u8::from_str_radix(rest.get(..2)?, 16).ok());
-    let mut is_ambiguous = !path.starts_with('/') || path.contains("//") || path.contains('\\');
-    for byte in escapes {
-        is_ambiguous |= byte.is_ascii_alphanumeric() || b"-._/\\".contains(&byte);
+/// Returns the first route that matches. It is an error if a backend might read the path as that of an earlier route.
+pub(crate) fn find<'a>(
+    routes: &'a [Route],
+    host: &Host,
+    path: &str,
+    headers: &HeaderMap,
+) -> Result<&'a Route, Answer> {
+    let path =
+        Path::new(path).ok_or((StatusCode::BAD_REQUEST, "the path is relative or has a dot segment"))?;
+    for route in routes {
+        if route.matches(host, &path.normal, headers) {
+            return Ok(route);
+        }
+        if path.lenient.iter().any(|path| route.matches(host, path, headers)) {
+            return Err((StatusCode::BAD_REQUEST, "the path's route depends on how it is decoded"));
+        }
     }
-    is_ambiguous |= path.split('/').any(|segment| matches!(segment.split(';').next(), Some("." | "..")));
-    (!is_ambiguous).then_some(path)
+    Err((StatusCode::NOT_FOUND, "no route matches"))
+}
+
+/// Describes each route that can take no request.
+pub(crate) fn unreachable(routes: &[Route]) -> impl Iterator<Item = String> {
+    routes.iter().enumerate().filter_map(|(index, route)| {
+        let name = &route.name;
+        if Path::new(&format!("{}/", String::from_utf8_lossy(&route.prefix))).is_none() {
+            return Some(format!(
+                "route {name:?} takes no request, because a path with a dot segment gets 400"
+            ));
+        }
+        let earlier = &routes[..index].iter().find(|earlier| earlier.shadows(route))?.name;
+        Some(format!(
+            "route {name:?} is shadowed by {earlier:?} and takes no request; put it first or remove it"
+        ))
+    })
 }

@@ -1,64 +1,37 @@
 //! One service's backends, behind a circuit breaker, a load balancer and retries.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::stream;
 use http::header::RETRY_AFTER;
-use http::request::Parts;
-use http::{Request, Response, StatusCode, Uri, Version};
+use http::{Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use prometheus::IntCounter;
-use quorate_balance::{Backend, Balancer, NoBackend, Pick, Policy, Rate};
+use quorate_balance::{Balancer, Pick, Policy};
+use quorate_resilience::http_middleware::{BodyEnd, GuardedBody};
 use quorate_resilience::{Breaker, Clock, RetryBudget, Time, TokioClock};
-use tokio::sync::watch;
-use tokio::time::sleep;
 
-use crate::body::{Body, BoxError, Relay, full, is_short, text};
+use crate::backends::{self, Entry};
+use crate::body::{Body, BoxError, Relay, full, text};
 use crate::config::{ConfigError, UpstreamConfig, check_path, check_timeout};
+use crate::exchange::{Exchange, Failed, Forward, Payload, Timeouts};
 use crate::failover::Failover;
-use crate::headers::{has_unknown_coding, remove_hop_by_hop};
-use crate::pool::{Connection, Pool, connect, fetch};
+use crate::failures::RecentFailures;
+use crate::headers::prepare_response;
+use crate::pool::{Pool, fetch};
 
 pub(crate) struct Upstream {
+    name: Arc<str>,
     pub(crate) balancer: Balancer<Pool>,
-    /// The same backends, regardless of health. Health lags behind a restart, so these are tried before a request fails.
-    last_resort: Balancer<Pool>,
     /// It counts requests, not attempts, so one dead backend does not open it.
     pub(crate) breaker: Breaker,
+    failures: RecentFailures,
     budget: RetryBudget,
     retries: IntCounter,
     config: UpstreamConfig,
-    idle_timeout: Duration,
-}
-
-/// A request's body.
-pub(crate) enum Payload {
-    Buffered(Bytes),
-    /// It can be sent only once. The channel closes when hyper has finished with it.
-    Streamed(Option<Body>, watch::Receiver<()>),
-}
-
-/// Why an attempt gave no good response.
-enum Failed {
-    /// Nothing was sent, so any request may go to another backend.
-    Unsent,
-    /// The connection broke, or the response was malformed.
-    Broken,
-    TimedOut,
-    Status(Box<Response<Body>>),
-    /// The client's body broke off or stalled, which is not the backend's fault.
-    Client,
-    NoBackend(NoBackend),
-}
-
-impl Payload {
-    pub(crate) fn streamed(body: Incoming, idle_timeout: Duration) -> Self {
-        let (sending, sent) = watch::channel(());
-        Self::Streamed(Some(Relay::new(body, idle_timeout, move || drop(sending)).boxed()), sent)
-    }
+    timeouts: Timeouts,
 }
 
 impl Upstream {
@@ -87,43 +60,48 @@ impl Upstream {
         (balance.slow_start, balance.checks, balance.outliers) =
             (config.slow_start, config.checks, config.outliers);
         balance.ewma_decay = config.ewma_decay;
-        let mut blind = quorate_balance::Config::default();
-        blind.outliers.ejected_max = Rate::ZERO;
+        if config.policy == Policy::RoundRobin && config.backends.iter().any(|entry| entry.weight > 1) {
+            balance.policy = Policy::WeightedRoundRobin;
+        }
+        let connect = config.connect_timeout.min(config.timeout);
         let build = || {
             let check = move |pool: &Pool| is_healthy(pool.address, health_uri.clone());
             Ok(Self {
                 balancer: Balancer::with_health_check(balance, check)?,
-                last_resort: Balancer::new(blind)?,
+                name: name.into(),
+                failures: RecentFailures::default(),
                 breaker: Breaker::new(config.breaker.clone())?,
                 budget: RetryBudget::new(config.retry_budget)?,
                 retries,
                 config: config.clone(),
-                idle_timeout,
+                timeouts: Timeouts { connect, head: config.timeout, idle: idle_timeout },
             })
         };
         let upstream = build().map_err(invalid)?;
-        for balancer in [&upstream.balancer, &upstream.last_resort] {
-            balancer
-                .update_with::<SocketAddr>(config.backends.clone(), Pool::new)
+        if upstream.has_host_names() {
+            let lists = stream::iter([config.backends.clone()]);
+            upstream.balancer.follow_with(backends::resolve(lists), Pool::new);
+        } else {
+            let backends = config.backends.iter().filter_map(Entry::literal);
+            upstream
+                .balancer
+                .update_with::<SocketAddr>(backends, Pool::new)
                 .map_err(|error| invalid(error.into()))?;
         }
         Ok(upstream)
     }
 
-    pub(crate) fn follow(&self, snapshots: impl Stream<Item = Vec<Backend<SocketAddr>>> + Send + 'static) {
-        let last_resort = self.last_resort.clone();
-        let snapshots = snapshots.inspect(move |backends| {
-            // The other balancer rejects the same lists, and logs them.
-            let _ = last_resort.update_with::<SocketAddr>(backends.clone(), Pool::new);
-        });
-        self.balancer.follow_with(snapshots, Pool::new);
+    pub(crate) fn has_host_names(&self) -> bool {
+        self.config.backends.iter().any(|entry| entry.literal().is_none())
     }
 
     /// Returns a backend's response, or the gateway's own if there is none.
-    pub(crate) async fn send(&self, head: Parts, payload: Payload) -> Response<Body> {
+    pub(crate) async fn send(&self, request: &mut Forward) -> Response<Body> {
         let clock = TokioClock::new();
-        let permit = match self.breaker.acquire(clock.now()) {
-            Ok(permit) => permit,
+        let start = clock.now();
+        let permit = match self.breaker.acquire(start) {
+            Ok(permit) => Some(permit),
+            Err(_) if !self.failures.covers(request.head.uri.path()) => None,
             Err(rejected) => {
                 let mut response = text(StatusCode::SERVICE_UNAVAILABLE, rejected.reason);
                 let seconds = rejected.retry_after.unwrap_or_default().as_secs() + 1;
@@ -131,165 +109,143 @@ impl Upstream {
                 return response;
             }
         };
-        let result = self.retry(&head, payload, permit.began()).await;
-        match &result {
+        let result = self.retry(request, start).await;
+        match (&result, permit) {
             // Clients' own mistakes say nothing about the service.
-            Ok(response) if response.status().is_client_error() => permit.ignore(),
-            Err(Failed::Client) => permit.ignore(),
-            Ok(_) => permit.success(clock.now()),
-            Err(_) => permit.failure(clock.now()),
+            (Ok(response), Some(permit)) if response.status().is_client_error() => permit.ignore(),
+            (Err(Failed::Client), Some(permit)) => permit.ignore(),
+            (Ok(_), Some(permit)) => permit.success(clock.now()),
+            (Ok(_) | Err(Failed::Client), None) => {}
+            (Err(failed), permit) => {
+                self.failures.record(request.head.uri.path(), failed);
+                if let Some(permit) = permit {
+                    permit.failure(clock.now());
+                }
+            }
         }
         result.unwrap_or_else(Failed::into_response)
     }
 
     /// Tries one backend after another. There is no backoff, because each attempt goes to a different server.
-    async fn retry(&self, head: &Parts, mut payload: Payload, start: Time) -> Result<Response<Body>, Failed> {
-        let is_repeatable = head.method.is_idempotent() && matches!(payload, Payload::Buffered(_));
+    async fn retry(&self, request: &mut Forward, start: Time) -> Result<Response<Body>, Failed> {
         let end = start + self.config.timeout.saturating_mul(self.config.attempts.get());
         self.budget.deposit(start);
-        let mut failover = Failover::new([&self.balancer, &self.last_resort]);
+        let mut failover = Failover::new(&self.balancer);
         let mut pick = failover.pick().map_err(Failed::NoBackend)?;
-        let (mut sent, mut result) = (0, Failed::Unsent);
+        let (mut sent, mut last_sent) = (0, None);
         loop {
             let address = pick.address;
-            let failed = match self.attempt(pick, head, &mut payload).await {
+            let (failed, is_failing) = match self.attempt(pick, request).await {
                 Ok(response) => return Ok(response),
-                Err(failed) => failed,
+                Err(failure) => failure,
             };
             // An unsent request put no load on the service, so it costs neither an attempt nor budget.
-            let is_free = matches!(failed, Failed::Unsent);
-            if !is_free {
+            let is_unsent = matches!(failed, Failed::Unsent(_));
+            if !is_unsent {
                 sent += 1;
-                if !is_repeatable || sent >= self.config.attempts.get() {
+                if matches!(failed, Failed::Client)
+                    || !request.is_repeatable()
+                    || sent >= self.config.attempts.get()
+                {
                     return Err(failed);
                 }
                 match failed {
-                    Failed::Broken => failover.broke(address),
+                    Failed::Broken(_) => failover.broke(address),
                     _ => failover.failed(address),
                 }
-                result = failed;
             }
+            // The client must learn of an attempt that may have taken effect.
+            let failed = last_sent.take().filter(|_| is_unsent).unwrap_or(failed);
             let now = TokioClock::new().now();
+            // A move from a backend that fails everything to one that works is failover, not extra load.
+            let is_allowed = |next: &Pick<Pool>| {
+                let is_failover = is_failing && !next.is_failing() && self.config.retry_budget.percent > 0;
+                is_unsent || is_failover || self.budget.withdraw(now)
+            };
             match failover.pick() {
-                Ok(next) if now < end && (is_free || self.budget.withdraw(now)) => pick = next,
-                _ => return Err(result),
+                Ok(next) if now < end && is_allowed(&next) => pick = next,
+                _ => return Err(failed),
             }
+            last_sent = (sent > 0).then_some(failed);
             self.retries.inc();
         }
     }
 
-    /// Sends the request to one backend and records the result.
+    /// Sends the request to one backend and records the result. An error says whether the backend keeps failing.
     async fn attempt(
         &self,
         mut pick: Pick<Pool>,
-        head: &Parts,
-        payload: &mut Payload,
-    ) -> Result<Response<Body>, Failed> {
-        let upload = match payload {
-            Payload::Buffered(_) => None,
-            Payload::Streamed(_, sent) => Some(sent.clone()),
-        };
-        // After a streamed request, the response may have ended before the upload.
-        let is_reusable = upload.is_none();
-        let expiry = async {
-            // An upload may take as long as it keeps moving.
-            if let Some(mut sent) = upload {
-                let _ = sent.changed().await;
+        request: &mut Forward,
+    ) -> Result<Response<Body>, (Failed, bool)> {
+        let (response, exchange) = match self.receive(&mut pick, request).await {
+            Ok(received) => received,
+            Err(Failed::Client) => return Err((Failed::Client, false)),
+            Err(failed) => {
+                pick.failure();
+                pick.log_failure(&self.name, &failed);
+                return Err((failed, pick.is_failing()));
             }
-            sleep(self.config.timeout).await;
         };
-        let result = tokio::select! {
-            biased;
-            result = self.exchange(&pick, head, payload) => result,
-            () = expiry => Err(Failed::TimedOut),
-        };
-        let is_failure = |status: StatusCode| matches!(status.as_u16(), 500 | 502..=504);
-        match &result {
-            Err(Failed::Client) => {}
-            Ok((response, _)) if !is_failure(response.status()) => pick.success(),
-            _ => pick.failure(),
+        let mut failure = None;
+        if is_failure(response.status()) {
+            pick.failure();
+            pick.log_failure(&self.name, format_args!("answered {}", response.status()));
+            failure = Some(pick.is_failing());
         }
-        let (response, connection) = result?;
-        // This keeps the request in flight until its response has been read.
-        let release = move || {
-            if is_reusable {
-                pick.put(connection);
-            }
-        };
         let response = response.map(|body| match body {
-            Ok(bytes) => {
-                release();
-                full(bytes)
+            Ok(buffered) => {
+                exchange.finish(&pick);
+                buffered
             }
-            Err(stream) => Relay::new(stream, self.idle_timeout, release).boxed(),
+            Err(stream) => self.relay(stream, pick, exchange),
         });
-        if is_failure(response.status()) { Err(Failed::Status(Box::new(response))) } else { Ok(response) }
+        match failure {
+            Some(is_failing) => Err((Failed::Status(Box::new(response)), is_failing)),
+            None => Ok(response),
+        }
     }
 
     /// Returns the response with its body, or with the stream if the body is not short.
-    async fn exchange(
+    async fn receive(
         &self,
-        pool: &Pool,
-        head: &Parts,
-        payload: &mut Payload,
-    ) -> Result<(Response<Result<Bytes, Incoming>>, Connection), Failed> {
-        let (response, connection) = loop {
-            let (mut connection, is_new) = match pool.take().await {
-                Some(connection) => (connection, false),
-                None => {
-                    let connecting = connect(pool.address, self.config.connect_timeout, self.idle_timeout);
-                    (Box::pin(connecting).await.map_err(|_| Failed::Unsent)?, true)
-                }
-            };
-            let body = match payload {
-                Payload::Buffered(bytes) => full(bytes.clone()),
-                Payload::Streamed(body, _) => body.take().expect("a stream is put back unless it was sent"),
-            };
-            let mut error = match connection.try_send_request(Request::from_parts(head.clone(), body)).await {
-                Ok(response) => break (response, connection),
-                Err(error) => error,
-            };
-            let Some(unsent) = error.take_message() else {
-                return Err(if error.into_error().is_user() { Failed::Client } else { Failed::Broken });
-            };
-            if let Payload::Streamed(body, _) = payload {
-                *body = Some(unsent.into_body());
-            }
-            if is_new {
-                return Err(Failed::Unsent);
-            }
-        };
-        let (mut response, body) = response.into_parts();
-        if response.status.is_informational() || has_unknown_coding(&response.headers) {
-            return Err(Failed::Broken);
+        pick: &mut Pick<Pool>,
+        request: &mut Forward,
+    ) -> Result<(Response<Result<Body, Relay>>, Exchange), Failed> {
+        let (response, exchange) = request.send(pick, self.timeouts).await?;
+        let (mut head, body) = response.into_parts();
+        let hop_by_hop = prepare_response(&mut head).map_err(|problem| Failed::Broken(problem.into()))?;
+        if !is_failure(head.status) {
+            pick.responded();
         }
-        remove_hop_by_hop(&mut response.headers);
-        response.version = Version::HTTP_11;
+        let body = Relay::new(body, hop_by_hop, self.timeouts.idle);
         // Reading a short body here lets a retry cover a backend that dies after the head.
-        let body = if is_short(&body) && matches!(payload, Payload::Buffered(_)) {
-            Ok(body.collect().await.map_err(|_| Failed::Broken)?.to_bytes())
-        } else {
-            Err(body)
+        if !body.is_short() || matches!(request.payload, Payload::Streamed(..)) {
+            return Ok((Response::from_parts(head, Err(body)), exchange));
+        }
+        match body.collect().await {
+            Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange)),
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => Err(Failed::TimedOut),
+            Err(error) => Err(Failed::Broken(error.into())),
+        }
+    }
+
+    /// Keeps the request in flight until its response has been read, and counts a broken response as a failure.
+    fn relay(&self, body: Relay, mut pick: Pick<Pool>, exchange: Exchange) -> Body {
+        let name = self.name.clone();
+        let on_end = move |end: BodyEnd<'_>| match end {
+            BodyEnd::Complete | BodyEnd::Trailers(_) => exchange.finish(&pick),
+            BodyEnd::Failed if exchange.is_uploaded() => {
+                pick.failure();
+                pick.log_failure(&name, "the response body broke off or stalled");
+            }
+            _ => {}
         };
-        Ok((Response::from_parts(response, body), connection))
+        GuardedBody::on_end(body, on_end).boxed()
     }
 }
 
-impl Failed {
-    fn into_response(self) -> Response<Body> {
-        match self {
-            Self::Status(response) => *response,
-            Self::Unsent => text(StatusCode::SERVICE_UNAVAILABLE, "no backend accepted a connection"),
-            Self::NoBackend(error) => text(StatusCode::SERVICE_UNAVAILABLE, error),
-            Self::Broken => {
-                text(StatusCode::BAD_GATEWAY, "the backend failed; the request may have taken effect")
-            }
-            Self::TimedOut => {
-                text(StatusCode::GATEWAY_TIMEOUT, "the backend timed out; the request may have taken effect")
-            }
-            Self::Client => text(StatusCode::BAD_REQUEST, "the request body broke off or stalled"),
-        }
-    }
+fn is_failure(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 500 | 502..=504)
 }
 
 /// Without a path, a backend is healthy if it accepts a connection. The balancer bounds the wait.

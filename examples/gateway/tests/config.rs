@@ -14,6 +14,10 @@ async fn a_bad_value_is_named_with_its_key() {
         ("trusted_proxies = ['lan']".into(), "trusted_proxies", "lan"),
         (upstream("backend = []"), "unknown field", "backend"),
         (upstream("backends = ['nowhere']"), "backends", "nowhere"),
+        (upstream("backends = ['http://a:80']"), "backends", "http://a:80"),
+        (upstream("backends = ['10.0.0.256:80']"), "backends", "10.0.0.256"),
+        (upstream("backends = [{ address = 'a:80', weigth = 2 }]"), "unknown field", "weigth"),
+        ("drain_timeout = '0s'".into(), "drain_timeout", "0ns"),
         (upstream("timeout = 5"), "timeout", "5"),
         (upstream("timeout = '2d'"), "upstreams.u.timeout", "172800s"),
         (upstream("timeout = '18446744073709551615s 1000000000ns'"), "timeout", "1000000000ns"),
@@ -34,6 +38,30 @@ async fn a_bad_value_is_named_with_its_key() {
         let error =
             config.parse().and_then(|config: Config| Gateway::new(&config)).err().unwrap().to_string();
         assert!(error.contains(key) && error.contains(value), "{config}\n{error}");
+    }
+}
+
+#[tokio::test]
+async fn check_reports_each_route_that_can_take_no_request() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = "upstreams.u = {}
+        routes = [
+          { name = 'canary', path = '/a', headers = { x = '1' }, upstream = 'u' },
+          { name = 'host', host = 'A.test', path = '/b', upstream = 'u' },
+          { name = 'a', path = '/a', upstream = 'u' },
+          { name = 'ab', path = '/ab', upstream = 'u' },
+          { name = 'b', path = '/b', upstream = 'u' },
+          { name = 'below', path = '/%61/1', upstream = 'u' },
+          { name = 'narrower', host = 'a.test', path = '/b', headers = { y = '1' }, upstream = 'u' },
+          { name = 'dots', path = '/c/../d', upstream = 'u' },
+        ]";
+    std::fs::write(&file, config).unwrap();
+    let output =
+        soon(tokio::process::Command::new(PROGRAM).arg("check").arg(file.path()).output()).await.unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && text.lines().count() == 3, "{text}");
+    for expected in [r#""below" is shadowed by "a""#, r#""narrower" is shadowed by "host""#, r#""dots""#] {
+        assert!(text.contains(expected), "{text}");
     }
 }
 

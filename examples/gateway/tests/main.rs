@@ -3,10 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "a panic in a test's helper fails the test")]
 
 mod fixture;
+mod raw;
 
 mod config;
 mod discovery;
 mod failures;
+mod outages;
+mod protocol;
 mod proxying;
 mod routing;
 #[cfg(unix)]

@@ -1,3 +1,4 @@
+use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::stream;
@@ -5,7 +6,7 @@ use http::{Request, Response};
 use quorate_example_gateway::full;
 use tokio::sync::{Barrier, mpsc};
 
-use crate::fixture::{Running, answering, backend, metric, soon, until};
+use crate::fixture::{Running, answering, backend, metric, soon, until, until_health};
 
 #[tokio::test]
 async fn the_first_route_that_matches_host_path_and_headers_is_taken() {
@@ -29,12 +30,14 @@ async fn the_first_route_that_matches_host_path_and_headers_is_taken() {
         (Request::get("/users/1").header("x-version", "20"), "c"),
         (Request::get("/users?next=/../"), "c"),
         (Request::get("/users/a%20b.txt"), "c"),
+        (Request::get("/users//1"), "c"),
+        (Request::get("/%75sers"), "c"),
     ] {
         assert_eq!(gateway.send(request, "").await.body(), body);
     }
     assert_eq!(gateway.get("/usersx").await.status(), 404);
     for path in
-        ["/users/../admin", "/users/%2e%2E/admin", "/users/..;/a", "/users//1", "/%75sers", "/users/..%2Fa"]
+        ["/users/../admin", "/users/%2e%2E/admin", "/users/..;/a", "//users/1", "/users%2F1", "/users/..%2Fa"]
     {
         assert_eq!(gateway.get(path).await.status(), 400, "{path}");
     }
@@ -44,7 +47,71 @@ async fn the_first_route_that_matches_host_path_and_headers_is_taken() {
         assert!(response.starts_with("HTTP/1.1 400"), "{hosts}");
     }
     let series = r#"gateway_requests_total{route="a \"path\"",status="200"}"#;
-    assert_eq!(metric(gateway.admin.address(), series).await, 3.0);
+    assert_eq!(metric(gateway.admin.address(), series).await, 5.0);
+}
+
+#[tokio::test]
+async fn a_path_is_forwarded_unchanged_unless_a_backend_could_read_it_as_another_routes() {
+    let name = |name| backend(move |request| ready(Response::new(full(format!("{name} {}", request.uri())))));
+    let (guarded, open) = (name("guarded").await, name("open").await);
+    let gateway = Running::start(&format!(
+        "upstreams = {{ guarded.backends = ['{}'], open.backends = ['{}'] }}
+         routes = [
+           {{ name = 'admin', path = '/api/admin', upstream = 'guarded' }},
+           {{ name = 'accent', path = '/%C3%A9', upstream = 'guarded' }},
+           {{ name = 'home', path = '/~a@b', upstream = 'guarded' }},
+           {{ name = 'package', path = '/@own%2fname', upstream = 'guarded' }},
+           {{ name = 'all', upstream = 'open' }},
+         ]",
+        guarded.address(),
+        open.address()
+    ))
+    .await;
+    for (name, paths) in [
+        ("open", &["/@scope%2Fname", "/a//b", "/a;b", "/api/%2561dmin", "/100%", "/.well-known/..a"][..]),
+        ("guarded", &["/%c3%a9", "/%C3%a9/1", "/é", "/%7Ea%40b", "/api/%61dmin/a%2Fb", "/@own%2Fname/1"]),
+    ] {
+        for path in paths {
+            assert_eq!(*gateway.get(path).await.body(), format!("{name} {path}"));
+        }
+    }
+    for path in [
+        "/api%2Fadmin",
+        "/api%5cadmin",
+        "/api\\admin",
+        "/api//admin",
+        "/api/admin;x",
+        "/api/admin%3Bx",
+        "/api;x%2Fy/admin",
+        "/api;x%2Fadmin",
+        "/api/;/admin",
+        "/x/../api/admin",
+        "/x%2F..%2Fapi/admin",
+        "/api/./admin",
+    ] {
+        assert_eq!(gateway.get(path).await.status(), 400, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn backends_have_host_names_and_weights() {
+    let (heavy, light) = (answering(200, "heavy").await, answering(200, "light").await);
+    let gateway = Running::start(&format!(
+        "routes = [{{ name = 'all', upstream = 'app' }}]
+         upstreams.app.policy = 'round_robin'
+         upstreams.app.backends = [{{ address = 'localhost:{}', weight = 3 }}, '{}']",
+        heavy.address().port(),
+        light.address()
+    ))
+    .await;
+    for backend in [&heavy, &light] {
+        until_health(gateway.admin.address(), backend.address(), true).await;
+    }
+    let mut count = 0;
+    for _ in 0..40 {
+        count += usize::from(gateway.get("/").await.body() == "heavy");
+    }
+    assert_eq!(count, 30);
 }
 
 #[tokio::test]
@@ -77,6 +144,7 @@ async fn a_composed_route_asks_its_services_concurrently() {
     .await;
     let response = gateway.send(Request::get("/both/7?x=1").header("accept-encoding", "gzip"), "").await;
     assert_eq!(response.body().trim(), r#"{"a":"/a/7?x=1","b":"/b/7?x=1"}"#);
+    assert_eq!(gateway.get("/b%6Fth/%37").await.body().trim(), r#"{"a":"/a/%37","b":"/b/%37"}"#);
     assert_eq!(gateway.get("/both/down").await.body().trim(), r#"{"a":"/a/down","b":null}"#);
     assert_eq!(gateway.get("/both/missing").await.status(), 404);
     assert_eq!(gateway.get("/both/html").await.status(), 502);

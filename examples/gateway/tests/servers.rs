@@ -1,13 +1,18 @@
-//! The gateway and its backends as processes, under wrk.
+//! The gateway and its backends as processes: signals, logs, and load from wrk.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
 
-use http::Request;
+use futures_util::future::join_all;
+use http::{Request, Response};
+use quorate_example_gateway::{Limits, Server, full};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, ChildStdout, Command};
 
 use crate::fixture::{PROGRAM, Port, any_port, metric, one_route, send, soon, until, until_health};
+use crate::outages::POLICIES;
+use crate::raw::{OK, Peer};
 
 struct Process {
     child: Child,
@@ -28,6 +33,18 @@ impl Process {
         Self::start(&["service", "users", &address.to_string(), "--delay", "2ms", "--threads", "1"]).await
     }
 
+    /// Returns a gateway and its admin address.
+    async fn gateway(backends: &[SocketAddr], top: &str, upstream: &str) -> (Self, SocketAddr) {
+        let (file, top) = (
+            tempfile::NamedTempFile::new().unwrap(),
+            format!("listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'\n{top}"),
+        );
+        std::fs::write(&file, one_route(backends, &top, upstream)).unwrap();
+        let mut gateway = Self::start(&["serve", file.path().to_str().unwrap()]).await;
+        let admin = gateway.next_address().await;
+        (gateway, admin)
+    }
+
     async fn next_address(&mut self) -> SocketAddr {
         let line = soon(self.output.next_line()).await.unwrap().expect("the process starts");
         line.rsplit(' ').next().unwrap().parse().unwrap()
@@ -39,7 +56,14 @@ impl Process {
 }
 
 fn spawn(program: &str, arguments: &[&str]) -> Child {
-    Command::new(program).args(arguments).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect(program)
+    let mut command = Command::new(program);
+    command
+        .args(arguments)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .expect(program)
 }
 
 async fn signal(child: &Child, name: &str) {
@@ -48,20 +72,66 @@ async fn signal(child: &Child, name: &str) {
 }
 
 #[tokio::test]
+async fn sigterm_lets_requests_in_flight_finish_until_the_drain_timeout() {
+    for (top, is_answered) in [("", true), ("drain_timeout = '10ms'", false)] {
+        let listener = TcpListener::bind(any_port()).await.unwrap();
+        let (mut gateway, admin) = Process::gateway(&[listener.local_addr().unwrap()], top, "").await;
+        let mut idle = Peer::connect(gateway.address, "").await;
+        let mut busy = Peer::connect(gateway.address, "POST / HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        let (mut backend, _) = Peer::accept(&listener).await;
+        signal(&gateway.child, "TERM").await;
+        for address in [gateway.address, admin] {
+            until(async || TcpStream::connect(address).await.is_err()).await;
+        }
+        assert_eq!(idle.rest().await.unwrap(), "");
+        if is_answered {
+            backend.write(OK).await;
+            let response = busy.rest().await.unwrap();
+            assert!(response.contains("connection: close") && response.ends_with("ok"), "{response}");
+            drop((idle, busy));
+        }
+        assert_eq!(soon(gateway.child.wait()).await.unwrap().code(), Some((!is_answered).into()));
+    }
+}
+
+#[tokio::test]
+async fn backend_failures_are_logged_at_a_limited_rate() {
+    let (port, start) = (crate::fixture::dead(), tokio::time::Instant::now());
+    let address = port.local_addr().unwrap();
+    let (gateway, _) = Process::gateway(&[address], "", "").await;
+    for _ in 0..10 {
+        assert_eq!(send(gateway.address, Request::get("/"), "").await.status(), 503);
+    }
+    signal(&gateway.child, "TERM").await;
+    let log = String::from_utf8(soon(gateway.child.wait_with_output()).await.unwrap().stderr).unwrap();
+    let lines = Vec::from_iter(log.lines().filter(|line| line.contains("backend failed")));
+    assert!((1..=start.elapsed().as_secs() + 1).contains(&(lines.len() as u64)), "{log}");
+    assert!(["app", &address.to_string(), "refused"].iter().all(|part| lines[0].contains(part)), "{log}");
+}
+
+#[tokio::test]
 #[ignore = "needs wrk"]
-async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
+async fn no_request_fails_while_backends_restart_fail_fast_and_freeze() {
+    join_all(POLICIES.map(disturb_backends)).await;
+}
+
+async fn disturb_backends(policy: &str) {
     let ports = [(); 3].map(|()| Port::reserve());
     let (addresses, mut backends) = (ports.each_ref().map(|port| port.address), Vec::new());
     for address in addresses {
         backends.push(Process::users(address).await);
     }
-    let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("gateway.toml");
-    let keys = "timeout = '1s'\nhealth_path = '/health'\nchecks = { every = '200ms' }";
-    std::fs::write(&path, one_route(&addresses, "listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'", keys))
-        .unwrap();
-    let mut gateway = Process::start(&["serve", path.to_str().unwrap()]).await;
-    let admin = gateway.next_address().await;
+    let keys = format!(
+        "policy = '{policy}'\ntimeout = '1s'\nhealth_path = '/health'\nchecks = {{ every = '200ms' }}"
+    );
+    let (mut gateway, admin) = Process::gateway(&addresses, "", &keys).await;
+    let mut log = BufReader::new(gateway.child.stderr.take().unwrap()).lines();
+    let name = policy.to_owned();
+    tokio::spawn(async move {
+        while let Ok(Some(line)) = log.next_line().await {
+            println!("{name}: {line}");
+        }
+    });
 
     let url = format!("http://{}/users/1", gateway.address);
     let wrk = std::env::var("QUORATE_WRK").unwrap_or_else(|_| "wrk".into());
@@ -86,6 +156,24 @@ async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
     let after_kills = metric(admin, "gateway_retries_total").await;
     assert!(after_kills > 0.0, "no request was affected");
 
+    // Each backend is the only one that works once. The others pass their checks, and fail each request at once.
+    for survivor in 0..3 {
+        let mut failing = Vec::new();
+        for (index, status) in (0..3).filter(|index| *index != survivor).zip([500, 503]) {
+            backends[index].child.kill().await.unwrap();
+            let fail = move |request: Request<_>, _| {
+                let status = if request.uri() == "/health" { 200 } else { status };
+                std::future::ready(Response::builder().status(status).body(full("")).unwrap())
+            };
+            failing.push((index, Server::start(addresses[index], Limits::default(), fail).await.unwrap()));
+        }
+        serve_more().await;
+        for (index, server) in failing {
+            soon(server.drain()).await;
+            backends[index] = Process::users(addresses[index]).await;
+        }
+    }
+
     // Each backend becomes slow, then slower than the timeout, and then stops altogether.
     for backend in &backends {
         for delay in ["100ms", "1h"] {
@@ -102,8 +190,9 @@ async fn no_request_fails_while_backends_are_killed_slowed_and_restarted() {
 
     signal(&wrk, "INT").await;
     let report = String::from_utf8(soon(wrk.wait_with_output()).await.unwrap().stdout).unwrap();
-    println!("{report}{}", send(admin, Request::get("/metrics"), "").await.body());
+    println!("{policy}: {report}{}", send(admin, Request::get("/metrics"), "").await.body());
     assert!(
-        report.contains("requests in") && !report.contains("Non-2xx") && !report.contains("Socket errors")
+        report.contains("requests in") && !report.contains("Non-2xx") && !report.contains("Socket errors"),
+        "{policy}: {report}"
     );
 }

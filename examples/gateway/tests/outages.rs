@@ -1,0 +1,141 @@
+//! Faults of one backend, connection or URL, which other requests must not notice.
+
+use std::future::{pending, ready};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use http::{Request, Response};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use quorate_example_gateway::{Body, Server, Service, fetch, full};
+
+use crate::fixture::{Port, Running, answering, backend, metric, soon, until, until_health};
+use crate::raw::{OK, Scripted};
+
+pub(crate) const POLICIES: [&str; 4] = ["peak_ewma", "round_robin", "least_requests", "power_of_two"];
+
+async fn all_succeed(gateway: &Running, requests: usize, at_once: usize) {
+    let responses = stream::iter(0..requests).map(|_| gateway.get("/users/1")).buffer_unordered(at_once);
+    let failed: Vec<_> = responses.filter(|response| ready(response.status() != 200)).collect().await;
+    assert!(failed.is_empty(), "{} failed, such as {:?}", failed.len(), failed[0]);
+}
+
+#[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn no_get_fails_with_the_defaults_when_one_of_two_backends_is_frozen() {
+    let (good, frozen) = (answering(200, "").await, backend(|_| pending()).await);
+    let gateway = Running::before(&[good.address(), frozen.address()], "", "").await;
+    let mut arrivals = tokio::time::interval(Duration::from_millis(20));
+    let arrivals = stream::poll_fn(|cx| arrivals.poll_tick(cx).map(Some));
+    arrivals.take(500).for_each_concurrent(None, |_| all_succeed(&gateway, 1, 1)).await;
+}
+
+#[tokio::test]
+async fn failover_from_backends_that_fail_every_request_outlasts_the_retry_budget() {
+    for policy in POLICIES {
+        let backends = [answering(200, "").await, answering(503, "").await, answering(500, "").await];
+        let keys = format!("policy = '{policy}'\nretry_budget = {{ percent = 1, reserve_per_second = 3 }}");
+        let gateway = Running::before(&backends.each_ref().map(Server::address), "", &keys).await;
+        all_succeed(&gateway, 120, 2).await;
+    }
+}
+
+#[tokio::test]
+async fn a_url_that_fails_does_not_cut_off_the_others() {
+    for (status, urls) in [(500, 1), (500, 40), (503, 1)] {
+        let app = move |request: Request<_>| {
+            let status = if request.uri().path().starts_with("/bug") { status } else { 200 };
+            ready(Response::builder().status(status).body(full("")).unwrap())
+        };
+        let backends = [backend(app).await, backend(app).await];
+        let gateway = Running::before(&backends.each_ref().map(Server::address), "", "").await;
+        for index in 0..40 {
+            gateway.get(&format!("/bug/{}?{index}", index % urls)).await;
+        }
+        all_succeed(&gateway, 10, 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_is_unavailable_for_many_urls_is_cut_off_for_all() {
+    let backend = answering(503, "").await;
+    let gateway = Running::before(&[backend.address()], "", "").await;
+    for index in 0..20 {
+        gateway.get(&format!("/{index}")).await;
+    }
+    assert!(gateway.get("/other").await.body().contains("circuit breaker"));
+}
+
+#[tokio::test]
+async fn stale_pooled_connections_are_replaced() {
+    let script = Scripted::start("", "attempts = 1").await;
+    let fill_pool = async {
+        let mut connections = Vec::new();
+        for _ in 0..8 {
+            connections.push(script.backend().await.0);
+        }
+        join_all(connections.iter_mut().map(|connection| connection.write(OK))).await;
+        connections
+    };
+    let (connections, ()) = tokio::join!(fill_pool, all_succeed(&script.gateway, 8, 8));
+    // Each closes when it is used, as after a restart of the backend's host.
+    for mut connection in connections {
+        tokio::spawn(async move { connection.head().await });
+    }
+    let serve = async {
+        loop {
+            script.backend().await.0.write("HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n").await;
+        }
+    };
+    let requests = async {
+        all_succeed(&script.gateway, 1, 1).await;
+        assert_eq!(script.gateway.send(Request::post("/"), "").await.status(), 200);
+        all_succeed(&script.gateway, 8, 1).await;
+    };
+    tokio::select! { () = requests => {}, () = serve => {} }
+}
+
+#[tokio::test]
+async fn a_backend_that_truncates_each_response_is_ejected() {
+    for length in [Some(4), Some(100_000), None] {
+        let count = Arc::new(AtomicUsize::new(0));
+        let counter = count.clone();
+        let cutting = backend(move |_| {
+            counter.fetch_add(1, Relaxed);
+            let cut = stream::once(tokio::task::yield_now()).map(|()| Err(std::io::Error::other("cut")));
+            let frames = stream::iter([Ok(Frame::data("ha".into()))]).chain(cut);
+            let mut response = Response::new(BodyExt::boxed(StreamBody::new(frames)));
+            response.headers_mut().extend(length.map(|length| (http::header::CONTENT_LENGTH, length.into())));
+            ready(response)
+        })
+        .await;
+        let good = answering(200, "").await;
+        let gateway =
+            Running::before(&[good.address(), cutting.address()], "", "policy = 'round_robin'").await;
+        until_health(gateway.admin.address(), cutting.address(), true).await;
+        for _ in 0..40 {
+            if let Ok(response) = soon(fetch(gateway.front.address(), Request::new(Body::default()))).await {
+                let _ = soon(response.into_body().collect()).await;
+            }
+        }
+        assert_eq!(count.load(Relaxed), 5, "{length:?}");
+    }
+}
+
+#[tokio::test]
+async fn two_backends_restart_in_turn_before_a_check_notices() {
+    let ports = [Port::reserve(), Port::reserve()];
+    let addresses = ports.each_ref().map(|port| port.address);
+    let start = async |index: usize| Service::Users.start(addresses[index], Duration::ZERO).await.unwrap();
+    let mut backends = [Some(start(0).await), Some(start(1).await)];
+    let gateway = Running::before(&addresses, "", "policy = 'round_robin'").await;
+    for index in [0, 1, 0, 1] {
+        backends[index] = None;
+        all_succeed(&gateway, 30, 4).await;
+        backends[index] = Some(start(index).await);
+    }
+    until(async || metric(gateway.admin.address(), "gateway_retries_total").await > 0.0).await;
+}
