@@ -27,6 +27,8 @@ use crate::wire::{Interim, Outgoing};
 pub(crate) struct Forward {
     pub(crate) head: Parts,
     pub(crate) payload: Payload,
+    /// Time spent waiting for a body, which does not count towards the limit for starting a retry.
+    pub(crate) body_wait: Duration,
     /// Absent if the client gets no 1xx responses.
     interim: Option<Interim>,
     /// Told of a backend's 100, if the client expects one.
@@ -106,7 +108,7 @@ impl Payload {
 impl Forward {
     pub(crate) fn new(head: Parts, payload: Payload, interim: Option<Interim>) -> Self {
         let continued = matches!(payload, Payload::Expected(_)).then(Arc::default);
-        Self { head, payload, interim, continued }
+        Self { head, payload, body_wait: Duration::ZERO, interim, continued }
     }
 
     /// Whether it may be sent again although a backend may have received it.
@@ -121,7 +123,7 @@ impl Forward {
         limits: Timeouts,
     ) -> Result<(Response<Incoming>, Exchange), Failed> {
         let deadline = Instant::now() + limits.head;
-        let mut was_sent = false;
+        let mut stale = None;
         let is_stream = match &self.payload {
             Payload::Expected(body) => !body.is_short(),
             payload => matches!(payload, Payload::Streamed(..)),
@@ -140,14 +142,15 @@ impl Forward {
             };
             match result {
                 Err(Failed::Unsent(_)) if is_pooled => {}
-                Err(Failed::Unsent(error)) if was_sent => return Err(Failed::Broken(error)),
+                // The backend may have received the request before it stopped.
+                Err(unsent @ Failed::Unsent(_)) => return Err(stale.map_or(unsent, Failed::Broken)),
                 Err(Failed::Broken(error)) if is_pooled && !is_malformed(&error) => {
                     // The other idle connections are at least as old.
                     pool.clear();
                     if !self.is_repeatable() {
                         return Err(Failed::Broken(error));
                     }
-                    was_sent = true;
+                    stale = Some(error);
                 }
                 result => return result,
             }
@@ -165,7 +168,9 @@ impl Forward {
         let mut response = pin!(connection.sender.try_send_request(request));
         let mut early = None;
         if deferred.is_some() {
+            let start = Instant::now();
             early = Box::pin(self.negotiate(response.as_mut(), &mut deferred, limit)).await?;
+            self.body_wait += start.elapsed();
             deadline = Instant::now() + limit;
         }
         let upload = self.payload.upload();
@@ -287,7 +292,7 @@ impl fmt::Display for Failed {
         match self {
             Self::Unsent(error) => write!(f, "cannot connect: {error}"),
             Self::Broken(error) => {
-                write!(f, "bad response: {error}")?;
+                write!(f, "no valid response: {error}")?;
                 error.source().map_or(Ok(()), |source| write!(f, ": {source}"))
             }
             Self::TimedOut => f.write_str("timed out"),

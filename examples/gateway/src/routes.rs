@@ -83,11 +83,10 @@ impl Route {
         self.prefix.iter().filter(|byte| **byte == b'/').count()
     }
 
-    fn matches(&self, host: &Host, path: &[u8], headers: &HeaderMap) -> bool {
+    fn matches_host_and_headers(&self, host: &Host, headers: &HeaderMap) -> bool {
         let has_header =
             |(name, value): &(_, HeaderValue)| headers.get_all(name).iter().any(|it| it == value);
-        has_prefix(path, &self.prefix)
-            && self.host.as_ref().is_none_or(|name| host.name().eq_ignore_ascii_case(name.as_bytes()))
+        self.host.as_ref().is_none_or(|name| host.name().eq_ignore_ascii_case(name.as_bytes()))
             && self.headers.iter().all(has_header)
     }
 
@@ -109,11 +108,11 @@ pub(crate) fn find<'a>(
 ) -> Result<&'a Route, Answer> {
     let path =
         Path::new(path).ok_or((StatusCode::BAD_REQUEST, "the path is relative or has a dot segment"))?;
-    for route in routes {
-        if route.matches(host, &path.normal, headers) {
+    for route in routes.iter().filter(|route| route.matches_host_and_headers(host, headers)) {
+        if has_prefix(&path.normal, &route.prefix) {
             return Ok(route);
         }
-        if path.lenient.iter().any(|path| route.matches(host, path, headers)) {
+        if path.may_have_prefix(&route.prefix) {
             return Err((StatusCode::BAD_REQUEST, "the path's route depends on how it is decoded"));
         }
     }

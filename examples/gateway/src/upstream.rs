@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use prometheus::IntCounter;
 use quorate_balance::{Balancer, Pick, Policy};
 use quorate_resilience::http_middleware::{BodyEnd, GuardedBody};
-use quorate_resilience::{Breaker, Clock, RetryBudget, Time, TokioClock};
+use quorate_resilience::{Breaker, BreakerPermit, Clock, RetryBudget, Time, TokioClock};
 
 use crate::backends::{self, Entry};
 use crate::body::{Body, BoxError, Relay, full, text};
@@ -110,19 +110,22 @@ impl Upstream {
             }
         };
         let result = self.retry(request, start).await;
-        match (&result, permit) {
+        let (path, now) = (request.head.uri.path(), clock.now());
+        match &result {
             // Clients' own mistakes say nothing about the service.
-            (Ok(response), Some(permit)) if response.status().is_client_error() => permit.ignore(),
-            (Err(Failed::Client), Some(permit)) => permit.ignore(),
-            (Ok(_), Some(permit)) => permit.success(clock.now()),
-            (Ok(_) | Err(Failed::Client), None) => {}
-            (Err(failed), permit) => {
-                self.failures.record(request.head.uri.path(), failed);
-                if let Some(permit) = permit {
-                    permit.failure(clock.now());
+            Ok(response) if response.status().is_client_error() => permit.map(BreakerPermit::ignore),
+            Err(Failed::Client) => permit.map(BreakerPermit::ignore),
+            Ok(_) => {
+                if now.since(start) >= self.config.breaker.slow_after {
+                    self.failures.record(path, &Failed::TimedOut);
                 }
+                permit.map(|permit| permit.success(now))
             }
-        }
+            Err(failed) => {
+                self.failures.record(path, failed);
+                permit.map(|permit| permit.failure(now))
+            }
+        };
         result.unwrap_or_else(Failed::into_response)
     }
 
@@ -163,7 +166,7 @@ impl Upstream {
                 is_unsent || is_failover || self.budget.withdraw(now)
             };
             match failover.pick() {
-                Ok(next) if now < end && is_allowed(&next) => pick = next,
+                Ok(next) if now < end + request.body_wait && is_allowed(&next) => pick = next,
                 _ => return Err(failed),
             }
             last_sent = (sent > 0).then_some(failed);
@@ -224,7 +227,10 @@ impl Upstream {
         }
         match body.collect().await {
             Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange)),
-            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => Err(Failed::TimedOut),
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                request.body_wait += self.timeouts.idle;
+                Err(Failed::TimedOut)
+            }
             Err(error) => Err(Failed::Broken(error.into())),
         }
     }

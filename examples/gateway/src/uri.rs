@@ -57,9 +57,10 @@ pub(crate) fn split_host(text: &str) -> Option<(&str, Option<u16>)> {
 pub(crate) struct Path<'a> {
     /// Percent-encoding is decoded, apart from that of delimiters, which is in upper case.
     pub(crate) normal: Cow<'a, [u8]>,
-    /// With encoded slashes and backslashes as slashes, and without `;parameters` or empty segments. Servers differ in
-    /// whether they decode before they remove parameters. It is empty for a plain path.
-    pub(crate) lenient: Vec<Vec<u8>>,
+    /// With encoded slashes and backslashes as slashes, and without `;parameters` or empty segments.
+    lenient: Option<Vec<u8>>,
+    /// Whether `lenient` stops at a parameter that contains such a slash. Servers differ on where that one ends.
+    is_cut: bool,
 }
 
 impl<'a> Path<'a> {
@@ -67,13 +68,29 @@ impl<'a> Path<'a> {
     pub(crate) fn new(path: &'a str) -> Option<Self> {
         let path = Some(path.as_bytes()).filter(|path| path.starts_with(b"/"))?;
         if !path.windows(2).any(|pair| matches!(pair, [_, b'%' | b';' | b'\\'] | [b'/', b'/' | b'.'])) {
-            return Some(Self { normal: path.into(), lenient: Vec::new() });
+            return Some(Self { normal: path.into(), lenient: None, is_cut: false });
         }
-        let lenient = [decode(path, b""), decode(&simplify(path, b"/"), b"")];
-        let lenient = Vec::from(lenient.map(|path| simplify(&path, b"/\\")));
-        let mut segments = lenient.iter().flat_map(|path| path.split(|byte| *byte == b'/'));
-        let has_dots = segments.any(|segment| matches!(segment, b"." | b".."));
-        (!has_dots).then(|| Self { normal: normalize(path).into(), lenient })
+        let (mut lenient, mut is_cut) = (Vec::new(), false);
+        for segment in path.split(|byte| *byte == b'/') {
+            let mut has_parameter = false;
+            for piece in decode(segment, b"").split(|byte| b"/\\".contains(byte)) {
+                is_cut |= has_parameter;
+                has_parameter = piece.contains(&b';');
+                match piece.split(|byte| *byte == b';').next() {
+                    Some(b"." | b"..") => return None,
+                    Some(name @ [_, ..]) if !is_cut => lenient.extend(b"/".iter().chain(name)),
+                    _ => {}
+                }
+            }
+        }
+        Some(Self { normal: normalize(path).into(), lenient: Some(lenient), is_cut })
+    }
+
+    /// Whether a lenient backend may read it as a path that starts with `prefix`.
+    pub(crate) fn may_have_prefix(&self, prefix: &[u8]) -> bool {
+        self.lenient
+            .as_ref()
+            .is_some_and(|path| has_prefix(path, prefix) || self.is_cut && has_prefix(prefix, path))
     }
 }
 
@@ -103,11 +120,4 @@ fn decode(mut path: &[u8], kept: &[u8]) -> Vec<u8> {
         }
     }
     decoded
-}
-
-/// Removes `;parameters` and empty segments.
-fn simplify(path: &[u8], separators: &[u8]) -> Vec<u8> {
-    let segments = path.split(|byte| separators.contains(byte));
-    let names = segments.filter_map(|segment| segment.split(|byte| *byte == b';').next());
-    names.filter(|name| !name.is_empty()).flat_map(|name| b"/".iter().chain(name)).copied().collect()
 }

@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use quorate_example_gateway::{Body, Server, Service, fetch, full};
 
-use crate::fixture::{Port, Running, answering, backend, metric, soon, until, until_health};
+use crate::fixture::{Port, Running, answering, any_port, backend, metric, soon, until, until_health};
 use crate::raw::{OK, Scripted};
 
 pub(crate) const POLICIES: [&str; 4] = ["peak_ewma", "round_robin", "least_requests", "power_of_two"];
@@ -67,6 +67,32 @@ async fn a_service_that_is_unavailable_for_many_urls_is_cut_off_for_all() {
         gateway.get(&format!("/{index}")).await;
     }
     assert!(gateway.get("/other").await.body().contains("circuit breaker"));
+}
+
+#[tokio::test]
+async fn slow_responses_open_the_breaker_too() {
+    let backend = Service::Users.start(any_port(), Duration::from_millis(2)).await.unwrap();
+    let gateway =
+        Running::before(&[backend.address()], "", "breaker = { minimum_calls = 2, slow_after = '1ms' }")
+            .await;
+    all_succeed(&gateway, 2, 1).await;
+    assert!(gateway.get("/users/1").await.body().contains("circuit breaker"));
+}
+
+#[tokio::test]
+async fn a_request_is_retried_if_its_backend_freezes_after_the_response_head() {
+    let frozen = backend(async |_| {
+        let body = BodyExt::boxed(StreamBody::new(stream::pending()));
+        Response::builder().header("content-length", 4).body(body).unwrap()
+    })
+    .await;
+    let good = answering(200, "").await;
+    let keys = "policy = 'round_robin'\ntimeout = '300ms'\nattempts = 2";
+    let gateway = Running::before(&[good.address(), frozen.address()], "idle_timeout = '650ms'", keys).await;
+    for backend in [&good, &frozen] {
+        until_health(gateway.admin.address(), backend.address(), true).await;
+    }
+    all_succeed(&gateway, 2, 2).await;
 }
 
 #[tokio::test]

@@ -68,7 +68,7 @@ async fn a_path_is_forwarded_unchanged_unless_a_backend_could_read_it_as_another
     ))
     .await;
     for (name, paths) in [
-        ("open", &["/@scope%2Fname", "/a//b", "/a;b", "/api/%2561dmin", "/100%", "/.well-known/..a"][..]),
+        ("open", &["/@scope%2Fname", "/a//b", "/a;b%2Fc", "/api/%2561dmin", "/100%", "/.well-known/..a"][..]),
         ("guarded", &["/%c3%a9", "/%C3%a9/1", "/é", "/%7Ea%40b", "/api/%61dmin/a%2Fb", "/@own%2Fname/1"]),
     ] {
         for path in paths {
@@ -90,6 +90,31 @@ async fn a_path_is_forwarded_unchanged_unless_a_backend_could_read_it_as_another
         "/api/./admin",
     ] {
         assert_eq!(gateway.get(path).await.status(), 400, "{path}");
+    }
+
+    // Whichever steps a backend takes, in any order, the open route gets no path that it reads as a guarded one.
+    let steps: [fn(&str) -> String; 6] = [
+        |path| path.replace("%2F", "/"),
+        |path| path.replace("%5C", "\\").replace("%3B", ";").replace("%61", "a"),
+        |path| path.replace('\\', "/"),
+        |path| path.replace("//", "/"),
+        |path| path.replace("/x/../", "/").replace("/./", "/"),
+        |path| Vec::from_iter(path.split('/').flat_map(|segment| segment.split(';').next())).join("/"),
+    ];
+    let fillers = ["", "/", "/", "%2F", "\\", "%5C", ";x", "%3Bx", "/x/..", "/.", "x"];
+    let mut seed = 1_u64;
+    let mut below = |end: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) as usize % end
+    };
+    let mut checked = 0;
+    while checked < 100 {
+        let filler = [(); 4].map(|()| fillers[below(fillers.len())]).concat();
+        let path = format!("/api{filler}{}", ["admin", "%61dmin"][below(2)]);
+        if (0..6).fold(path.clone(), |path, _| steps[below(6)](&path)) == "/api/admin" {
+            assert!(!gateway.get(&path).await.body().starts_with("open"), "{path}");
+            checked += 1;
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::process::Stdio;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::{Request, Response};
@@ -9,6 +10,7 @@ use quorate_example_gateway::{Limits, Server, full};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::fixture::{PROGRAM, Port, any_port, metric, one_route, send, soon, until, until_health};
 use crate::outages::POLICIES;
@@ -96,7 +98,7 @@ async fn sigterm_lets_requests_in_flight_finish_until_the_drain_timeout() {
 
 #[tokio::test]
 async fn backend_failures_are_logged_at_a_limited_rate() {
-    let (port, start) = (crate::fixture::dead(), tokio::time::Instant::now());
+    let (port, start) = (crate::fixture::dead(), Instant::now());
     let address = port.local_addr().unwrap();
     let (gateway, _) = Process::gateway(&[address], "", "").await;
     for _ in 0..10 {
@@ -138,8 +140,14 @@ async fn disturb_backends(policy: &str) {
     let wrk = spawn(&wrk, &["-t1", "-c32", "-d10m", "--timeout", "10s", &url]);
     let served = async || metric(admin, r#"gateway_requests_total{route="all",status="200"}"#).await;
     let serve_more = async || {
-        let target = served().await + 1_000.0;
-        until(async || served().await >= target).await;
+        // Rendering the metrics more often would take the CPU from the requests.
+        let (target, mut polls) = (served().await + 400.0, interval(Duration::from_millis(100)));
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        until(async || {
+            polls.tick().await;
+            served().await >= target
+        })
+        .await;
     };
     serve_more().await;
 
