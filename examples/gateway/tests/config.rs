@@ -16,7 +16,7 @@ async fn a_bad_value_is_named_with_its_key() {
         (upstream("backends = ['nowhere']"), "backends", "nowhere"),
         (upstream("backends = ['http://a:80']"), "backends", "http://a:80"),
         (upstream("backends = ['10.0.0.256:80']"), "backends", "10.0.0.256"),
-        (upstream("backends = [{ address = 'a:80', weigth = 2 }]"), "unknown field", "weigth"),
+        (upstream("backends = [{ address = 'a:80', share = 2 }]"), "unknown field", "share"),
         ("drain_timeout = '0s'".into(), "drain_timeout", "0ns"),
         (upstream("timeout = 5"), "timeout", "5"),
         (upstream("timeout = '2d'"), "upstreams.u.timeout", "172800s"),
