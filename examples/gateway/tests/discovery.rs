@@ -64,7 +64,7 @@ async fn killed_services_leave<P: Provider>(
     let (mut registry, client) = start_registry().await;
     let (config, top) = (directory.join("gateway.toml"), "listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'");
     std::fs::write(&config, one_route(&[], top, "").replace("app", "users")).unwrap();
-    let mut gateway = Process::start(program(&["serve", source]).arg(config));
+    let mut gateway = Process::start(program(&["serve", source]).arg(config).stderr(Stdio::null()));
     let (front, admin) = (gateway.address().await, gateway.address().await);
     let mut services = Vec::new();
     for _ in 0..4 {
