@@ -8,6 +8,7 @@ mod consensus;
 mod hedging;
 mod overtaken;
 mod pending;
+mod percentile;
 mod promises;
 mod read;
 mod repair;

@@ -4,15 +4,15 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_core::Time;
-use quorate_resilience::{Quantile, Rate};
 
+use super::percentile::Percentile;
 use crate::leaderless::config::Hedge;
 use crate::leaderless::staleness::AnswerTimes;
 
 /// Replica response times, and the budget for hedged requests.
 #[derive(Clone)]
 pub(super) struct Hedging {
-    late: Quantile,
+    late: Percentile,
     pub(super) times: AnswerTimes,
     /// In hundredths of a hedge.
     credit: u32,
@@ -20,8 +20,7 @@ pub(super) struct Hedging {
 
 impl Default for Hedging {
     fn default() -> Self {
-        let late = Quantile::new(Rate::percent(95), SPAN).expect("half a minute is in the range");
-        Self { late, times: AnswerTimes::default(), credit: RESERVE }
+        Self { late: Percentile::default(), times: AnswerTimes::default(), credit: RESERVE }
     }
 }
 
@@ -59,8 +58,6 @@ impl fmt::Debug for Hedging {
     }
 }
 
-/// The window of the percentile.
-const SPAN: Duration = Duration::from_secs(30);
 /// The wait until there are enough samples.
 const UNKNOWN: Duration = Duration::from_millis(10);
 /// The shortest wait, which is the timer resolution.

@@ -198,7 +198,8 @@ impl Builder {
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is left running.
+    /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is
+    /// left running.
     pub async fn start(self) -> Result<Store, StartError> {
         let Self {
             transport,
