@@ -16,7 +16,7 @@ pub(crate) struct RecentFailures(Mutex<VecDeque<(String, Evidence)>>);
 enum Evidence {
     /// A 500 comes from the handler of one path.
     None,
-    /// The service is down if a second path fails too.
+    /// If a second path fails too, all under their common directory may.
     Weak,
     /// No backend could be reached.
     Strong,
@@ -39,9 +39,14 @@ impl RecentFailures {
     /// Whether a request for `path` is likely to fail as well.
     pub(crate) fn covers(&self, path: &str) -> bool {
         let failures = self.lock();
-        let mut weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak);
+        let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak).map(|(path, _)| path);
+        let is_below = |one: &str, other: &str| {
+            let common = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+            let slash = one.as_bytes()[..common].iter().rposition(|byte| *byte == b'/');
+            one != other && path.starts_with(&one[..slash.map_or(0, |at| at + 1)])
+        };
         failures.iter().any(|(failed, evidence)| failed == path || *evidence == Evidence::Strong)
-            || weak.next().is_some_and(|first| weak.any(|other| other != first))
+            || weak.clone().zip(weak.skip(1)).any(|(one, other)| is_below(one, other))
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Evidence)>> {

@@ -45,7 +45,7 @@ async fn failover_from_backends_that_fail_every_request_outlasts_the_retry_budge
 
 #[tokio::test]
 async fn a_url_that_fails_does_not_cut_off_the_others() {
-    for (status, urls) in [(500, 1), (500, 40), (503, 1)] {
+    for (status, urls) in [(500, 1), (500, 40), (503, 1), (503, 40)] {
         let app = move |request: Request<_>| {
             let status = if request.uri().path().starts_with("/bug") { status } else { 200 };
             ready(Response::builder().status(status).body(full("")).unwrap())
