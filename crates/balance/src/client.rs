@@ -93,19 +93,21 @@ impl Client {
         B: Body<Error: Into<BoxError>> + Send + 'static,
     {
         let (head, body) = request.into_parts();
-        Box::pin(Call::new(self.0.clone(), head, Replay::new(body, self.0.config.replay_limit)).run())
+        Box::pin(Call::new(self.0.clone(), head, Replay::new(body, self.0.config.replay_limit), None).run())
     }
 
-    /// Sends a reqwest request. See [`Builder::reqwest`] to use that client's connections and settings too.
+    /// Sends a reqwest request. Its own timeout covers all attempts and the response body.
+    ///
+    /// See [`Builder::reqwest`] to use that client's connections and settings too.
     ///
     /// # Errors
     ///
     /// As for [`send`](Self::send).
     #[cfg(feature = "reqwest")]
     pub fn execute(&self, request: reqwest::Request) -> BoxFuture<Result<reqwest::Response, ClientError>> {
-        let url = request.url().clone();
+        let (url, limit) = (request.url().clone(), request.timeout().copied());
         let call = internal::from_reqwest(request, self.0.config.replay_limit)
-            .map(|(head, body)| Call::new(self.0.clone(), head, body));
+            .map(|(head, body)| Call::new(self.0.clone(), head, body, limit));
         Box::pin(async move { Ok(internal::to_reqwest(call?.run().await?.map(reqwest::Body::wrap), url)) })
     }
 

@@ -129,6 +129,14 @@ impl<T> Pick<T> {
         self.slot.is_suspected_beyond(Suspicion::ErrorProne)
     }
 
+    /// Notes an error that ejects nothing, so that the backend does not attract requests by answering them early.
+    #[cfg(feature = "client")]
+    pub(crate) fn note_error(&self) {
+        if let Some(shared) = self.slot.shared.upgrade() {
+            shared.registry().record_error(shared.clock.now(), &self.slot, &shared.config);
+        }
+    }
+
     /// Records a success and ends the request, with one atomic operation.
     #[cfg(feature = "tower")]
     #[inline]

@@ -99,6 +99,17 @@ impl<T> Registry<T> {
         entry.judge(config) || self.health.is_suspected(slot.id) != was_suspected
     }
 
+    /// Records an error that the request may have caused. It cannot change the routes.
+    #[cfg(feature = "client")]
+    pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) {
+        let Some(entry) = entry_of(&mut self.entries, slot) else { return };
+        entry.report_successes(&mut self.health, now, config);
+        entry.results.erred();
+        if entry.results.is_error_prone() {
+            slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
+        }
+    }
+
     /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.
     pub(crate) fn record_abandoned(
         &mut self,

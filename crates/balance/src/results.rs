@@ -46,6 +46,11 @@ impl Results {
 
     pub(crate) fn failed(&mut self) {
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        self.erred();
+    }
+
+    /// Records an error that is no reason for an ejection.
+    pub(crate) fn erred(&mut self) {
         self.failure_rate = self.failure_rate * KEPT + (1.0 - KEPT);
     }
 

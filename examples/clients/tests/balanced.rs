@@ -232,3 +232,25 @@ async fn invalid_settings_name_their_field() {
         toml::from_str("attempts = 0\ntimeout = '2s'\nbalancer.policy = 'peak_ewma'").unwrap();
     assert_eq!(field(Client::builder().config(config), "a:1"), "attempts");
 }
+
+#[tokio::test]
+async fn the_version_is_the_clients_choice_and_not_the_requests() {
+    let app = axum::Router::new().fallback(async |version: http::Version| format!("{version:?}"));
+    let address = serve(app).await;
+    for (builder, expected) in [(round_robin(), "HTTP/1.1"), (round_robin().http2_only(), "HTTP/2.0")] {
+        let client = builder.backends([&address]).unwrap();
+        for version in [http::Version::HTTP_10, http::Version::HTTP_2] {
+            let request = http::Request::get("/").version(version).body(String::new()).unwrap();
+            assert_eq!(text(client.send(request).await.unwrap().into_body()).await, expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reqwest_requests_own_timeout_ends_it() {
+    let client = mock(round_robin(), |_, _| std::future::pending()).backends(["a:1"]).unwrap();
+    let (limit, start) = (std::time::Duration::from_millis(300), tokio::time::Instant::now());
+    let request = reqwest::Client::new().get("http://orders/").timeout(limit).build().unwrap();
+    assert!(client.execute(request).await.unwrap_err().is_timeout());
+    assert_eq!(start.elapsed(), limit);
+}

@@ -148,3 +148,19 @@ async fn concurrent_attempts_share_a_stream_as_hedges_do() {
         assert_eq!(tokio::time::timeout(Duration::from_secs(1), reader).await.unwrap().unwrap(), "ab");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_large_frame_may_take_long_while_the_backend_reads_it() {
+    let client = mock(round_robin(), |_, request| async {
+        let (mut body, mut bytes) = (request.into_body(), 0);
+        while let Some(frame) = http_body_util::BodyExt::frame(&mut body).await {
+            let length = frame.unwrap().into_data().unwrap().len();
+            tokio::time::sleep(std::time::Duration::from_micros(10 * length as u64)).await;
+            bytes += length;
+        }
+        status(if bytes == 4 << 20 { 200 } else { 400 })
+    });
+    let request =
+        http::Request::post("/").body(http_body_util::Full::new(bytes::Bytes::from(vec![7; 4 << 20])));
+    assert_eq!(client.backends(["a:1"]).unwrap().send(request.unwrap()).await.unwrap().status(), 200);
+}

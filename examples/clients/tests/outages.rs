@@ -163,3 +163,88 @@ async fn stale_pooled_connections_are_replaced() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn backends_that_fail_fast_get_no_more_than_their_share_of_posts() {
+    for policy in [Policy::LeastRequests, Policy::PowerOfTwo, Policy::PeakEwma] {
+        for bad in [["i500", "j500"], ["i429", "j429"]] {
+            let good = ["a200", "b200", "c200", "d200", "e200", "f200", "g200", "h200"];
+            let client = by_name(policy, &[&good[..], &bad].concat(), Count::default());
+            let failures = join_all((0..20).map(async |_| {
+                let mut failures = 0;
+                for _ in 0..25 {
+                    failures += u32::from(client.send(post("")).await.unwrap().status() != 200);
+                }
+                failures
+            }));
+            let failures: u32 = failures.await.into_iter().sum();
+            assert!(failures <= 115, "{policy:?}, {bad:?}: {failures} of 500");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ejected_backend_that_has_recovered_takes_over_from_one_that_answers_500() {
+    let phase = Count::default();
+    let current = phase.clone();
+    let client = mock(round_robin(), move |host, _| {
+        std::future::ready(status(match (host, current.get()) {
+            ("a", 0) => 503,
+            ("b", 1) => 500,
+            _ => 200,
+        }))
+    });
+    let client = client.backends(["a:1", "b:1"]).unwrap();
+    while state(&client, "a:1") != BackendState::Ejected {
+        client.get("/").await.unwrap();
+    }
+    phase.add();
+    for _ in 0..50 {
+        assert_eq!(client.get("/").await.unwrap().status(), 200);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shedding_ejects_a_backend_only_if_it_lasts() {
+    let client = mock(round_robin(), |host, _| {
+        let mut response = status(if host == "a" { 503 } else { 200 });
+        response.headers_mut().insert("retry-after", 1.into());
+        std::future::ready(response)
+    });
+    let client = client.backends(["a:1", "b:1"]).unwrap();
+    for expected in [BackendState::Healthy, BackendState::Ejected] {
+        for _ in 0..20 {
+            assert_eq!(client.get("/").await.unwrap().status(), 200);
+        }
+        assert_eq!(state(&client, "a:1"), expected);
+        sleep(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_callers_own_timeouts_replace_a_silent_transport() {
+    let transports = Count::default();
+    let client = round_robin().transport(move |_| {
+        let is_dead = transports.add() == 0;
+        tower::service_fn(move |_| async move {
+            sleep(Duration::from_secs(if is_dead { 1 << 20 } else { 0 })).await;
+            Ok::<_, tower::BoxError>(status(200))
+        })
+    });
+    let client = client.backends(["a:1"]).unwrap();
+    let mut answered = Vec::new();
+    for _ in 0..4 {
+        answered.push(tokio::time::timeout(Duration::from_millis(600), client.get("/")).await.is_ok());
+    }
+    assert_eq!(answered, [false, false, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_deadline_ejects_no_working_backend() {
+    let client = by_name(Policy::RoundRobin, &["a200", "b200"], Count::default());
+    for _ in 0..30 {
+        let request = http::Request::post("/").header("grpc-timeout", "2m").body(String::new()).unwrap();
+        assert!(client.send(request).await.unwrap_err().is_timeout());
+    }
+    assert!(client.balancer().status().iter().all(|backend| backend.state == BackendState::Healthy));
+}

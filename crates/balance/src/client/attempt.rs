@@ -1,6 +1,7 @@
 //! One attempt: a request to one backend, its timeouts, and what the result says about that backend.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use quorate_resilience::{Deadline, Failure, Outcome, Time, Verdict};
 use tokio::time::{Instant, timeout_at};
 
 use super::body::{Broken, Terms};
-use super::transport::{Incoming, Refused, Sending};
+use super::transport::{Incoming, Refused, Sending, Transport};
 use super::{BoxError, ClientConfig, Endpoint, ResponseBody};
 use crate::Pick;
 
@@ -22,8 +23,8 @@ pub(super) struct Outgoing {
     pub(super) body: Replay,
     pub(super) is_idempotent: bool,
     pub(super) start: Instant,
-    /// From the request's `grpc-timeout`.
-    pub(super) grpc_deadline: Option<Instant>,
+    /// The caller's own deadline, from `grpc-timeout` or a reqwest request's timeout.
+    pub(super) caller_deadline: Option<Instant>,
     /// Whether any attempt may have reached a server.
     pub(super) was_sent: bool,
     pub(super) attempts: u32,
@@ -35,12 +36,19 @@ pub(super) struct Failed {
     pub(super) failure: Failure,
     /// The server asked this caller to slow down, so another backend is no remedy.
     pub(super) is_throttled: bool,
+    /// The response counts against its backend if another one serves the request.
+    pub(super) is_suspect: bool,
+    /// The response came from a backend that has served nothing for a while.
+    pub(super) keeps_failing: bool,
 }
 
 /// A wait for a response head. The balancer counts an abandoned wait as the backend's silence.
 struct Waiting<'a> {
     pick: &'a mut Pick<Endpoint>,
     upload: &'a Upload,
+    transport: &'a Arc<Transport>,
+    /// When the wait began. `None` once it has a result.
+    start: Option<Instant>,
 }
 
 impl Drop for Waiting<'_> {
@@ -48,6 +56,8 @@ impl Drop for Waiting<'_> {
         // A backend that waits for the caller's body is not silent.
         if self.upload.waiting_since(Instant::now()).is_none() {
             let _ = self.pick.track(Poll::Ready(()));
+        } else if let Some(start) = self.start {
+            self.pick.note_abandoned(self.transport, start.elapsed());
         }
     }
 }
@@ -57,14 +67,14 @@ const RECONNECTS_MAX: u32 = 32;
 
 impl Failed {
     pub(super) fn error(error: BoxError, failure: Failure) -> Self {
-        Self { result: Err(error), failure, is_throttled: false }
+        Self { result: Err(error), failure, is_throttled: false, is_suspect: false, keeps_failing: false }
     }
 }
 
 impl Outgoing {
     /// The time by which the response head must arrive.
     pub(super) fn deadline(&self, config: &ClientConfig) -> Instant {
-        self.grpc_deadline.unwrap_or_else(|| self.body.last_frame().unwrap_or(self.start) + config.timeout)
+        self.caller_deadline.unwrap_or_else(|| self.body.last_frame().unwrap_or(self.start) + config.timeout)
     }
 
     pub(super) fn may_repeat(&self, outcome: Outcome) -> bool {
@@ -81,7 +91,13 @@ impl Outgoing {
             let transport = pick.transport();
             let (request, upload) = self.request(&pick);
             let mut sending = transport.send(request);
-            let result = self.wait(&mut sending, Waiting { pick: &mut pick, upload: &upload }, config).await;
+            let waiting = Waiting {
+                pick: &mut pick,
+                upload: &upload,
+                transport: &transport,
+                start: Some(Instant::now()),
+            };
+            let result = self.wait(&mut sending, waiting, config).await;
             let (error, failure) = match result {
                 Ok(Ok(response)) => {
                     self.was_sent = true;
@@ -94,8 +110,12 @@ impl Outgoing {
                 Err(after) => (internal::timed_out(after), Failure::timeout()),
             };
             self.was_sent |= failure.outcome() != Outcome::NotDone;
-            let waits_for_caller = failure.is_timeout() && upload.waiting_since(self.start).is_none();
-            if self.body.has_failed() || waits_for_caller {
+            // A caller's short deadline counts only as silence, as its own timeout would.
+            let is_short =
+                |deadline| deadline <= Instant::now() && deadline - self.start < config.attempt_timeout;
+            let is_up_to_caller =
+                upload.waiting_since(self.start).is_none() || self.caller_deadline.is_some_and(is_short);
+            if self.body.has_failed() || failure.is_timeout() && is_up_to_caller {
                 return Err(Failed::error(error, failure));
             }
             if failure.outcome() != Outcome::NotDone {
@@ -103,7 +123,7 @@ impl Outgoing {
             }
             if !pick.is_stale(&*error) || reconnects == RECONNECTS_MAX {
                 tracing::debug!(backend = pick.name(), %error, "an attempt failed");
-                pick.set_failed(true);
+                pick.note_failure(failure.is_timeout());
                 pick.failure();
             } else if self.may_repeat(failure.outcome()) {
                 reconnects += 1;
@@ -116,7 +136,7 @@ impl Outgoing {
     fn request(&self, endpoint: &Endpoint) -> (Request<super::ReplayBody>, Upload) {
         let (mut head, (body, upload)) = (self.head.clone(), self.body.start());
         head.uri = endpoint.uri(&head.uri);
-        if let Some(deadline) = self.grpc_deadline {
+        if let Some(deadline) = self.caller_deadline {
             let left = Deadline::after(Time::ZERO, deadline.saturating_duration_since(Instant::now()));
             internal::update_grpc_timeout(Time::ZERO, left, &mut head.headers);
         }
@@ -127,10 +147,10 @@ impl Outgoing {
     async fn wait(
         &self,
         sending: &mut Sending,
-        waiting: Waiting<'_>,
+        mut waiting: Waiting<'_>,
         config: &ClientConfig,
     ) -> Result<Result<Response<Incoming>, BoxError>, Duration> {
-        let (start, is_limited) = (Instant::now(), self.is_idempotent || self.grpc_deadline.is_none());
+        let (start, is_limited) = (Instant::now(), self.is_idempotent || self.caller_deadline.is_none());
         let upload = waiting.upload;
         // Both limits move while the request body streams.
         let end = |now| {
@@ -143,8 +163,10 @@ impl Outgoing {
                 timeout_at(end(now), poll_fn(|cx| waiting.pick.track(sending.as_mut().poll(cx)))).await;
             now = Instant::now();
             // A tonic server times the call too, and reports the expiry as `CANCELLED`.
-            if let (Ok(result), false) = (result, self.grpc_deadline.is_some_and(|deadline| deadline <= now))
+            if let (Ok(result), false) =
+                (result, self.caller_deadline.is_some_and(|deadline| deadline <= now))
             {
+                waiting.start = None;
                 return Ok(result);
             }
         }
@@ -165,26 +187,38 @@ impl Outgoing {
         let status = (response.status().as_u16(), grpc_status);
         let is_throttled = matches!(status, (408 | 429, _) | (200, Some(b"8")));
         let is_failure = matches!(verdict, Verdict::Failure(_)) && !is_throttled;
-        pick.set_failed(is_failure);
+        if is_failure {
+            pick.note_failure(false)
+        } else {
+            pick.note_success()
+        }
+        // A backend that sheds a burst is working.
+        let is_shedding =
+            matches!(verdict, Verdict::Failure(failure) if failure.hint().is_some()) && !pick.keeps_failing();
         match status {
-            (502..=504, _) | (200, Some(b"14")) => pick.failure(),
+            (502..=504, _) | (200, Some(b"14")) if !is_shedding => pick.failure(),
             // The request may be at fault. The backend is blamed if another one then serves it.
-            _ if is_failure => {}
+            _ if is_failure => pick.note_error(),
+            (408 | 429, _) | (200, Some(b"2" | b"8" | b"13" | b"15")) => {
+                pick.note_error();
+                pick.responded();
+            }
             _ => pick.responded(),
         }
+        let (is_suspect, keeps_failing) = (is_failure && !is_shedding, is_failure && pick.keeps_failing());
 
         let length = response.body().size_hint().exact();
         let idle_timeout = length.map_or(config.stream_idle_timeout, |_| config.attempt_timeout);
         let terms = Terms {
             idle_timeout: Some(idle_timeout).filter(|limit| !limit.is_zero()),
-            deadline: self.grpc_deadline,
+            deadline: self.caller_deadline,
             upload,
             attempts: self.attempts,
             is_grpc: internal::is_grpc(&self.head.headers),
         };
         let mut response = response.map(|incoming| ResponseBody::new(incoming, pick, terms));
         if let Verdict::Failure(failure) = verdict {
-            return Err(Failed { result: Ok(response), failure, is_throttled });
+            return Err(Failed { result: Ok(response), failure, is_throttled, is_suspect, keeps_failing });
         }
         response.body_mut().release_if_ended();
         if self.may_repeat(Outcome::Unknown)

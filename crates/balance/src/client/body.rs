@@ -102,7 +102,7 @@ impl Open {
         // A deadline is the usual end of a long stream, and the server may be the first to act on it.
         let is_expired = self.terms.deadline.is_some_and(|deadline| deadline <= Instant::now());
         if !is_expired && !self.terms.upload.has_failed() {
-            self.pick.set_failed(true);
+            self.pick.note_failure(broken.is_timeout);
             self.pick.failure();
         }
         Poll::Ready(Some(Err(Broken { is_timeout: broken.is_timeout || is_expired, ..broken })))

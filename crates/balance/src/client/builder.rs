@@ -33,6 +33,7 @@ pub struct Builder {
     key: fn(&Parts) -> Option<KeyHash>,
     connect: Connect,
     kind: Kind,
+    is_http2_only: bool,
 }
 
 /// What `connect` creates.
@@ -66,6 +67,12 @@ impl Builder {
     /// `https://orders.example.com`. The host is the name for the `Host` header and for TLS, and is not resolved.
     pub fn origin(self, origin: &str) -> Self {
         Self { origin: Some(origin.to_owned()), ..self }
+    }
+
+    /// Sends all requests and health checks over HTTP/2 without negotiation. By default only gRPC calls are.
+    #[doc(alias("h2c", "http2_prior_knowledge"))]
+    pub fn http2_only(self) -> Self {
+        Self { is_http2_only: true, ..self }
     }
 
     /// Checks each backend with a GET request for `path`. It passes with a complete 2xx response.
@@ -170,7 +177,7 @@ impl Builder {
     }
 
     fn build(self, is_starting: Arc<AtomicBool>) -> Result<(Client, impl Fn(Authority) -> Endpoint), Error> {
-        let Self { config, origin, health_check, is_idempotent, key, connect, kind } = self;
+        let Self { config, origin, health_check, is_idempotent, key, connect, kind, is_http2_only } = self;
         config.check()?;
         let (scheme, name) = match origin {
             Some(origin) => parse_origin(&origin).map(|(scheme, name)| (scheme, Some(name)))?,
@@ -186,7 +193,7 @@ impl Builder {
         let balancer = match health_check.transpose()? {
             Some(check) => {
                 Balancer::with_health_check(config.balancer.clone(), move |endpoint: &Endpoint| {
-                    check.clone().passes(endpoint.clone())
+                    check.clone().passes(endpoint.clone(), is_http2_only)
                 })?
             }
             None => Balancer::new(config.balancer.clone())?,
@@ -203,6 +210,7 @@ impl Builder {
             is_idempotent,
             key,
             has_tls: kind != Kind::Plain,
+            is_http2_only,
             is_starting,
         };
         let dialer = Arc::new(Dialer { connect, config, scheme, name, routes_by_uri: kind == Kind::Reqwest });
@@ -243,6 +251,7 @@ impl Default for Builder {
             key: |_| None,
             connect: Arc::new(|address, config| Transport::from_connector(Connector::new(address), config)),
             kind: Kind::Plain,
+            is_http2_only: false,
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::uri::Scheme;
-use http::{Response, StatusCode};
+use http::{Response, StatusCode, Version};
 use quorate_resilience::http_middleware::internal::{self, Replay, Summary};
 use quorate_resilience::{
     Attempts, Clock, Failure, Hint, NoRetry, Outcome, RetryBudget, RetryPolicy, Rng, Time, TokioClock,
@@ -29,6 +29,7 @@ pub(super) struct Shared {
     pub(super) is_idempotent: fn(&Parts) -> bool,
     pub(super) key: fn(&Parts) -> Option<KeyHash>,
     pub(super) has_tls: bool,
+    pub(super) is_http2_only: bool,
     /// Whether an empty backend list means that discovery's first list has yet to arrive.
     pub(super) is_starting: Arc<AtomicBool>,
 }
@@ -47,17 +48,20 @@ pub(super) struct Call {
 const SKIPS_MAX: usize = 8;
 
 impl Call {
-    pub(super) fn new(shared: Arc<Shared>, head: Parts, body: Replay) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, mut head: Parts, body: Replay, limit: Option<Duration>) -> Self {
         let start = Instant::now();
+        // A forwarded request has the version of its caller's connection, which says nothing about the backends.
+        let is_http2 = shared.is_http2_only || internal::is_grpc(&head.headers);
+        head.version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let grpc_timeout =
             internal::grpc_deadline(Time::ZERO, &head.headers).and_then(|end| end.left(Time::ZERO));
         let is_idempotent =
             internal::is_idempotent(&head.method, &head.headers) || (shared.is_idempotent)(&head);
         let mut tried = Tried::new();
         tried.key = (shared.key)(&head);
-        let grpc_deadline = grpc_timeout.and_then(|timeout| start.checked_add(timeout));
+        let caller_deadline = grpc_timeout.or(limit).and_then(|timeout| start.checked_add(timeout));
         let request =
-            Outgoing { head, body, is_idempotent, start, grpc_deadline, was_sent: false, attempts: 0 };
+            Outgoing { head, body, is_idempotent, start, caller_deadline, was_sent: false, attempts: 0 };
         Self { shared, request, tried, suspects: Vec::new(), postponed: None }
     }
 
@@ -101,7 +105,7 @@ impl Call {
                 Ok(next) => next,
                 Err(reason) => return self.give_up(failed, reason, is_grpc),
             };
-            if let (Ok(response), false) = (failed.result, failed.is_throttled) {
+            if let (Ok(response), true) = (failed.result, failed.is_suspect) {
                 self.suspects.extend(response.into_body().into_pick());
             }
         }
@@ -128,7 +132,7 @@ impl Call {
         let (clock, mut failure) = (TokioClock::new(), failed.failure);
         let status = failed.result.as_ref().ok().map(Response::status);
         self.check_repeatable(failure.outcome())?;
-        let mut untried = self.pick_another(status.is_some());
+        let mut untried = self.pick_another(failed);
         // A 503's `Retry-After` is about that backend only.
         if untried.is_some()
             && status == Some(StatusCode::SERVICE_UNAVAILABLE)
@@ -154,7 +158,7 @@ impl Call {
             drop(untried);
             sleep(pause).await;
             self.check_repeatable(failure.outcome())?;
-            untried = self.pick_another(status.is_some());
+            untried = self.pick_another(failed);
         }
         Ok(untried.map_or_else(
             || {
@@ -173,9 +177,8 @@ impl Call {
         }
     }
 
-    /// Picks an untried backend, preferring one that works. After a response, a backend that is out of service is not
-    /// worth the wait.
-    fn pick_another(&self, was_answered: bool) -> Option<Pick<Endpoint>> {
+    /// Picks an untried backend, preferring one that works.
+    fn pick_another(&self, failed: &Failed) -> Option<Pick<Endpoint>> {
         let (balancer, mut tried) = (&self.shared.balancer, self.tried.clone());
         let mut failing = None;
         for pick in std::iter::from_fn(|| balancer.pick_untried(&mut tried).ok()).take(SKIPS_MAX) {
@@ -184,7 +187,15 @@ impl Call {
             }
             failing.get_or_insert(pick);
         }
-        failing.or_else(|| if was_answered { None } else { balancer.pick_last_resort(&mut tried).ok() })
+        // A backend that is out of service may have recovered. After one bad response, a frozen one is not worth the wait.
+        let is_worth_trying = |pick: &Pick<Endpoint>| {
+            failed.result.is_err() || failed.keeps_failing || !failed.is_throttled && !pick.seems_frozen()
+        };
+        failing.or_else(|| {
+            std::iter::from_fn(|| balancer.pick_last_resort(&mut tried).ok())
+                .take(SKIPS_MAX)
+                .find(is_worth_trying)
+        })
     }
 
     fn give_up(

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Extensions, Uri};
 use hyper_util::client::legacy::{self, connect::HttpInfo};
 use quorate_resilience::http_middleware::internal::causes;
+use tokio::time::Instant;
 
 use super::ClientConfig;
 use super::transport::{Connect, Transport};
@@ -26,7 +27,16 @@ struct State {
     transport: ArcSwap<Transport>,
     /// The local ports of connections that have carried a response. hyper does not say whether a connection was reused.
     used_ports: Mutex<BTreeSet<u16>>,
-    has_just_failed: AtomicBool,
+    trouble: Mutex<Trouble>,
+}
+
+/// What has gone wrong since the backend's last good response.
+#[derive(Default)]
+struct Trouble {
+    since: Option<Instant>,
+    has_timed_out: bool,
+    /// How long callers have waited and then given up, since the last response of any kind.
+    abandoned: Duration,
 }
 
 /// How all backends are reached.
@@ -40,12 +50,14 @@ pub(super) struct Dialer {
 }
 
 const USED_PORTS_MAX: usize = 1024;
+/// Trouble that lasts this long is not a burst.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, has_just_failed) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, has_just_failed }))
+        let (used_ports, trouble) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, trouble }))
     }
 
     /// Completes a request's URI for this backend.
@@ -94,11 +106,38 @@ impl Endpoint {
 
     /// Whether the latest attempt failed.
     pub(super) fn has_just_failed(&self) -> bool {
-        self.0.has_just_failed.load(Ordering::Relaxed)
+        lock(&self.0.trouble).since.is_some()
     }
 
-    pub(super) fn set_failed(&self, has_failed: bool) {
-        self.0.has_just_failed.store(has_failed, Ordering::Relaxed);
+    /// Whether all attempts have failed for longer than a burst lasts.
+    pub(super) fn keeps_failing(&self) -> bool {
+        lock(&self.0.trouble).since.is_some_and(|since| since.elapsed() >= PATIENCE)
+    }
+
+    /// Whether the latest attempt timed out.
+    pub(super) fn seems_frozen(&self) -> bool {
+        lock(&self.0.trouble).has_timed_out
+    }
+
+    pub(super) fn note_success(&self) {
+        *lock(&self.0.trouble) = Trouble::default();
+    }
+
+    pub(super) fn note_failure(&self, has_timed_out: bool) {
+        let mut trouble = lock(&self.0.trouble);
+        let since = Some(trouble.since.unwrap_or_else(Instant::now));
+        *trouble = Trouble { since, has_timed_out, abandoned: Duration::ZERO };
+    }
+
+    /// Replaces a transport that only callers' own timeouts have tested. Its HTTP/2 connection may be dead.
+    pub(super) fn note_abandoned(&self, transport: &Arc<Transport>, waited: Duration) {
+        let mut trouble = lock(&self.0.trouble);
+        trouble.abandoned += waited;
+        if trouble.abandoned >= PATIENCE {
+            trouble.abandoned = Duration::ZERO;
+            drop(trouble);
+            self.reconnect(transport);
+        }
     }
 }
 

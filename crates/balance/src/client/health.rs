@@ -43,10 +43,10 @@ impl HealthCheck {
         Ok(Self::Grpc([&[0, 0, 0, 0, length + 2, 0x0a, length], service.as_bytes()].concat().into()))
     }
 
-    pub(super) async fn passes(self, endpoint: Endpoint) -> bool {
+    pub(super) async fn passes(self, endpoint: Endpoint, is_http2: bool) -> bool {
         let transport = endpoint.transport();
         let mut suspect = Suspect(&endpoint, Some(transport.clone()));
-        let result = self.ask(&endpoint, &transport).await;
+        let result = self.ask(&endpoint, &transport, is_http2).await;
         suspect.1.take_if(|_| result.is_ok());
         result.unwrap_or_else(|error| {
             tracing::debug!(?endpoint, %error, "a health check got no response");
@@ -54,9 +54,10 @@ impl HealthCheck {
         })
     }
 
-    async fn ask(self, endpoint: &Endpoint, transport: &Transport) -> Result<bool, BoxError> {
+    async fn ask(self, endpoint: &Endpoint, transport: &Transport, is_http2: bool) -> Result<bool, BoxError> {
+        let version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let request = match &self {
-            Self::Http(uri) => Request::get(endpoint.uri(uri)).body(ReplayBody::default()),
+            Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default()),
             Self::Grpc(message) => {
                 Request::post(endpoint.uri(&Uri::from_static("/grpc.health.v1.Health/Check")))
                     .version(Version::HTTP_2)

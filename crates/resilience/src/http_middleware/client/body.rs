@@ -23,6 +23,8 @@ pub struct ReplayBody {
     progress: Arc<Mutex<Progress>>,
     frames_read: usize,
     bytes_read: u64,
+    /// What is left of a large frame. It goes out in slices, so that a slow upload shows progress.
+    rest: Bytes,
 }
 
 /// The caller's request body. Frames are recorded until the last clone is dropped.
@@ -108,7 +110,8 @@ impl Replay {
         uploads.iter().for_each(|earlier| abort_if(earlier, true));
         uploads.push(progress.clone());
         let upload = Upload(progress.clone());
-        (ReplayBody { source: self.0.source.clone(), progress, frames_read: 0, bytes_read: 0 }, upload)
+        let source = self.0.source.clone();
+        (ReplayBody { source, progress, frames_read: 0, bytes_read: 0, rest: Bytes::new() }, upload)
     }
 
     /// Whether another attempt can send the whole body.
@@ -219,7 +222,7 @@ impl Source {
 }
 
 impl ReplayBody {
-    /// Returns the whole body if it is one frame in memory. The attempt then counts as sent.
+    /// Returns the whole body if it is one frame in memory, and too small to need slices. The attempt then counts as sent.
     #[cfg(feature = "reqwest")]
     pub(super) fn to_bytes(&self) -> Option<Bytes> {
         let source = lock(&self.source);
@@ -228,8 +231,9 @@ impl ReplayBody {
         else {
             return None;
         };
+        let bytes = frame.data_ref().filter(|bytes| bytes.len() <= super::REPLAY_LIMIT)?;
         lock(&self.progress).was_read = true;
-        frame.data_ref().cloned()
+        Some(bytes.clone())
     }
 
     fn wake_others(&self) {
@@ -253,10 +257,19 @@ impl Body for ReplayBody {
             }
             (progress.was_read, progress.waker) = (true, Some(cx.waker().clone()));
         }
-        let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
-        if let Some(Ok(frame)) = &next {
-            self.frames_read += 1;
-            self.bytes_read += frame.data_ref().map_or(0, Bytes::len) as u64;
+        let mut next = if self.rest.is_empty() {
+            let next = std::task::ready!(lock(&self.source).poll_frame(self.frames_read, cx));
+            self.frames_read += usize::from(matches!(next, Some(Ok(_))));
+            next
+        } else {
+            lock(&self.source).last_frame = Some(Instant::now());
+            Some(Ok(Frame::data(mem::take(&mut self.rest))))
+        };
+        if let Some(data) = next.as_mut().and_then(|frame| frame.as_mut().ok()?.data_mut()) {
+            if data.len() > SLICE_BYTES {
+                self.rest = data.split_off(SLICE_BYTES);
+            }
+            self.bytes_read += data.len() as u64;
         }
         self.wake_others();
         let mut progress = lock(&self.progress);
@@ -268,6 +281,7 @@ impl Body for ReplayBody {
     fn is_end_stream(&self) -> bool {
         let source = lock(&self.source);
         let is_end = source.body.is_none()
+            && self.rest.is_empty()
             && !source.has_failed
             && self.frames_read == source.discarded + source.frames.len();
         // An empty body is never polled. hyper asks this instead, just before it writes the request's head.
@@ -311,6 +325,8 @@ impl fmt::Debug for ReplayBody {
         f.debug_struct("ReplayBody").field("bytes_read", &self.bytes_read).finish_non_exhaustive()
     }
 }
+
+const SLICE_BYTES: usize = 64 << 10;
 
 fn copy(frame: &Frame<Bytes>) -> Frame<Bytes> {
     match frame.trailers_ref() {

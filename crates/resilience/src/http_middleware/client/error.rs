@@ -122,6 +122,7 @@ impl fmt::Display for ClientError {
             write!(f, ": {root}")?;
         }
         match self.not_retried() {
+            Some(NoRetry::Attempts) => write!(f, " (attempt {} was the last allowed)", self.attempts()),
             Some(reason) => write!(f, " (not retried after attempt {}: {reason})", self.attempts()),
             None => Ok(()),
         }
