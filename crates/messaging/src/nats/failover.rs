@@ -3,6 +3,7 @@
 //! async-nats 0.46 sends no pings while it has other things to send, and waits without a limit for the greeting of a
 //! server that is frozen. So a new client has to take over.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -14,17 +15,17 @@ use futures_util::stream::{self, BoxStream};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::link::{Link, Server};
+use super::link::{Answer, Link, Server};
 use super::{Violations, dial};
 use crate::error::BoxError;
 
 #[derive(Debug)]
-pub(super) struct Failover(watch::Receiver<Client>);
+pub(super) struct Failover(watch::Receiver<Arc<Client>>);
 
 impl Failover {
     /// `client` must ping each [`PING_INTERVAL`] while it is idle.
     pub(super) fn start(client: Client, servers: Vec<ServerAddr>, violations: Violations) -> Self {
-        let (sender, current) = watch::channel(client);
+        let (sender, current) = watch::channel(Arc::new(client));
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
@@ -34,12 +35,12 @@ impl Failover {
         Self(current)
     }
 
-    fn current(&self) -> Client {
+    fn current(&self) -> Arc<Client> {
         self.0.borrow().clone()
     }
 }
 
-async fn replace_silent(current: &watch::Sender<Client>, given: &[ServerAddr], violations: &Violations) {
+async fn replace_silent(current: &watch::Sender<Arc<Client>>, given: &[ServerAddr], violations: &Violations) {
     loop {
         let client = current.borrow().clone();
         let (statistics, mut received, mut silent) = (client.statistics(), 0, 0);
@@ -53,20 +54,15 @@ async fn replace_silent(current: &watch::Sender<Client>, given: &[ServerAddr], v
         let servers = Vec::from_iter(given.iter().cloned().chain(discovered));
         if let Ok(new) = dial(&servers, violations).await {
             tracing::warn!("the NATS server went silent; made a new connection");
-            current.send_replace(new);
+            current.send_replace(Arc::new(new));
         }
     }
 }
 
 #[async_trait]
 impl Link for Failover {
-    async fn request(
-        &self,
-        subject: String,
-        headers: Option<HeaderMap>,
-        body: Bytes,
-    ) -> Result<Option<Bytes>, BoxError> {
-        Link::request(&self.current(), subject, headers, body).await
+    fn request(self: Arc<Self>, subject: String, headers: Option<HeaderMap>, body: Bytes) -> Answer {
+        Link::request(self.current(), subject, headers, body)
     }
 
     async fn send(&self, subject: String, reply: String, body: Bytes) -> Result<(), BoxError> {
@@ -104,7 +100,7 @@ impl Link for Failover {
     }
 
     fn client(&self) -> Option<Client> {
-        Some(self.current())
+        Some(Client::clone(&self.current()))
     }
 }
 

@@ -2,25 +2,24 @@
 
 use std::any::Any;
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use async_nats::{HeaderMap, Message};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
 use super::Connection;
 use crate::error::BoxError;
 
+pub(super) type Answer = BoxFuture<'static, Result<Option<Bytes>, BoxError>>;
+
 #[async_trait]
 pub(super) trait Link: Debug + Send + Sync + 'static {
     /// Waits for the answer without a time limit. Returns `None` if nothing subscribes to the subject.
-    async fn request(
-        &self,
-        subject: String,
-        headers: Option<HeaderMap>,
-        body: Bytes,
-    ) -> Result<Option<Bytes>, BoxError>;
+    fn request(self: Arc<Self>, subject: String, headers: Option<HeaderMap>, body: Bytes) -> Answer;
 
     async fn send(&self, subject: String, reply: String, body: Bytes) -> Result<(), BoxError>;
 
@@ -54,19 +53,16 @@ macro_rules! link {
 
         #[async_trait]
         impl Link for $nats::Client {
-            async fn request(
-                &self,
-                subject: String,
-                headers: Option<HeaderMap>,
-                body: Bytes,
-            ) -> Result<Option<Bytes>, BoxError> {
+            fn request(self: Arc<Self>, subject: String, headers: Option<HeaderMap>, body: Bytes) -> Answer {
                 let mut request = $nats::Request::new().payload(body).timeout(None);
                 request.headers = headers.map($headers_out);
-                match self.send_request(subject, request).await {
-                    Ok(answer) => Ok(Some(answer.payload)),
-                    Err(error) if error.kind() == $nats::RequestErrorKind::NoResponders => Ok(None),
-                    Err(error) => Err(error.into()),
-                }
+                Box::pin(async move {
+                    match self.send_request(subject, request).await {
+                        Ok(answer) => Ok(Some(answer.payload)),
+                        Err(error) if error.kind() == $nats::RequestErrorKind::NoResponders => Ok(None),
+                        Err(error) => Err(error.into()),
+                    }
+                })
             }
 
             async fn send(&self, subject: String, reply: String, body: Bytes) -> Result<(), BoxError> {

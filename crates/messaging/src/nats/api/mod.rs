@@ -4,6 +4,7 @@ mod failure;
 mod recent;
 mod wire;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_nats::jetstream::ErrorCode;
@@ -345,7 +346,7 @@ impl Api {
 
     async fn request(&self, subject: &str, headers: Option<HeaderMap>, body: Bytes) -> Result<Bytes> {
         self.check_connected()?;
-        match self.connection.link.request(subject.to_owned(), headers, body).await {
+        match Arc::clone(&self.connection.link).request(subject.to_owned(), headers, body).await {
             Ok(Some(answer)) => Ok(answer),
             Ok(None) => Err(Failure::transient(
                 Outcome::NotDone,
