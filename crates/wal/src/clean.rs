@@ -34,7 +34,7 @@ impl Cleaner {
     }
 }
 
-/// Compaction. `docs/design.md` gives the rules and their reasons.
+/// Compaction. The [design](crate::manual::design) gives the rules and their reasons.
 impl<D: Disk> Log<D> {
     /// Moves up to about `budget` bytes, behind the records that are staged. A group must be staged.
     pub(crate) fn clean(&mut self, mut budget: usize) {

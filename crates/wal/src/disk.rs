@@ -1,10 +1,14 @@
+//! The storage backend of a log, and its implementation on the file system.
+
 use std::io;
 
-use crate::Claim;
+pub use crate::claim::Claim;
+#[cfg(any(unix, windows))]
+pub use crate::directory::Directory;
 
 /// The storage backend of a log: one flat directory of named files. Clones are handles to the same directory.
 ///
-/// [`Directory`](crate::Directory) uses the file system, and [`SimulatedDisk`](crate::SimulatedDisk) injects faults in
+/// [`Directory`] uses the file system, and [`SimulatedDisk`](crate::SimulatedDisk) injects faults in
 /// memory. An implementation must guarantee:
 ///
 /// 1. Once [`File::sync`] returns `Ok`, all earlier writes to that file survive a crash.
@@ -14,7 +18,8 @@ use crate::Claim;
 /// 4. A full disk is reported as [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`].
 ///
 /// ```
-/// use quorate_wal::{Disk, File, Open, SimulatedDisk};
+/// use quorate_wal::SimulatedDisk;
+/// use quorate_wal::disk::{Disk, File, Open};
 ///
 /// // Replace a file atomically and durably.
 /// let disk = SimulatedDisk::new(1);
@@ -88,7 +93,8 @@ pub trait Disk: Clone + Send + 'static {
 /// An open file of a [`Disk`].
 ///
 /// ```
-/// use quorate_wal::{Disk, File, Open, SimulatedDisk};
+/// use quorate_wal::SimulatedDisk;
+/// use quorate_wal::disk::{Disk, File, Open};
 ///
 /// let file = SimulatedDisk::new(1).open("data", Open::Empty)?;
 /// file.write_at(b"hello world", 0)?;

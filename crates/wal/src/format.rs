@@ -1,4 +1,4 @@
-//! The on-disk format, specified in FORMAT.md. All numbers are little-endian.
+//! The on-disk format, specified in [`crate::manual::format`]. All numbers are little-endian.
 
 use quorate_core::StoreId;
 

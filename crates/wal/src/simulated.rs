@@ -1,3 +1,5 @@
+//! An in-memory disk for crash tests, and the faults that it injects.
+
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,7 +19,8 @@ use state::State;
 /// Clones share the disk: a test keeps one while the log owns another.
 ///
 /// ```
-/// use quorate_wal::{Config, CrashFates, Log, SimulatedDisk, StreamId};
+/// use quorate_wal::simulated::CrashFates;
+/// use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
 /// let disk = SimulatedDisk::new(7);
 /// let stream = StreamId::new(1);
 /// let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096))?;
@@ -60,7 +63,8 @@ pub enum Tear {
 /// Fault probabilities per operation of a [`SimulatedDisk`], in parts per million: 10,000 is 1%.
 ///
 /// ```
-/// use quorate_wal::{Chances, Config, Log, SimulatedDisk, StreamId};
+/// use quorate_wal::simulated::Chances;
+/// use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
 /// let disk = SimulatedDisk::new(7);
 /// let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096))?;
 /// disk.set_chances(Chances { failures: 1_000_000, ..Chances::none() });
