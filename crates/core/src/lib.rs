@@ -31,6 +31,9 @@
 extern crate alloc;
 
 mod backoff;
+#[cfg(feature = "alloc")]
+#[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
+pub mod config;
 mod fingerprint;
 mod identity;
 #[cfg(feature = "serde")]
@@ -47,13 +50,17 @@ mod time;
 pub mod wire;
 
 pub use backoff::{Backoff, Jitter};
+#[cfg(feature = "alloc")]
+#[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
+#[doc(inline)]
+pub use config::{CheckConfig, InvalidConfig};
 pub use fingerprint::Fingerprint;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("incarnation"))]
 pub use identity::BootId;
 pub use identity::{ClusterId, NodeId, StoreId};
 pub use liveness::{Liveness, Trusting};
-pub use outcome::Outcome;
+pub use outcome::{HasOutcome, Outcome};
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 pub use placement::Placement;

@@ -38,3 +38,23 @@ impl fmt::Display for Outcome {
         })
     }
 }
+
+/// An error that says whether the failed request took effect. It lets one retry loop serve several crates.
+pub trait HasOutcome {
+    /// Whether the request took effect.
+    fn outcome(&self) -> Outcome;
+}
+
+/// Implements [`HasOutcome`] for types that have an inherent `outcome` method.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! impl_has_outcome {
+    ($($error:ty),+ $(,)?) => {$(
+        impl $crate::HasOutcome for $error {
+            #[deny(unconditional_recursion)]
+            fn outcome(&self) -> $crate::Outcome {
+                <$error>::outcome(self)
+            }
+        }
+    )+};
+}

@@ -1,6 +1,7 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
 mod backoff;
+mod config;
 mod frozen;
 mod identity;
 mod laws;

@@ -2,6 +2,7 @@ use std::fmt;
 
 use tokio::sync::{oneshot, watch};
 
+use crate::handle::{Unhealthy, running};
 use crate::{Error, Host, Inbox, StopReason};
 
 /// The handle of a running event loop, from [`Builder::start`](crate::Builder::start).
@@ -69,6 +70,21 @@ impl<H: Host> Driver<H> {
         let mut stopped = self.stopped.clone();
         let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or(StopReason::Runtime)
+    }
+
+    /// Checks that the driver accepts requests.
+    ///
+    /// # Errors
+    ///
+    /// It has stopped or is stopping.
+    pub fn health(&self) -> Result<(), Unhealthy>
+    where
+        H::Error: fmt::Display,
+    {
+        let reason = self.stopped.borrow().clone();
+        // `StopReason<E>` is `Display` only if `E` is an `Error`.
+        let reason = reason.map(|reason| reason.map(Unhealthy::stopped));
+        running(reason.as_ref(), !self.inbox.is_running())
     }
 }
 

@@ -1,6 +1,10 @@
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use quorate_core::Outcome;
+
+use crate::handle::Stop;
 
 /// Why a request or message was not queued, or a call was not answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -34,6 +38,8 @@ impl Error {
     }
 }
 
+quorate_core::impl_has_outcome!(Error);
+
 /// Why a driver stopped. `E` is the [host's error](crate::Host::Error).
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -55,11 +61,33 @@ pub enum StopReason<E> {
     Runtime,
 }
 
+impl<E: std::error::Error + Send + Sync + 'static> StopReason<E> {
+    /// Converts to the reason that a [`Handle`](crate::Handle) gives.
+    pub fn into_stop(self) -> Stop {
+        self.map(|error| Arc::new(error) as _)
+    }
+}
+
+impl<E> StopReason<E> {
+    /// Converts the error of a failure, and keeps the other reasons.
+    pub fn map<F>(self, convert: impl FnOnce(E) -> F) -> StopReason<F> {
+        match self {
+            Self::Shutdown => StopReason::Shutdown,
+            Self::Failed(error) => StopReason::Failed(convert(error)),
+            Self::Panic(message) => StopReason::Panic(message),
+            Self::StoragePanic(message) => StopReason::StoragePanic(message),
+            Self::Runtime => StopReason::Runtime,
+        }
+    }
+}
+
 /// Runs `work`, and turns a panic into its message.
 pub(crate) fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| {
-        let text = payload.downcast_ref::<&str>().copied();
-        let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-        text.unwrap_or("no message").to_owned()
-    })
+    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| panic_message(&*payload))
+}
+
+pub(crate) fn panic_message(payload: &(dyn Any + Send)) -> String {
+    let text = payload.downcast_ref::<&str>().copied();
+    let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+    text.unwrap_or("no message").to_owned()
 }

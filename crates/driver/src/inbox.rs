@@ -145,6 +145,10 @@ impl<H: Host> Inbox<H> {
         Ok(())
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        self.lock().state == State::Running
+    }
+
     pub(crate) fn shutdown(&self) {
         let mut queues = self.lock();
         if queues.state == State::Running {

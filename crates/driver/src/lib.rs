@@ -5,6 +5,7 @@ mod builder;
 mod driver;
 mod error;
 mod event_loop;
+pub mod handle;
 mod host;
 mod inbox;
 mod storage;
@@ -12,7 +13,9 @@ mod storage;
 pub use builder::Builder;
 pub use driver::Driver;
 pub use error::{Error, StopReason};
+#[doc(inline)]
+pub use handle::Handle;
 pub use host::{Context, Host};
 pub use inbox::Inbox;
-pub use quorate_core::{Core, Outcome, Time};
+pub use quorate_core::{CheckConfig, Core, HasOutcome, InvalidConfig, Outcome, Time};
 pub use storage::Storage;
