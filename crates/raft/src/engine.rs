@@ -1,83 +1,72 @@
 //! The sans-IO protocol engine, for custom drivers and simulators. Most programs use `Node` instead.
 
+// `Engine` only dispatches. Each part below owns its state, and works on the shared `State`.
 mod admin;
 mod admission;
 mod applier;
-mod bootstrap;
-mod clocks;
+mod applying;
 mod command;
-mod commit;
-mod compaction;
-mod contacts;
-mod conversion;
 mod dispatch;
-mod download;
-mod duplicates;
 mod election;
 pub(crate) mod event;
-mod extended;
-mod handover;
-mod hello;
+mod handshake;
 mod interface;
 pub(crate) mod io;
 mod lease;
-mod log;
-mod outbox;
-mod progress;
+mod membership;
 mod proposals;
 mod readiness;
 mod reads;
-mod reconfiguration;
 mod replication;
 mod sleep;
 mod snapshots;
+mod stamped;
+mod state;
 pub(crate) mod status;
-mod takeover;
 pub(crate) mod tasks;
-mod transfer;
+mod transitions;
 mod verification;
 mod versions;
 
 use std::hash::{Hash, Hasher};
-use std::time::Duration;
 
-use quorate_core::{BootId, Core, Fingerprint, NodeId, Rng, StoreId, Time};
+use quorate_core::{BootId, Core, Fingerprint, Time};
 
 pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
 pub use self::command::EncodedCommand;
-pub(crate) use self::event::Event;
-pub use self::extended::Proposal;
+pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
-pub(crate) use self::io::{Input, Output};
+pub(crate) use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
+pub use self::stamped::Proposal;
 pub(crate) use self::status::Status;
 pub use self::tasks::{SnapshotDone, SnapshotTask};
 pub use crate::envelope::Envelope;
 pub use crate::storage::streams::{SnapshotReader, Snapshots};
 
-use self::admin::AdminCalls;
-use self::clocks::Clocks;
-use self::commit::Applying;
-use self::compaction::Compaction;
-use self::contacts::{Contacts, Problems};
-use self::conversion::Conversion;
-use self::download::Incoming;
-use self::duplicates::Duplicates;
-use self::election::{Leader, Role};
-use self::log::LogView;
-use self::outbox::Outbox;
+use self::admin::Admin;
+use self::admission::Format1Rollback;
+use self::applying::Applying;
+use self::election::Election;
+use self::handshake::Handshake;
+use self::membership::{Membership, bootstrap};
 use self::proposals::Proposals;
 use self::readiness::Readiness;
 use self::reads::Reads;
+use self::replication::{Chunk, Replication};
 use self::sleep::Sleep;
-use self::takeover::Takeover;
+use self::snapshots::Snapshotting;
+use self::state::{Attachment, State};
+use self::tasks::{Completion, Task};
 use self::verification::Verification;
-use self::versions::Versions;
 use crate::config::Config;
-use crate::entry::{Entry, EntryId, Index, Term};
+use crate::entry::{EntryId, Term};
 use crate::error::{ConfigError, Misconfiguration, StartError};
-use crate::identity::Identity;
-use crate::membership::{Configuration, Members};
-use crate::storage::{HardState, Recovered, Standing};
+use crate::identity::{Identity, Instance};
+use crate::membership::Members;
+use crate::read_token::ReadToken;
+use crate::state_machine::{Command, StateMachine};
+use crate::storage::streams::IN_DATABASE;
+use crate::storage::{Recovered, Storage};
 
 /// One Raft node as a sans-IO state machine.
 ///
@@ -126,56 +115,20 @@ use crate::storage::{HardState, Recovered, Standing};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Engine {
-    config: Config,
-    boot: BootId,
-    disk: StoreId,
-    identity: Identity,
-    /// False behind [`Raft`](crate::Raft), whose outputs cannot express cluster management.
-    managed: bool,
-    stopped: bool,
-    started: Time,
-    now: Time,
-    clocks: Clocks,
-    rng: Rng,
-    hard: HardState,
-    role: Role,
-    leader: Option<NodeId>,
-    /// When the leader was last heard from: a vote is refused for a while after.
-    leader_heard: Option<Time>,
-    /// This node neither votes nor campaigns before then, except in a leadership transfer.
-    lease_granted_until: Time,
-    election_deadline: Time,
-    /// The write that holds this node's vote for itself, until it is durable.
-    own_vote: Option<u64>,
-    log: LogView,
-    /// The snapshot's configuration, or an empty one, and then those in the log.
-    configurations: Vec<(Index, Configuration)>,
-    /// The version of the last configuration that an event announced.
-    announced: Index,
-    /// The nodes that must all vote in a bootstrap election.
-    electorate: Vec<NodeId>,
-    contacts: Contacts,
-    problems: Problems,
-    duplicates: Duplicates,
-    hello_deadline: Time,
-    /// Since when a format 1 leader has claimed that this log holds an entry that it lacks.
-    behind_since: Option<Time>,
-    admin: AdminCalls,
-    commit: Index,
+    state: State,
+    election: Election,
+    replication: Replication,
+    membership: Membership,
+    snapshots: Snapshotting,
     applying: Applying,
-    compaction: Compaction,
-    conversion: Conversion,
-    verification: Verification,
-    versions: Versions,
     proposals: Proposals,
     reads: Reads,
+    admin: Admin,
+    handshake: Handshake,
     readiness: Readiness,
-    incoming: Option<Box<Incoming>>,
+    verification: Verification,
     sleep: Sleep,
-    takeover: Takeover,
-    outbox: Outbox,
-    /// Something was handled since the last flush.
-    dirty: bool,
+    rollback: Format1Rollback,
 }
 
 impl Engine {
@@ -197,28 +150,24 @@ impl Engine {
         let is_owner = Identity::check_owner(&recovered, config.node)?;
         let is_empty = recovered.latest_membership().is_none();
         let mut engine = Self::unmanaged(config, recovered, boot, seed, now)?;
-        if engine.identity.fenced {
+        let state = &mut engine.state;
+        if state.identity().fenced {
             return Err(Misconfiguration::Fenced.into());
         }
-        engine.managed = true;
-        if is_owner && Identity::read(&engine.hard).is_none() {
+        state.managed = true;
+        if is_owner && Identity::read(state.hard()).is_none() {
+            let mut identity = state.identity();
             // A storage may come back empty under its old ID, so an empty one always becomes a new store.
-            if is_empty && engine.config.format_version >= 2 {
-                engine.identity.salt = engine.unique();
+            if is_empty && state.config.format_version >= 2 {
+                identity.salt = state.unique();
             }
-            engine.identity.write(&mut engine.hard);
-            engine.outbox.hard_state(&engine.hard);
+            state.write_identity(identity);
         }
-        engine.publish_addresses();
-        for (node, address) in engine.config.addresses.clone() {
-            engine.set_address(node, 0, &address);
+        state.publish_addresses();
+        for (node, address) in state.config.addresses.clone() {
+            state.set_address(node, 0, &address);
         }
         Ok(engine)
-    }
-
-    #[cfg(feature = "driver")]
-    pub(crate) fn config(&self) -> &Config {
-        &self.config
     }
 
     pub(crate) fn unmanaged(
@@ -229,241 +178,300 @@ impl Engine {
         now: Time,
     ) -> Result<Self, ConfigError> {
         config.validate()?;
-        let covered = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-        if recovered.before_first.index > covered {
-            let reason =
-                "has a gap between the snapshot and the log; replace the disk while a majority works";
-            return Err(ConfigError { field: "recovered", reason });
+        let has_log = recovered.last > 0;
+        let mut state = State::new(config, recovered, boot, seed, now)?;
+        if state.config.format_version == 1 {
+            bootstrap::form_in_format_1(&mut state);
         }
-        let snapshot = recovered.snapshot.unwrap_or_default();
-        let later = recovered.memberships.into_iter().filter(|(index, _)| *index > covered);
-        let configurations = std::iter::once((covered, snapshot.membership.clone()))
-            .chain(later)
-            .map(|(index, membership)| Some((index, Configuration::from_membership(&membership).ok()?)))
-            .collect::<Option<_>>()
-            .ok_or(ConfigError {
-                field: "recovered",
-                reason: "holds a damaged or newer configuration; use the release that wrote it or replace the disk",
-            })?;
-        let log =
-            LogView::new(recovered.before_first, recovered.last, recovered.terms, config.tail_bytes_max);
-        let takeover = Takeover::new(recovered.last > 0, recovered.hard_state.term, now);
-        let mut raft = Self {
-            boot,
-            disk: recovered.store,
-            identity: Identity::read(&recovered.hard_state)
-                .unwrap_or(Identity { node: config.node, ..Identity::default() }),
-            managed: false,
-            stopped: false,
-            started: now,
-            now,
-            clocks: Clocks::default(),
-            rng: Rng::from_seed(seed),
-            hard: recovered.hard_state,
-            role: Role::Follower,
-            leader: None,
-            leader_heard: None,
-            lease_granted_until: now,
-            election_deadline: now,
-            own_vote: None,
-            log,
-            configurations,
-            announced: 0,
-            electorate: Vec::new(),
-            contacts: Contacts::default(),
-            problems: Problems::default(),
-            duplicates: Duplicates::default(),
-            hello_deadline: now,
-            behind_since: None,
-            admin: AdminCalls::default(),
-            commit: snapshot.last.index,
-            applying: Applying::from(&snapshot),
-            compaction: Compaction::default(),
-            conversion: Conversion::default(),
-            verification: Verification::default(),
-            versions: Versions::default(),
-            proposals: Proposals::new(),
-            reads: Reads::new(),
+        Ok(Self {
+            election: Election::new(&mut state),
+            replication: Replication::default(),
+            membership: Membership::default(),
+            snapshots: Snapshotting::default(),
+            applying: Applying::new(state.log.snapshot().index),
+            proposals: Proposals::default(),
+            reads: Reads::default(),
+            admin: Admin::default(),
+            handshake: Handshake::new(&state, has_log),
             readiness: Readiness::default(),
-            incoming: None,
+            verification: Verification::default(),
             sleep: Sleep::default(),
-            takeover,
-            outbox: Outbox::new(boot),
-            dirty: true,
-            config,
+            rollback: Format1Rollback::default(),
+            state,
+        })
+    }
+
+    /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
+    ///
+    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state machine's
+    /// outputs with `applier`, and [`EngineOutput::Snapshot`] with the returned
+    /// value.
+    ///
+    /// # Errors
+    ///
+    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state machine's
+    /// application version is older than the log's.
+    pub fn attach<S: StateMachine>(
+        &mut self,
+        applier: &mut Applier<S>,
+        storage: &dyn Storage,
+    ) -> Result<Snapshots, Misconfiguration> {
+        let (applied, files, lineage) = (applier.applied(), storage.snapshot_files(), self.lineage());
+        let (state, snapshot) = (&mut self.state, self.applying.dispatched());
+        state.attachment = Attachment {
+            application_version: Some(applier.application_version),
+            replaying: Some(state.log.last()).filter(|end| *end > 0),
+            has_snapshot_files: files.is_some(),
+            is_on_disk: applier.on_disk,
+            has_digest: applier.has_digest,
+            is_bincode: S::Command::IS_BINCODE,
         };
-        raft.lease_granted_until += Duration::from_millis(raft.identity.lease_ms.into());
-        if !raft.log.contains(snapshot.last) {
-            // The crash came after the snapshot was durable and before the log began anew behind it.
-            raft.outbox.restart(None, snapshot.last);
-            raft.log.restart(snapshot.last);
-            raft.configurations.truncate(1);
+        if applier.machine().uses_time() {
+            state.clocks.enable();
         }
-        if snapshot.last != EntryId::ZERO {
-            raft.outbox.push(Output::Restore(snapshot));
+        versions::check_own(state)?;
+        let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
+        if is_from_backup && applied.index > 0 && applier.instance() != state.identity().instance {
+            return Err(Misconfiguration::RestoreOverStateMachine);
         }
-        if raft.config.format_version == 1 {
-            raft.bootstrap_format_1();
+        let is_behind = applied.index < snapshot;
+        let is_related = applier.instance().is_none_or(|instance| lineage.contains(&instance));
+        if !is_related || !applier.bind(state.disk()) || !(is_behind || state.log.contains(applied)) {
+            return Err(Misconfiguration::ForeignStateMachine { applied, last: state.log.last_id() });
         }
-        raft.reset_election_deadline();
-        Ok(raft)
+        if !is_behind {
+            state.outbox.cancel_restore();
+            state.log.set_commit(applied.index);
+            self.applying.resume(applied.index);
+        }
+        if applied.index > snapshot {
+            self.snapshots.resume(state);
+        }
+        applier.keep_sessions_in(files.clone());
+        Ok(Snapshots::new(files, state.boot, state.config.snapshot_part_bytes))
     }
 
     /// The node's current status.
     pub fn status(&self) -> Status {
-        let committed = self.configuration_at(self.commit);
+        let (state, log) = (&self.state, &self.state.log);
+        let committed = log.committed_configuration();
         Status {
-            node: self.config.node,
-            term: self.hard.term,
-            role: self.role.kind(),
-            leader: self.leader,
-            commit: self.commit,
-            applied: self.applying.applied,
-            durable: self.log.stable(),
-            first: self.log.first(),
-            last: self.log.last_id(),
-            snapshot: self.applying.snapshot,
-            voter: self.has_vote_in(committed) && committed.is_full_voter(self.config.node, self.store()),
-            format_version: if self.identity.instance.is_some() { 2 } else { 1 },
+            node: state.node(),
+            term: state.term(),
+            role: state.role(),
+            leader: state.leader(),
+            commit: log.commit(),
+            applied: self.applying.applied(),
+            durable: log.stable(),
+            first: log.first(),
+            last: log.last_id(),
+            snapshot: log.snapshot(),
+            voter: state.has_vote_in(committed) && committed.is_full_voter(state.node(), state.store()),
+            format_version: if state.identity().instance.is_some() { 2 } else { 1 },
             format_revision: committed.revision.is_some().into(),
             application_version: committed.application_version(),
-            has_bincode_data: self.has_bincode_data(),
+            has_bincode_data: self.snapshots.has_bincode_data(state),
         }
     }
 
     /// The member list as this node knows it. Only a leader knows the lag.
     pub fn members(&self) -> Members {
-        let mut report = self.report();
-        // The commit index is unknown after a restart, so a node without a leader shows its newest.
-        if self.leader.is_none() {
-            report.configuration = self.configuration().clone();
-        }
-        self.mark_duplicates(report.members(self.leader))
+        self.membership.members(&self.state)
+    }
+
+    /// A token that covers all entries and snapshots handed to the state machine so far. Give it to a client
+    /// with the answer to its proposal or read.
+    pub fn read_token(&self) -> ReadToken {
+        self.applying.read_token(&self.state)
+    }
+
+    /// When this node's leader lease ends, or `None` if it holds none. The time may have passed.
+    ///
+    /// Before then, a [`ReadLevel::Lease`] read on this node sends no message.
+    pub fn lease_expiry(&self) -> Option<Time> {
+        self.state.leadership()?.lease_expiry(&self.state)
+    }
+
+    /// Whether the node has stopped its timers; see [`Config::sleep_after`].
+    pub fn is_asleep(&self) -> bool {
+        self.sleep.is_asleep()
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn config(&self) -> &Config {
+        &self.state.config
     }
 
     /// The instances that a cluster restored from this one replaces.
-    pub(crate) fn lineage(&self) -> Vec<crate::identity::Instance> {
-        self.configuration().predecessors.iter().copied().chain(self.identity.instance).collect()
-    }
-
-    fn store(&self) -> StoreId {
-        self.identity.store(self.disk)
-    }
-
-    /// A random number that differs between starts even if the seed is reused.
-    fn unique(&mut self) -> u64 {
-        let mut hash = Fingerprint::default();
-        (self.rng.next_u64(), self.boot, self.disk, self.config.node).hash(&mut hash);
-        hash.finish()
-    }
-
-    fn append_entry(&mut self, entry: Entry) {
-        self.append_entries(vec![entry]);
-    }
-
-    fn append_entries(&mut self, entries: Vec<Entry>) {
-        self.clocks.entries_appended(&entries, self.now);
-        self.log.extend(&entries);
-        self.outbox.extend(entries);
-    }
-
-    fn has_vote_in(&self, configuration: &Configuration) -> bool {
-        configuration.has_vote(self.config.node, self.store())
-            && (!configuration.is_format_1() || self.hard.standing == Standing::Voter)
-    }
-
-    /// The other members or, before the cluster has started, the nodes that the config names.
-    fn peers(&self) -> Vec<NodeId> {
-        let mut peers: Vec<_> = self.configuration().members.keys().copied().collect();
-        if peers.is_empty() || (self.is_newly_recovered() && matches!(self.role, Role::Follower)) {
-            peers = self.config.initial_members();
-            peers.extend(self.config.addresses.keys());
-            peers.sort_unstable();
-            peers.dedup();
-        }
-        peers.retain(|node| *node != self.config.node);
-        peers
-    }
-
-    /// On a leader, the highest value that a quorum has reached.
-    fn quorum_value(&self, own: u64, of_peer: impl Fn(&progress::Progress) -> u64) -> u64 {
-        let Role::Leader(leader) = &self.role else { return 0 };
-        self.configuration().quorum_value(|node| {
-            if node == self.config.node {
-                return Some((self.store(), own));
-            }
-            let peer = leader.peers.get(&node).filter(|peer| peer.counts)?;
-            Some((peer.store?, of_peer(peer)))
-        })
-    }
-
-    fn event(&mut self, event: Event) {
-        self.outbox.push(Output::Event(event));
+    pub(crate) fn lineage(&self) -> Vec<Instance> {
+        self.state
+            .configuration()
+            .predecessors
+            .iter()
+            .copied()
+            .chain(self.state.identity().instance)
+            .collect()
     }
 
     fn input(&mut self, input: Input) {
+        let state = &mut self.state;
         match input {
             Input::Message { from, message } => self.receive(from, message.into()),
+            Input::Deadline if self.sleep.is_asleep() => {}
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {
-                self.propose(id, EncodedCommand { bytes: command, conditions: None, growth: 0 })
+                self.proposals.propose(
+                    state,
+                    id,
+                    EncodedCommand { bytes: command, conditions: None, growth: 0 },
+                );
             }
-            Input::Read { id } => self.read(id, ReadLevel::Linearizable),
+            Input::Read { id } => self.reads.read(state, &self.applying, id, ReadLevel::Linearizable),
             Input::Persisted(id) => {
-                if self.outbox.persisted(id) {
-                    self.log.persisted(id.sequence);
-                    self.release_backlog();
-                    self.own_vote_persisted(id.sequence);
-                    self.advance_commit();
+                if state.persisted(id) {
+                    self.replication.release_backlog(state);
+                    if self.election.persisted(state, id.sequence) {
+                        self.lead();
+                    }
+                    self.replication.advance_commit(&mut self.state);
                 }
             }
-            Input::Loaded { request, entries } => self.loaded(request, entries),
+            Input::Loaded { request, entries } => match request.purpose {
+                LoadPurpose::Send(to) => replication::entries_loaded(state, to, request, entries),
+                LoadPurpose::Apply => {
+                    if let Some(batch) = self.applying.loaded(state, request, &entries) {
+                        self.apply(batch);
+                    }
+                }
+            },
             Input::SnapshotLoaded { to, meta, total, offset, data } => {
-                self.snapshot_loaded(to, meta, total, offset, data);
+                replication::chunk_loaded(state, to, Chunk { meta, total, offset, data });
             }
-            Input::Applied(index) => self.applied(index),
+            Input::Applied(index) => self.applying.report(index),
             Input::SnapshotTaken { last, data } => {
                 let bytes = data.len() as u64;
-                self.snapshot_taken(last, data, Some(bytes));
+                self.snapshots.taken(state, last, data, Some(bytes));
             }
         }
     }
 
-    /// Gathers what was handled into outputs: one write, one broadcast, however many inputs came before.
+    fn task_done(&mut self, SnapshotDone(completion): SnapshotDone) {
+        let state = &mut self.state;
+        match completion {
+            Completion::Taken { last, data, bytes } => self.snapshots.taken(state, last, data, Some(bytes)),
+            Completion::Synced(last) => self.snapshots.taken(state, last, IN_DATABASE, None),
+            Completion::NoData => self.snapshots.want_data(),
+            Completion::Stored(download, bytes) => {
+                let installed = self.snapshots.part_stored(state, download, bytes);
+                self.snapshot_installed(installed);
+            }
+            Completion::Garbage => state.outbox.push(Task::Remove),
+            Completion::Failed(reason) => self.snapshots.failed(state, reason),
+            Completion::Digest(index, digest) => self.verification.digest_computed(state, index, digest),
+        }
+    }
+
+    fn snapshot_installed(&mut self, last: Option<EntryId>) {
+        let Some(last) = last else { return };
+        self.applying.restore(last.index);
+        self.proposals.overtaken(&mut self.state, last.index);
+        self.state.event(Event::SnapshotInstalled { last });
+    }
+
+    fn check_deadlines(&mut self) {
+        let now = self.state.now;
+        if self.election.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
+            if self.state.is_leader() { self.check_quorum() } else { self.election_timeout() }
+        }
+        if self.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
+            let pulse = self.sleep_if_idle();
+            self.replication.heartbeat_due(&mut self.state, pulse);
+        }
+        let (state, download) = (&mut self.state, self.snapshots.download_progress());
+        self.proposals.check_deadline(state, |state| self.readiness.is_catching_up(state, download));
+        self.reads
+            .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
+        if !self.sleep.is_asleep() {
+            self.handshake.check_deadline(state, &self.admin);
+        }
+    }
+
+    /// Turns the inputs since the last flush into outputs: one write and one broadcast, however many there were.
     #[inline(never)]
     fn flush(&mut self) {
-        self.stop_if_too_old();
-        if self.stopped {
-            return;
+        // The node must stop before it acknowledges a newer version, which could give it a vote.
+        if let Err(problem) = versions::check_own(&self.state) {
+            return self.state.stop(problem);
         }
-        self.note_replay();
-        self.announce_configuration();
-        self.poll_admin();
-        self.reconfigure();
-        self.advance_handover();
-        self.update_readiness();
-        self.flush_proposals();
-        self.flush_reads();
-        self.seal_write();
-        self.advance_verification();
-        self.flush_appends();
-        self.flush_applies();
-        self.remove_bincode_data();
-        self.serve_snapshot_requests();
-        self.log.evict();
+        self.flush_membership();
+        let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
+        self.readiness.update(&mut self.state, has_calls);
+        if self.proposals.poll(self.state.now) {
+            self.flush_proposals();
+        }
+        self.reads.flush(&mut self.state, &mut self.replication);
+        self.state.seal_write();
+        if self.verification.advance(&mut self.state, &self.sleep) {
+            self.wake(false);
+        }
+        replication::flush_appends(&mut self.state);
+        while let Some(batch) = self.applying.next_batch(&mut self.state, self.verification.target()) {
+            self.apply(batch);
+        }
+        let (state, applying) = (&mut self.state, &self.applying);
+        self.verification.request_digest_if_due(state, applying);
+        if state.attachment.is_on_disk {
+            self.snapshots.take_if_due(state, applying);
+        }
+        self.reads.release(state, applying);
+        self.snapshots.flush(state, applying, &self.membership);
+        state.log.evict();
     }
 
-    fn seal_write(&mut self) {
-        if self.outbox.seal() {
-            self.log.mark(self.outbox.sequence());
+    fn flush_membership(&mut self) {
+        if versions::finish_replay(&mut self.state, self.applying.applied()) {
+            self.wake(true);
+            self.handshake.announce_version(&mut self.state, &self.admin);
+        }
+        if self.membership.announce(&mut self.state) {
+            self.admin.poll_at(self.state.now);
+        }
+        self.admin.poll(&mut self.state, &mut self.membership, &self.readiness);
+        if let Some(raised) = self.membership.reconfigure(&mut self.state) {
+            self.wake(false);
+            membership::append_configuration(&mut self.state, raised);
+        }
+        self.membership.transfer.advance(&mut self.state);
+    }
+
+    /// Appends or forwards the waiting proposals, if there is a leader.
+    fn flush_proposals(&mut self) {
+        let (state, download) = (&mut self.state, self.snapshots.download_progress());
+        if let Some(error) = self.readiness.proposal_refusal(state, download) {
+            self.proposals.refuse_waiting(state, &error);
+        }
+        let is_encoded = self.proposals.encode(state, |state| self.handshake.known_revision(state));
+        if !is_encoded {
+            self.handshake.ask_for_revision(state, &self.admin);
+        }
+        if state.is_leader() {
+            if is_encoded && !self.membership.transfer.is_active() {
+                self.proposals.append_waiting(state, &mut self.replication);
+            }
+        } else if let Some(leader) = state.leader() {
+            let may_be_member = state.log.last() == 0 || state.is_member(state.node());
+            if is_encoded && may_be_member && !self.readiness.is_catching_up(state, download) {
+                self.proposals.forward_waiting(state, leader);
+            }
+            self.proposals.finish_draining(state, leader);
         }
     }
 
-    fn leader_state(&mut self) -> Option<&mut Leader> {
-        match &mut self.role {
-            Role::Leader(leader) => Some(leader),
-            _ => None,
-        }
+    fn apply(&mut self, mut batch: Vec<Committed>) {
+        self.snapshots.count(&self.state, &batch);
+        self.proposals.resolve(&mut self.state, &mut batch);
+        self.state.outbox.push(Output::Apply(batch));
+        self.snapshots.take_if_due(&mut self.state, &self.applying);
     }
 }
 
@@ -472,8 +480,8 @@ impl Core for Engine {
     type Output = EngineOutput;
 
     fn handle(&mut self, now: Time, input: EngineInput) {
-        self.now = self.now.max(now);
-        self.dirty = true;
+        self.state.now = self.state.now.max(now);
+        self.state.dirty = true;
         if let EngineInput::Raft(Input::Propose { .. } | Input::Read { .. })
         | EngineInput::Propose { .. }
         | EngineInput::Read { .. }
@@ -481,54 +489,61 @@ impl Core for Engine {
         {
             self.wake(true);
         }
+        let state = &mut self.state;
         match input {
-            _ if self.stopped => {}
+            _ if state.is_stopped() => {}
             EngineInput::Raft(input) => self.input(input),
             EngineInput::Received { from, envelope } => self.receive(from, envelope),
-            EngineInput::DuplicateNode(node) => self.duplicate_seen(node),
-            EngineInput::Unsent(envelope) => self.unsent(&envelope),
-            EngineInput::Admin { id, request } => self.admin_requested(id, request),
-            EngineInput::Stranger { dialled, found } => self.stranger_found(dialled, found),
-            EngineInput::Propose { id, command } => self.propose(id, command),
-            EngineInput::Read { id, level } => self.read(id, level),
-            EngineInput::WallClock(time) => self.set_wall_clock(time),
-            EngineInput::Snapshot(done) => self.snapshot_done(done),
-            EngineInput::Liveness { node, is_up } => self.liveness_changed(node, is_up),
+            EngineInput::Propose { id, command } => self.proposals.propose(state, id, command),
+            EngineInput::Unsent(envelope) => self.proposals.unsent(state, &envelope),
+            EngineInput::Read { id, level } => self.reads.read(state, &self.applying, id, level),
+            EngineInput::Admin { id, request: AdminRequest::Snapshot } => self.snapshots.request(state, id),
+            EngineInput::Admin { id, request } => {
+                self.admin.request(state, &mut self.membership, id, request)
+            }
+            EngineInput::DuplicateNode(node) => self.membership.duplicates.observed(state, node),
+            EngineInput::Stranger { dialled, found } => {
+                self.handshake.stranger_found(state, &self.admin, dialled, found)
+            }
+            EngineInput::WallClock(time) => state.set_wall_clock(time),
+            EngineInput::Snapshot(done) => self.task_done(done),
+            EngineInput::Liveness { node, is_up } => {
+                if self.sleep.liveness_changed(state, node, is_up) {
+                    self.wake(false);
+                }
+            }
         }
+        self.snapshots.committed(self.state.log.commit());
     }
 
     #[inline]
     fn poll(&mut self) -> Option<EngineOutput> {
-        while self.dirty && !self.stopped {
-            self.dirty = false;
+        while self.state.dirty && !self.state.is_stopped() {
+            self.state.dirty = false;
             self.flush();
         }
-        self.outbox.pop()
+        self.state.outbox.pop()
     }
 
     fn deadline(&self) -> Option<Time> {
-        let role = match &self.role {
-            Role::Leader(leader) => Some(leader.deadline()),
-            _ => self.has_election_timer().then_some(self.election_deadline),
-        };
-        let hello = self.sends_hellos().then_some(self.hello_deadline);
-        let deadlines =
-            [role, hello, self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        deadlines.into_iter().flatten().min().filter(|_| !self.stopped && !self.is_asleep())
+        let state = &self.state;
+        let timers =
+            [self.election.deadline(state), self.replication.deadline(state), self.handshake.deadline(state)];
+        let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
+        timers.into_iter().chain(calls).flatten().min().filter(|_| !state.is_stopped() && !self.is_asleep())
     }
 
     fn fingerprint(&self) -> u64 {
-        let mut state = Fingerprint::default();
-        (self.hard.term, self.hard.vote, self.hard.standing, &self.hard.stores).hash(&mut state);
-        (self.role.kind(), self.leader, self.commit, self.applying.applied, self.own_vote.is_some())
-            .hash(&mut state);
-        self.role.hash_votes_and_progress(&mut state);
-        self.log.hash(&mut state);
-        self.outbox.has_unpersisted().hash(&mut state);
-        state.finish()
+        let (state, hard, mut hasher) = (&self.state, self.state.hard(), Fingerprint::default());
+        (hard.term, hard.vote, hard.standing, &hard.stores).hash(&mut hasher);
+        (state.role(), state.leader(), state.log.commit(), self.applying.applied()).hash(&mut hasher);
+        self.election.hash(state, &mut hasher);
+        self.replication.hash(state, &mut hasher);
+        state.log.hash(&mut hasher);
+        state.outbox.has_unpersisted().hash(&mut hasher);
+        hasher.finish()
     }
 }
 
-/// No term is as high as this, so that counting up from one never overflows; a message that names one is
-/// refused.
+/// Messages with this term or a higher one are refused, so that incrementing a term cannot overflow.
 const TERM_MAX: Term = Term::MAX / 2;

@@ -4,15 +4,18 @@
 //! the configuration's version, so resending it to any leader applies it at most once. Before that, the node greets
 //! the new members, to refuse one that belongs to another cluster.
 
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 
-use super::{AdminRequest, Engine, EngineOutput, Role};
+use super::membership::{self, Membership};
+use super::readiness::Readiness;
+use super::state::State;
+use super::{AdminRequest, EngineOutput, handshake, versions};
 use crate::envelope::Control;
 use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Change, Configuration, Members, Report};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct AdminCalls {
+pub(super) struct Admin {
     calls: Vec<Call>,
     /// The number of the latest query.
     sequence: u64,
@@ -38,20 +41,6 @@ enum Step {
     Wait,
     Send(Control),
     Done,
-}
-
-impl AdminCalls {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        (!self.calls.is_empty()).then_some(self.next_poll)
-    }
-
-    pub(super) fn poll_at(&mut self, time: Time) {
-        self.next_poll = time;
-    }
-
-    pub(super) fn is_adding(&self, node: NodeId) -> bool {
-        self.calls.iter().any(|call| call.is_greeting(node))
-    }
 }
 
 impl Call {
@@ -105,82 +94,107 @@ fn may_have_dropped_token(committed: &Configuration, sent: &Configuration) -> bo
     committed.changes.len() >= Change::TOKENS_KEPT && !sent.changes.contains(&committed.changes[0])
 }
 
-impl Engine {
-    pub(super) fn admin_requested(&mut self, id: u64, request: AdminRequest) {
-        if let AdminRequest::Snapshot = request {
-            return self.snapshot_requested(id);
-        }
-        if self.admin.calls.len() >= CALLS_MAX {
-            return self.answer_admin(id, Err(AdminError::Overloaded));
+impl Admin {
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.calls.is_empty()).then_some(self.next_poll)
+    }
+
+    pub(super) fn poll_at(&mut self, time: Time) {
+        self.next_poll = time;
+    }
+
+    pub(super) fn is_adding(&self, node: NodeId) -> bool {
+        self.calls.iter().any(|call| call.is_greeting(node))
+    }
+
+    pub(super) fn request(
+        &mut self,
+        state: &mut State,
+        membership: &mut Membership,
+        id: u64,
+        request: AdminRequest,
+    ) {
+        if self.calls.len() >= CALLS_MAX {
+            return answer(state, id, Err(AdminError::Overloaded));
         }
         let mut sent = None;
         if let AdminRequest::StepDown = request {
-            if self.leader != Some(self.config.node) {
-                return self.answer_admin(id, Ok(self.members()));
+            if state.leader() != Some(state.node()) {
+                return answer(state, id, Ok(membership.members(state)));
             }
-            let Some(successor) = self.successor() else {
-                return self.answer_admin(id, Err(AdminError::NoSuccessor));
+            let Some(successor) = membership::successor(state) else {
+                return answer(state, id, Err(AdminError::NoSuccessor));
             };
-            if let Some(leader) = self.leader_state() {
-                leader.next_handover = Time::ZERO;
-            }
-            self.begin_handover(successor);
+            membership.transfer.begin_now(state, successor);
             sent = Some(Control::Transfer(successor));
         }
-        let (token, first_query) = (self.unique(), self.admin.sequence + 1);
-        self.admin.calls.push(Call { id, request, token, began: self.now, first_query, sent, greeted: None });
-        self.admin.poll_at(self.now);
+        let (token, first_query) = (state.unique(), self.sequence + 1);
+        self.calls.push(Call { id, request, token, began: state.now, first_query, sent, greeted: None });
+        self.poll_at(state.now);
     }
 
-    pub(super) fn poll_admin(&mut self) {
-        if self.admin.deadline().is_none_or(|deadline| deadline > self.now) {
+    pub(super) fn poll(&mut self, state: &mut State, membership: &mut Membership, readiness: &Readiness) {
+        if self.deadline().is_none_or(|deadline| deadline > state.now) {
             return;
         }
-        self.admin.poll_at(self.now + self.config.heartbeat_interval);
-        for call in std::mem::take(&mut self.admin.calls) {
-            match self.local_result(&call) {
-                Some(result) => self.answer_admin(call.id, result),
-                None => self.admin.calls.push(call),
+        self.poll_at(state.now + state.config.heartbeat_interval);
+        for call in std::mem::take(&mut self.calls) {
+            match self.local_result(state, membership, readiness, &call) {
+                Some(result) => answer(state, call.id, result),
+                None => self.calls.push(call),
             }
         }
-        if self.admin.calls.is_empty() || self.identity.instance.is_none() {
+        if self.calls.is_empty() || state.identity().instance.is_none() {
             return;
         }
         // No leader contacts a node that was removed while its request was in flight.
-        let is_in_doubt = self.admin.calls.iter().any(|call| call.sent.is_some());
-        let asked =
-            if self.leader.is_none() && is_in_doubt { self.peers() } else { Vec::from_iter(self.leader) };
-        self.admin.sequence += 1;
+        let is_in_doubt = self.calls.iter().any(|call| call.sent.is_some());
+        let asked = if state.leader().is_none() && is_in_doubt {
+            state.peers()
+        } else {
+            Vec::from_iter(state.leader())
+        };
+        self.sequence += 1;
         for node in asked {
-            self.send_control(node, Control::Query { boot: self.boot, sequence: self.admin.sequence });
+            if node != state.node() {
+                state.send_control(node, Control::Query { boot: state.boot, sequence: self.sequence });
+            } else if let Some(report) = answer_query(state) {
+                self.report_received(state, membership, readiness, node, self.sequence, &report);
+            }
         }
     }
 
     /// The answer that this node can give without a report.
-    fn local_result(&self, call: &Call) -> Option<Result<Members, AdminError>> {
-        let format_1 = self.log.last() > 0 && self.identity.instance.is_none();
-        let follows = self.leader.is_some_and(|leader| leader != self.config.node);
-        let committed = self.configuration_at(self.commit);
+    fn local_result(
+        &self,
+        state: &State,
+        membership: &Membership,
+        readiness: &Readiness,
+        call: &Call,
+    ) -> Option<Result<Members, AdminError>> {
+        let format_1 = state.log.last() > 0 && state.identity().instance.is_none();
+        let follows = state.leader().is_some_and(|leader| leader != state.node());
+        let committed = state.log.committed_configuration();
         let timeout = match &call.request {
-            AdminRequest::Members if format_1 => return Some(Ok(self.members())),
-            AdminRequest::StepDown if follows => return Some(Ok(self.members())),
-            AdminRequest::StepDown => self.config.election_timeout_max,
-            _ if call.sent.is_none() && self.leader.is_none() && self.is_removed() => {
-                return Some(Err(AdminError::Misconfigured(self.not_member())));
+            AdminRequest::Members if format_1 => return Some(Ok(membership.members(state))),
+            AdminRequest::StepDown if follows => return Some(Ok(membership.members(state))),
+            AdminRequest::StepDown => state.config.election_timeout_max,
+            _ if call.sent.is_none() && state.leader().is_none() && readiness.is_removed(state) => {
+                return Some(Err(AdminError::Misconfigured(state.not_member())));
             }
             // A node that removed itself may never hear from a leader again.
             AdminRequest::Change(change)
-                if self.leader.is_none() && committed.changes.contains(&call.token) =>
+                if state.leader().is_none() && committed.changes.contains(&call.token) =>
             {
                 match change.result(committed) {
-                    Some(result) => return Some(result.map(|()| self.members())),
-                    None => self.config.change_timeout,
+                    Some(result) => return Some(result.map(|()| membership.members(state))),
+                    None => state.config.change_timeout,
                 }
             }
-            AdminRequest::Change(_) if call.sent.is_some() => self.config.change_timeout,
-            _ => self.config.proposal_timeout,
+            AdminRequest::Change(_) if call.sent.is_some() => state.config.change_timeout,
+            _ => state.config.proposal_timeout,
         };
-        (self.now.since(call.began) >= timeout).then(|| match self.problem() {
+        (state.now.since(call.began) >= timeout).then(|| match state.problem() {
             _ if call.sent.is_some() => Err(AdminError::TimedOut),
             Some(problem) => Err(AdminError::Misconfigured(problem)),
             None if format_1 => Err(AdminError::NotUpgraded),
@@ -188,87 +202,110 @@ impl Engine {
         })
     }
 
-    pub(super) fn query_received(&mut self, from: NodeId, boot: BootId, sequence: u64) {
-        let Role::Leader(leader) = &self.role else { return };
-        // A new leader would report peers as unreachable that have had no time to answer.
-        let knows_peers = leader.peers.values().all(|peer| peer.heard.is_some())
-            || self.now.since(leader.elected) >= self.config.election_timeout_min;
-        if knows_peers && self.commit >= leader.first && !self.configuration_at(self.commit).is_format_1() {
-            self.send_control(from, Control::Report { boot, sequence, report: self.report() });
-        }
-    }
-
-    pub(super) fn report_received(&mut self, leader: NodeId, sequence: u64, report: &Report) {
-        for mut call in std::mem::take(&mut self.admin.calls) {
+    pub(super) fn report_received(
+        &mut self,
+        state: &mut State,
+        membership: &mut Membership,
+        readiness: &Readiness,
+        leader: NodeId,
+        sequence: u64,
+        report: &Report,
+    ) {
+        for mut call in std::mem::take(&mut self.calls) {
             let step = (sequence >= call.first_query)
-                .then(|| call.step(report, leader, self.config.configuration_bytes_max));
+                .then(|| call.step(report, leader, state.config.configuration_bytes_max));
             let checked = |step| match &step {
                 Step::Send(Control::Configure(next)) if call.sent.is_none() => {
-                    self.check_new_members(next).map(|()| step)
+                    versions::check_new_members(state, next).map(|()| step)
                 }
                 _ => Ok(step),
             };
             match step.unwrap_or(Ok(Step::Wait)).and_then(checked) {
-                Ok(Step::Wait) => self.admin.calls.push(call),
+                Ok(Step::Wait) => self.calls.push(call),
                 // The report proves that no earlier request of this call can still take effect.
                 Ok(Step::Send(Control::Configure(next)))
-                    if self.is_removed() && call.sent.as_ref() != Some(&Control::Configure(next.clone())) =>
+                    if readiness.is_removed(state)
+                        && call.sent.as_ref() != Some(&Control::Configure(next.clone())) =>
                 {
-                    self.answer_admin(call.id, Err(AdminError::Misconfigured(self.not_member())));
+                    answer(state, call.id, Err(AdminError::Misconfigured(state.not_member())));
                 }
-                Ok(Step::Send(_)) if self.leader != Some(leader) => self.admin.calls.push(call),
-                Ok(Step::Send(Control::Configure(next))) if self.must_greet(&mut call, report, &next) => {
+                Ok(Step::Send(_)) if state.leader() != Some(leader) => self.calls.push(call),
+                Ok(Step::Send(Control::Configure(next)))
+                    if self.must_greet(state, &mut call, report, &next) =>
+                {
                     let nodes = call.greeted.clone().unwrap_or_default().0;
-                    self.admin.calls.push(call);
+                    self.calls.push(call);
                     for node in nodes {
                         let address = next.members.get(&node).map_or("", |member| &member.address);
-                        self.set_address(node, next.version, address);
-                        self.send_hello(node, false);
+                        state.set_address(node, next.version, address);
+                        handshake::greet_new_member(state, node);
                     }
                 }
                 Ok(Step::Send(control)) => {
                     call.sent = Some(control.clone());
-                    self.admin.calls.push(call);
-                    self.send_control(leader, control);
+                    self.calls.push(call);
+                    match control {
+                        Control::Configure(next) if leader == state.node() => {
+                            membership.configure_requested(state, next)
+                        }
+                        Control::Transfer(target) if leader == state.node() => {
+                            membership.transfer.begin(state, target)
+                        }
+                        control => state.send_control(leader, control),
+                    }
                 }
-                Ok(Step::Done) => {
-                    self.answer_admin(call.id, Ok(self.mark_duplicates(report.members(Some(leader)))))
-                }
-                Err(error) => self.answer_admin(call.id, Err(error)),
+                Ok(Step::Done) => answer(
+                    state,
+                    call.id,
+                    Ok(membership.duplicates.mark(state, report.members(Some(leader)))),
+                ),
+                Err(error) => answer(state, call.id, Err(error)),
             }
         }
     }
 
     /// Whether to wait for new members to answer a hello. One that is not running yet is added all the same.
-    fn must_greet(&self, call: &mut Call, report: &Report, next: &Configuration) -> bool {
+    fn must_greet(&self, state: &State, call: &mut Call, report: &Report, next: &Configuration) -> bool {
         let is_new =
-            |node: &NodeId| *node != self.config.node && !report.configuration.members.contains_key(node);
+            |node: &NodeId| *node != state.node() && !report.configuration.members.contains_key(node);
         let silent =
-            next.members.keys().copied().filter(|node| is_new(node) && self.recent_hello(*node).is_none());
-        let until = (self.now + self.config.election_timeout_max)
-            .min(call.began + self.config.proposal_timeout.mul_f32(0.9));
+            next.members.keys().copied().filter(|node| is_new(node) && state.recent_hello(*node).is_none());
+        let until = (state.now + state.config.election_timeout_max)
+            .min(call.began + state.config.proposal_timeout.mul_f32(0.9));
         let (nodes, until) = call.greeted.get_or_insert((Vec::new(), until));
         *nodes = silent.collect();
-        call.sent.is_none() && !nodes.is_empty() && self.now < *until
+        call.sent.is_none() && !nodes.is_empty() && state.now < *until
     }
 
     /// Refuses the changes that would add a node of an unrelated cluster.
-    pub(super) fn refuse_to_add(&mut self, peer: NodeId) {
-        for call in std::mem::take(&mut self.admin.calls) {
+    pub(super) fn refuse_to_add(&mut self, state: &mut State, peer: NodeId) {
+        for call in std::mem::take(&mut self.calls) {
             if call.is_greeting(peer) {
-                self.answer_admin(
+                answer(
+                    state,
                     call.id,
                     Err(AdminError::Misconfigured(Misconfiguration::ForeignCluster { peer })),
                 );
             } else {
-                self.admin.calls.push(call);
+                self.calls.push(call);
             }
         }
     }
+}
 
-    fn answer_admin(&mut self, id: u64, result: Result<Members, AdminError>) {
-        self.outbox.push(EngineOutput::AdminDone { id, result });
-    }
+/// A leader's report, once it can give a true one.
+pub(super) fn answer_query(state: &State) -> Option<Report> {
+    let leadership = state.leadership()?;
+    // A new leader would report peers as unreachable that have had no time to answer.
+    let knows_peers = leadership.peers().values().all(|peer| peer.heard.is_some())
+        || state.now.since(leadership.elected()) >= state.config.election_timeout_min;
+    let is_ready =
+        leadership.has_committed_in_term(state) && !state.log.committed_configuration().is_format_1();
+    (knows_peers && is_ready).then(|| membership::report(state))
+}
+
+fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {
+    state.outbox.push(EngineOutput::AdminDone { id, result });
 }
 
 pub(super) const CALLS_MAX: usize = 256;

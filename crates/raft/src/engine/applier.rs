@@ -15,8 +15,8 @@ use quorate_core::StoreId;
 
 pub use self::checkpoint::Checkpoint;
 use self::session_file::SessionFile;
-use super::extended::{Proposal, is_stamped};
 use super::io::Committed;
+use super::stamped::{Proposal, is_stamped};
 use super::tasks::{Completion, SnapshotDone};
 use super::{EngineInput, SnapshotReader};
 use crate::entry::{EntryId, EntryPayload, Membership};

@@ -1,191 +1,165 @@
-//! Addresses outgoing messages and routes incoming ones.
+//! Routes each message from a peer to the part that handles it.
 
 use quorate_core::{NodeId, StoreId};
 
-use super::{Engine, EngineOutput, Event, TERM_MAX};
+use super::election::VoteRequest;
+use super::handshake::{self, Sender};
+use super::replication::{self, Chunk, follower};
+use super::state::Flags;
+use super::{Engine, Event, TERM_MAX, admission, sleep};
 use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse};
 use crate::message::{Message, Payload};
-use crate::storage::Standing;
 
 impl Engine {
-    pub(super) fn outgoing(&self, to: NodeId, payload: Payload, transfer: bool) -> EngineOutput {
-        let term = self.hard.term + u64::from(matches!(payload, Payload::PreVote { .. }));
-        let message = Message { term, store: self.store(), standing: self.hard.standing, payload };
-        // A node that belongs to no cluster yet answers in the peer's format.
-        let format_2 = self.identity.instance.is_some()
-            || (self.log.last() == 0 && self.contacts.get(to).is_some_and(|contact| !contact.format_1));
-        let lease_ms =
-            if let Payload::Heartbeat { .. } = message.payload { self.lease_request_ms() } else { 0 };
-        let is_heartbeat =
-            matches!(message.payload, Payload::Heartbeat { .. } | Payload::HeartbeatReply { .. });
-        let pulse = if is_heartbeat { self.sleep.pulse } else { Pulse::None };
-        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.raft_header(to) });
-        EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
-    }
-
-    pub(super) fn send(&mut self, to: NodeId, payload: Payload) {
-        self.outbox.push(self.outgoing(to, payload, false));
-    }
-
-    /// Sends once the term and the vote are durable.
-    pub(super) fn promise_term(&mut self, to: NodeId, payload: Payload) {
-        self.outbox.promise_hard_state(self.outgoing(to, payload, false));
-    }
-
-    /// Sends once everything staged so far is durable.
-    pub(super) fn promise(&mut self, to: NodeId, payload: Payload) {
-        self.outbox.promise(self.outgoing(to, payload, false));
-    }
-
-    /// A message to this node itself is handled at once.
-    pub(super) fn send_control(&mut self, to: NodeId, control: Control) {
-        if to == self.config.node {
-            return self.control_received(to, control);
-        }
-        let message = Box::new(ControlMessage { term: self.hard.term, store: self.store(), control });
-        let envelope = Envelope(Contents::Control(self.header(to), message));
-        self.outbox.push(EngineOutput::Send { to, envelope });
-    }
-
-    pub(super) fn envelope_received(&mut self, from: NodeId, envelope: Envelope) {
-        if from == self.config.node {
-            return self.refuse(from, "a message from this node to itself");
+    /// Handles a peer's message, and sleeps or wakes accordingly.
+    pub(super) fn receive(&mut self, from: NodeId, envelope: Envelope) {
+        let is_last_heartbeat = sleep::is_last_heartbeat(&self.state, &envelope);
+        if !sleep::is_reply(&self.state, &envelope) {
+            self.wake(self.state.leader() != Some(from));
         }
         match envelope.0 {
+            _ if from == self.state.node() => self.state.refuse(from, "a message from this node to itself"),
             Contents::Raft(header, message) => {
-                if !self.managed || self.admit(from, header, &message) {
+                if !self.state.managed || admission::admit(&mut self.state, from, header, &message) {
                     self.message_received(from, header, message);
                 }
             }
-            Contents::Control(header, message) => match *message {
-                ControlMessage { term, store, control: Control::Hello(hello) } => {
-                    self.hello_received(from, term, store, &header, hello)
-                }
-                ControlMessage { term, store, control } => {
-                    // A removed node hears of no new term, but must still learn how its calls ended.
-                    let is_valid = match control {
-                        Control::Query { .. } => true,
-                        Control::Report { .. } => term >= self.hard.term,
-                        _ => term == self.hard.term,
-                    };
-                    if is_valid && self.shares_origin(from, store, &header) {
-                        if let Control::Report { report, .. } = &control {
-                            self.readiness_reported(from, &header, report);
-                        }
-                        self.control_received(from, control);
-                    }
-                }
-            },
+            Contents::Control(header, message) => {
+                let ControlMessage { term, store, control } = *message;
+                self.control_received(&Sender { node: from, term, store, header }, control);
+            }
+        }
+        if is_last_heartbeat && self.state.leader() == Some(from) {
+            let has_no_work = self.has_no_work();
+            self.sleep.leader_fell_asleep(&mut self.state, from, has_no_work);
+        } else if self.sleep.has_lagging_peer(&self.state) {
+            self.wake(false);
         }
     }
 
-    fn admit(&mut self, from: NodeId, header: Option<Header>, message: &Message) -> bool {
-        let (format_1, header) = (header.is_none(), header.unwrap_or_default());
-        if !self.shares_origin(from, message.store, &header) {
-            self.foreign_message(from, &header, is_from_leader(&message.payload));
-            return false;
+    fn control_received(&mut self, sender: &Sender, control: Control) {
+        let (state, from) = (&mut self.state, sender.node);
+        let is_current = match control {
+            Control::Hello(hello) => {
+                if self.handshake.hello_received(state, &mut self.admin, sender, hello) {
+                    self.verification.peer_restarted(from);
+                }
+                return;
+            }
+            // A removed node hears of no new term, but must still learn how its calls ended.
+            Control::Query { .. } => true,
+            Control::Report { .. } => sender.term >= state.term(),
+            _ => sender.term == state.term(),
+        };
+        if !is_current || !admission::shares_origin(state, from, sender.store, &sender.header) {
+            return;
         }
-        self.contacts.heard(from, message.store, format_1);
-        self.note_existing_cluster(&header);
-        if format_1 {
-            return self.hard.term > 0 || self.screen_format_1(from, message);
-        }
-        // A vote for this node's previous disk is not a vote for this one.
-        !matches!(message.payload, Payload::VoteReply { .. }) || header.receiver == Some(self.store())
-    }
-
-    fn control_received(&mut self, from: NodeId, control: Control) {
-        let from_leader = self.leader == Some(from);
+        let from_leader = state.leader() == Some(from);
         match control {
-            Control::Query { boot, sequence } => self.query_received(from, boot, sequence),
-            Control::Report { boot, sequence, report } if boot == self.boot => {
-                self.report_received(from, sequence, &report)
+            Control::Query { boot, sequence } => {
+                if let Some(report) = super::admin::answer_query(state) {
+                    state.send_control(from, Control::Report { boot, sequence, report });
+                }
             }
-            Control::Configure(next) => self.configure_requested(next),
-            Control::Transfer(target) => self.begin_handover(target),
-            Control::SnapshotWindow(bytes) => self.snapshot_window_received(from, bytes),
-            Control::Duplicate(node) => self.duplicate_reported(node),
-            Control::Drain if from_leader => {
-                self.proposals.drain(self.now + self.config.election_timeout_max)
+            Control::Report { boot, sequence, report } => {
+                self.readiness.report_received(state, from, &sender.header, &report);
+                if boot == state.boot {
+                    self.admin.report_received(
+                        state,
+                        &mut self.membership,
+                        &self.readiness,
+                        from,
+                        sequence,
+                        &report,
+                    );
+                }
             }
-            Control::Drained => self.drained(from),
-            Control::TimeoutNow(last) if from_leader => self.take_over(last),
-            Control::LeaseRead { boot, sequence } => self.lease_read_requested(from, boot, sequence),
-            Control::Verify(index) if from_leader => self.digest_requested(index),
-            Control::Digest(index, digest) => self.digest_received(from, index, digest),
-            Control::Diverged(index, node) if from_leader => self.event(Event::Diverged { node, index }),
+            Control::Configure(next) => self.membership.configure_requested(state, next),
+            Control::Transfer(target) => self.membership.transfer.begin(state, target),
+            Control::Drain if from_leader => self.proposals.drain(state),
+            Control::Drained => self.membership.transfer.drained(from),
+            Control::TimeoutNow(last) if from_leader => self.timeout_now(last),
+            Control::Duplicate(node) => self.membership.duplicates.reported(state, node),
+            Control::SnapshotWindow(bytes) => replication::snapshot_window_received(state, from, bytes),
+            Control::LeaseRead { boot, sequence } => {
+                self.reads.lease_read_requested(state, from, boot, sequence)
+            }
+            Control::Verify(index) if from_leader => self.verification.digest_requested(state, index),
+            Control::Digest(index, digest) => self.verification.digest_received(state, from, index, digest),
+            Control::Diverged(index, node) if from_leader => state.event(Event::Diverged { node, index }),
             _ => {}
         }
     }
 
-    pub(super) fn refuse(&mut self, from: NodeId, reason: &'static str) {
-        self.event(Event::Refused { from, reason });
-    }
-
-    /// Whether a peer's answers may count. Format 1 records no stores in the log, so there the first store
-    /// heard from is trusted. In format 2 the quorum calculation compares stores.
-    fn counts(&mut self, from: NodeId, store: StoreId, standing: Standing) -> bool {
-        if !self.configuration().is_format_1() || self.log.last() == 0 {
-            return true;
-        }
-        if standing == Standing::Standby || !self.configuration().voters.contains_key(&from) {
-            return false;
-        }
-        match self.hard.stores.get(&from) {
-            Some(known) => *known == store,
-            None => {
-                self.hard.stores.insert(from, store);
-                self.outbox.note_in_hard_state(&self.hard);
-                true
-            }
-        }
-    }
-
+    /// Applies the rules for terms (Raft, section 5.1), to which PreVote is an exception.
     fn message_received(&mut self, from: NodeId, header: Option<Header>, message: Message) {
         let Message { term, store, standing, payload } = message;
-        if term >= TERM_MAX {
-            return self.refuse(from, "a term that is out of range");
-        }
-        if let Payload::PreVote { last } = payload {
-            self.counts(from, store, standing);
-            return self.pre_vote_requested(
-                from,
-                self.may_vote_for(from, store, header.is_some()),
-                term,
-                last,
-            );
-        }
-        if let Payload::Vote { last } = payload {
-            // A removed node that missed its removal must not raise the term.
-            let current = self.configuration();
-            let is_removed =
-                !current.is_format_1() && !current.has_vote(from, store) && last < self.log.last_id();
-            if is_removed || (self.ignores_votes() && !header.is_some_and(|header| header.transfer)) {
+        let request = |last| VoteRequest { candidate: from, store, last, format_2: header.is_some() };
+        let is_transfer = || header.is_some_and(|header| header.transfer);
+        match payload {
+            _ if term >= TERM_MAX => return self.state.refuse(from, "a term that is out of range"),
+            Payload::PreVote { last } => {
+                admission::counts(&mut self.state, from, store, standing);
+                return self.election.pre_vote_requested(&mut self.state, request(last), term);
+            }
+            Payload::Vote { last } if self.election.ignores(&self.state, request(last), is_transfer()) => {
                 return;
             }
+            _ if term > self.state.term() => self.adopt_term(term),
+            _ => {}
         }
-        if term > self.hard.term {
-            self.adopt_term(term);
-        }
-        let counts = self.counts(from, store, standing);
+        let counts = admission::counts(&mut self.state, from, store, standing);
         if let Payload::PreVoteReply { round, granted } = payload {
-            // It tells its round; the sender's own term may be older.
-            return self.pre_vote_answered(from, store, round, granted && counts);
-        }
-        if term < self.hard.term {
-            return self.outdated(from, &payload);
-        }
-        if is_from_leader(&payload) {
-            if !self.leader_is(from) {
-                return;
+            // The round identifies the campaign. The sender's own term may be older.
+            if granted && counts && self.election.pre_vote_granted(&mut self.state, from, store, round) {
+                self.campaign(false);
             }
-            self.leader_header_received(&header.unwrap_or_default());
+        } else if term < self.state.term() {
+            self.answer_stale(from, header, &payload);
+        } else if !admission::is_from_leader(&payload) {
+            self.peer_message(from, store, counts, header, payload);
+        } else if self.follow(from) {
+            admission::leader_header_received(&mut self.state, &header.unwrap_or_default());
+            self.leader_message(from, header, payload);
         }
-        self.payload_received(from, store, counts, header, payload);
     }
 
-    /// Handles a message of the current term.
-    fn payload_received(
+    /// Tells a deposed leader or a stale candidate the newer term, and drops other late messages.
+    fn answer_stale(&mut self, from: NodeId, header: Option<Header>, payload: &Payload) {
+        if admission::is_from_leader(payload) && !matches!(payload, Payload::Commit { .. }) {
+            follower::answer_heartbeat(&mut self.state, from, 0, reply_flags(header, 0));
+        } else if let Payload::Vote { .. } = payload {
+            self.state.send_after_hard_state(from, Payload::VoteReply { granted: false });
+        }
+    }
+
+    /// Handles a message that only the leader of the current term sends.
+    fn leader_message(&mut self, from: NodeId, header: Option<Header>, payload: Payload) {
+        let state = &mut self.state;
+        match payload {
+            Payload::Append { previous, commit, entries } => {
+                follower::append_received(state, &mut self.readiness, from, previous, commit, entries);
+            }
+            Payload::Commit { id } => follower::commit_received(state, id),
+            Payload::Heartbeat { commit, round } => {
+                if state.managed && header.is_none() {
+                    self.rollback.check(state, commit);
+                }
+                follower::commit_received(state, commit);
+                let lease_ms = self.election.grant_lease(state, header.map_or(0, |header| header.lease_ms));
+                follower::answer_heartbeat(state, from, round, reply_flags(header, lease_ms));
+            }
+            Payload::Snapshot { meta, total, offset, data } => {
+                let chunk = Chunk { meta, total, offset, data };
+                let installed = self.snapshots.chunk_received(state, &mut self.readiness, from, chunk);
+                self.snapshot_installed(installed);
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles any other message of the current term.
+    fn peer_message(
         &mut self,
         from: NodeId,
         store: StoreId,
@@ -193,71 +167,67 @@ impl Engine {
         header: Option<Header>,
         payload: Payload,
     ) {
-        let (format_2, lease_ms) = (header.is_some(), header.map_or(0, |header| header.lease_ms));
+        let state = &mut self.state;
+        let mut is_peer = || replication::peer_heard(state, from, store, counts);
         match payload {
-            Payload::PreVote { .. } | Payload::PreVoteReply { .. } => {}
-            Payload::Vote { last } => {
-                // The stored vote names only a node, which may be asking again from another disk.
-                let free = self.hard.vote.is_none_or(|vote| vote == from && !format_2);
-                self.vote_requested(from, free && self.may_vote_for(from, store, format_2), last);
+            Payload::AppendAccepted { matched } if is_peer() => {
+                self.replication.append_accepted(state, from, matched)
             }
-            Payload::VoteReply { granted } => self.vote_answered(from, store, granted && counts),
-            Payload::Append { previous, commit, entries } => {
-                self.append_received(from, previous, commit, entries)
+            Payload::AppendRejected { previous, hint } if is_peer() => {
+                replication::append_rejected(state, from, previous, hint);
             }
-            Payload::Commit { id } => self.commit_received(id),
-            Payload::Heartbeat { commit, round } => {
-                if self.managed && !format_2 {
-                    self.check_format_1_rollback(commit);
+            Payload::HeartbeatReply { round, last } if is_peer() => {
+                let lease_ms = header.map_or(0, |header| header.lease_ms);
+                if self.replication.heartbeat_answered(state, from, round, last, lease_ms) {
+                    self.reads.finish_round(state);
                 }
-                self.commit_received(commit);
-                self.answer_heartbeat(from, round, lease_ms);
             }
-            Payload::Snapshot { meta, total, offset, data } => {
-                self.snapshot_received(from, meta, total, offset, data)
+            Payload::SnapshotReply { last, progress } if is_peer() => {
+                let is_installed = self.replication.snapshot_answered(state, from, last, progress);
+                if is_installed {
+                    self.snapshots.follower_installed(from);
+                }
+            }
+            Payload::Vote { last } => {
+                let request = VoteRequest { candidate: from, store, last, format_2: header.is_some() };
+                let granted = self.election.vote_requested(state, request);
+                if granted {
+                    handshake::send_profile(state, &self.admin, from);
+                }
+                state.send_after_hard_state(from, Payload::VoteReply { granted });
+            }
+            Payload::VoteReply { granted: true }
+                if counts && self.election.vote_granted(state, from, store) =>
+            {
+                self.lead()
             }
             Payload::Forward { boot, sequence, commands } => {
-                self.forward_received(from, boot, sequence, commands);
+                let (replication, is_closed) = (&mut self.replication, self.membership.transfer.is_drained());
+                self.proposals.forward_received(
+                    state,
+                    replication,
+                    is_closed,
+                    (from, boot),
+                    sequence,
+                    commands,
+                );
             }
-            Payload::Forwarded { boot, sequence, first } => {
-                if self.leader == Some(from) {
-                    self.forwarded(from, boot, sequence, first);
-                }
+            Payload::Forwarded { boot, sequence, first }
+                if state.leader() == Some(from) && boot == state.boot =>
+            {
+                self.proposals.forward_answered(state, &self.applying, from, sequence, first);
             }
-            Payload::ReadIndex { boot, sequence } => self.read_index_requested(from, boot, sequence),
-            Payload::ReadIndexReply { boot, sequence, index } => {
-                self.read_index_received(boot, sequence, index)
+            Payload::ReadIndex { boot, sequence } => self.reads.index_requested(state, from, boot, sequence),
+            Payload::ReadIndexReply { boot, sequence, index: Some(index) } if boot == state.boot => {
+                self.reads.index_received(sequence, index);
             }
-            Payload::AppendAccepted { .. }
-            | Payload::AppendRejected { .. }
-            | Payload::HeartbeatReply { .. }
-            | Payload::SnapshotReply { .. } => {
-                if self.peer_heard(from, store, counts) {
-                    if let Payload::HeartbeatReply { round, .. } = payload {
-                        self.lease_granted(from, round, lease_ms);
-                    }
-                    self.peer_answered(from, payload);
-                }
-            }
-        }
-    }
-
-    /// Tells a deposed leader or a stale candidate the newer term, and drops other late messages.
-    fn outdated(&mut self, from: NodeId, payload: &Payload) {
-        if is_from_leader(payload) && !matches!(payload, Payload::Commit { .. }) {
-            self.promise_term(from, Payload::HeartbeatReply { round: 0, last: self.log.last() });
-        } else if let Payload::Vote { .. } = payload {
-            self.promise_term(from, Payload::VoteReply { granted: false });
+            _ => {}
         }
     }
 }
 
-fn is_from_leader(payload: &Payload) -> bool {
-    matches!(
-        payload,
-        Payload::Append { .. }
-            | Payload::Commit { .. }
-            | Payload::Heartbeat { .. }
-            | Payload::Snapshot { .. }
-    )
+/// The reply to a heartbeat that the links may delay may be delayed too.
+fn reply_flags(request: Option<Header>, lease_ms: u32) -> Flags {
+    let pulse = request.map_or(Pulse::None, |header| header.pulse.min(Pulse::Periodic));
+    Flags { lease_ms, pulse, ..Flags::default() }
 }

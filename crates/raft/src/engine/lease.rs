@@ -8,79 +8,56 @@
 
 use std::time::Duration;
 
-use quorate_core::{NodeId, Time};
+use quorate_core::Time;
 
-use super::{Engine, EngineOutput, Role};
-use crate::envelope::{Contents, Envelope};
+use super::state::State;
+use crate::config::Config;
 use crate::identity::Identity;
-use crate::message::Payload;
 
-impl Engine {
-    /// When this node's leader lease ends, or `None` if it holds none. The time may have passed.
-    ///
-    /// Before then, a [`ReadLevel::Lease`](super::ReadLevel::Lease) read on this node sends no message.
-    pub fn lease_expiry(&self) -> Option<Time> {
-        let Role::Leader(leader) = &self.role else { return None };
-        if self.config.lease_drift_ppm.is_none() || self.commit < leader.lease_from {
-            return None;
-        }
-        let expiry = self.quorum_value(u64::MAX, |peer| peer.lease_expiry.as_nanos());
-        (expiry > 0).then_some(Time::from_nanos(expiry))
+/// The leases that this node has granted. Until they end it votes and campaigns only in a leadership transfer.
+#[derive(Clone, Debug)]
+pub(super) struct Grant {
+    until: Time,
+}
+
+impl Grant {
+    /// Assumes that the previous process granted a lease just before this one started.
+    pub(super) fn recover(state: &State) -> Self {
+        Self { until: state.now + Duration::from_millis(state.identity().lease_ms.into()) }
     }
 
-    pub(super) fn holds_lease(&self) -> bool {
-        self.lease_expiry().is_some_and(|expiry| self.now < expiry)
+    pub(super) fn in_force_until(&self, now: Time) -> Option<Time> {
+        (now < self.until).then_some(self.until)
     }
 
-    /// The lease duration that this node's heartbeats ask for, in milliseconds.
-    pub(super) fn lease_request_ms(&self) -> u32 {
-        self.config.lease_drift_ppm.map_or(0, |_| millis(self.config.election_timeout_min).min(LEASE_MS_MAX))
-    }
-
-    /// With leases, a heartbeat round's number is the time at which it began, so a reply dates its grant.
-    /// Any earlier time is safe too.
-    pub(super) fn date_round(&mut self) {
-        if let (Role::Leader(leader), Some(_)) = (&mut self.role, self.config.lease_drift_ppm) {
-            leader.round = leader.round.max(self.now.as_nanos());
-        }
-    }
-
-    /// Answers a heartbeat, and grants the lease that it asks for if this node's clock has a drift bound.
-    pub(super) fn answer_heartbeat(&mut self, leader: NodeId, round: u64, requested_ms: u32) {
-        let (granted_ms, hold) = match self.config.lease_drift_ppm {
+    /// Grants a lease if this node's clock has a drift bound. Returns its duration in milliseconds, or zero.
+    pub(super) fn extend(&mut self, state: &mut State, requested_ms: u32) -> u32 {
+        let (granted_ms, hold) = match state.config.lease_drift_ppm {
             Some(drift) if requested_ms <= LEASE_MS_MAX => {
                 (requested_ms, scale(requested_ms, MILLION + drift))
             }
             _ => (0, Duration::ZERO),
         };
-        self.lease_granted_until = self.lease_granted_until.max(self.now + hold);
+        self.until = self.until.max(state.now + hold);
         // The stored duration covers the grants in force. It changes only when a config does.
-        if self.lease_granted_until == self.now + hold {
+        if self.until == state.now + hold {
             let lease_ms = millis(hold + Duration::from_nanos(999_999));
-            self.set_identity(Identity { lease_ms, ..self.identity });
+            state.set_identity(Identity { lease_ms, ..state.identity() });
         }
-        let mut reply =
-            self.outgoing(leader, Payload::HeartbeatReply { round, last: self.log.last() }, false);
-        if let EngineOutput::Send { envelope: Envelope(Contents::Raft(Some(header), _)), .. } = &mut reply {
-            header.lease_ms = granted_ms;
-        }
-        self.outbox.promise_hard_state(reply);
+        granted_ms
     }
+}
 
-    /// Counts a peer's grant from the time at which its heartbeat was sent.
-    pub(super) fn lease_granted(&mut self, from: NodeId, round: u64, granted_ms: u32) {
-        let Some(drift) = self.config.lease_drift_ppm.filter(|_| granted_ms > 0) else { return };
-        let sent = Time::from_nanos(round).min(self.now);
-        let expiry = sent + scale(granted_ms.min(self.lease_request_ms()), MILLION - drift);
-        if let Some(peer) = self.peer(from) {
-            peer.lease_expiry = peer.lease_expiry.max(expiry);
-        }
-    }
+/// The lease duration that a leader's heartbeats ask for, in milliseconds.
+pub(super) fn request_ms(config: &Config) -> u32 {
+    config.lease_drift_ppm.map_or(0, |_| millis(config.election_timeout_min).min(LEASE_MS_MAX))
+}
 
-    /// Whether a leader may be relying on this node not to vote.
-    pub(super) fn has_granted_lease(&self) -> bool {
-        self.now < self.lease_granted_until
-    }
+/// When a peer's grant ends on the leader's clock. It counts from the start of the heartbeat round.
+pub(super) fn grant_expiry(state: &State, round: u64, granted_ms: u32) -> Option<Time> {
+    let drift = state.config.lease_drift_ppm.filter(|_| granted_ms > 0)?;
+    let sent = Time::from_nanos(round).min(state.now);
+    Some(sent + scale(granted_ms.min(request_ms(&state.config)), MILLION - drift))
 }
 
 fn scale(millis: u32, millionths: u32) -> Duration {

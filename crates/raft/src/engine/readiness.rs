@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::Engine;
+use super::state::State;
 use crate::entry::Index;
 use crate::envelope::{Control, Header};
 use crate::error::{Misconfiguration, ProposeError, ReadError};
@@ -27,6 +27,9 @@ pub(super) struct Readiness {
     keeps_up: bool,
 }
 
+/// The bytes received of a leader's snapshot and the total, if one is arriving.
+type Download = Option<(u64, u64)>;
+
 /// Committed entries that this node lacked at one moment. Later commits do not extend it.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
@@ -45,104 +48,92 @@ impl Readiness {
     pub(super) fn leader_has_committed(&mut self, index: Index) {
         self.leader_commit = self.leader_commit.max(Some(index));
     }
-}
 
-impl Engine {
     /// Follows the gap to the leader, and asks for a report while calls wait and this node's place is in doubt.
-    pub(super) fn update_readiness(&mut self) {
-        let Some(leader) = self.leader.filter(|leader| self.managed && *leader != self.config.node) else {
+    pub(super) fn update(&mut self, state: &mut State, has_calls: bool) {
+        let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {
             return;
         };
-        let (now, commit, state) = (self.now, self.commit, &mut self.readiness);
-        if let Some(gap) = state.gap.take_if(|gap| gap.to <= commit) {
-            state.keeps_up = now.since(gap.since) < self.config.proposal_timeout / 2;
+        let (now, commit) = (state.now, state.log.commit());
+        if let Some(gap) = self.gap.take_if(|gap| gap.to <= commit) {
+            self.keeps_up = now.since(gap.since) < state.config.proposal_timeout / 2;
         }
-        if let (None, Some(to)) = (state.gap, state.leader_commit) {
-            state.gap = (to > commit).then_some(Gap { from: commit, to, since: now });
-            state.keeps_up |= to <= commit;
+        if let (None, Some(to)) = (self.gap, self.leader_commit) {
+            self.gap = (to > commit).then_some(Gap { from: commit, to, since: now });
+            self.keeps_up |= to <= commit;
         }
-        let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
-        if !has_calls || self.identity.instance.is_none() || now < state.next_query {
+        if !has_calls || state.identity().instance.is_none() || now < self.next_query {
             return;
         }
-        if state.leader_commit.is_none() || !self.is_listed() {
-            self.readiness.asked.get_or_insert(now);
-            self.readiness.next_query = now + self.config.heartbeat_interval;
-            self.send_control(leader, Control::Query { boot: self.boot, sequence: 0 });
+        if self.leader_commit.is_none() || !state.is_member(state.node()) {
+            self.asked.get_or_insert(now);
+            self.next_query = now + state.config.heartbeat_interval;
+            state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
         }
     }
 
     /// Takes from a leader's report what it says about this node.
-    pub(super) fn readiness_reported(&mut self, from: NodeId, header: &Header, report: &Report) {
-        let (node, committed) = (self.config.node, &report.configuration);
+    pub(super) fn report_received(&mut self, state: &State, from: NodeId, header: &Header, report: &Report) {
+        let (node, committed) = (state.node(), &report.configuration);
         let lag = report.replicas.get(&node).and_then(|replica| replica.lag);
-        if let Some(lag) = lag.filter(|_| self.leader == Some(from)) {
-            self.readiness.leader_has_committed(header.acknowledged.index.saturating_add(lag));
+        if let Some(lag) = lag.filter(|_| state.leader() == Some(from)) {
+            self.leader_has_committed(header.acknowledged.index.saturating_add(lag));
         }
         // A leader replicates to a new node before its addition is committed.
-        let was_member = self.configurations.iter().any(|(_, known)| known.members.contains_key(&node));
-        let is_newest = self.log.last() > 0 && committed.version >= self.configuration().version;
+        let was_member = state.log.configurations().any(|known| known.members.contains_key(&node));
+        let is_newest = state.log.last() > 0 && committed.version >= state.configuration().version;
         if committed.members.contains_key(&node) {
-            self.readiness.removed.take_if(|removed| *removed < committed.version);
-        } else if is_newest && (was_member || self.leader.is_none()) {
-            self.readiness.removed = Some(committed.version);
+            self.removed.take_if(|removed| *removed < committed.version);
+        } else if is_newest && (was_member || state.leader().is_none()) {
+            self.removed = Some(committed.version);
         }
-    }
-
-    pub(super) fn is_listed(&self) -> bool {
-        self.configuration().members.contains_key(&self.config.node)
     }
 
     /// An empty node does not count as removed, because it may be about to be added.
-    pub(super) fn is_removed(&self) -> bool {
-        self.readiness.removed.is_some_and(|version| version >= self.configuration().version)
-            || (self.leader.is_none()
-                && self.log.last() > 0
-                && matches!(self.problem(), Some(Misconfiguration::NotMember { .. })))
-    }
-
-    pub(super) fn not_member(&self) -> Misconfiguration {
-        Misconfiguration::NotMember { node: self.config.node }
+    pub(super) fn is_removed(&self, state: &State) -> bool {
+        self.removed.is_some_and(|version| version >= state.configuration().version)
+            || (state.leader().is_none()
+                && state.log.last() > 0
+                && matches!(state.problem(), Some(Misconfiguration::NotMember { .. })))
     }
 
     /// Whether proposals must wait here, instead of being forwarded.
-    pub(super) fn is_catching_up(&self) -> bool {
-        let Readiness { leader_commit, asked, gap, keeps_up, .. } = self.readiness;
-        let is_asking = |asked| self.now.since(asked) < self.config.election_timeout_min;
-        let is_long = |gap: Gap| self.now.since(gap.since) >= self.config.proposal_timeout / 5;
+    pub(super) fn is_catching_up(&self, state: &State, download: Download) -> bool {
+        let Readiness { leader_commit, asked, gap, keeps_up, .. } = *self;
+        let is_asking = |asked| state.now.since(asked) < state.config.election_timeout_min;
+        let is_long = |gap: Gap| state.now.since(gap.since) >= state.config.proposal_timeout / 5;
         (leader_commit.is_none() && asked.is_some_and(is_asking))
-            || gap.is_some_and(|gap| !keeps_up || self.incoming.is_some() || is_long(gap))
+            || gap.is_some_and(|gap| !keeps_up || download.is_some() || is_long(gap))
     }
 
     /// Whether, at the rate seen so far, closing the gap would take more than half of `timeout`.
-    fn is_far_behind(&self, timeout: Duration) -> bool {
-        let Some(Gap { from, to, since }) = self.readiness.gap else { return false };
-        let (done, total) =
-            self.incoming.as_ref().map_or((self.commit.min(to) - from, to - from), |it| it.progress());
+    fn is_far_behind(&self, state: &State, download: Download, timeout: Duration) -> bool {
+        let Some(Gap { from, to, since }) = self.gap else { return false };
+        let (done, total) = download.unwrap_or((state.log.commit().min(to) - from, to - from));
         // On a slow link, one large append can delay the heartbeats until this node forgets the leader.
-        let follows = |node: NodeId| self.recent_hello(node).is_some_and(|hello| hello.has_leader);
-        if self.leader.is_none() && !self.peers().into_iter().any(follows) {
+        let follows = |node: NodeId| state.recent_hello(node).is_some_and(|hello| hello.has_leader);
+        if state.leader().is_none() && !state.peers().into_iter().any(follows) {
             return false;
         }
-        let elapsed = self.now.since(since);
+        let elapsed = state.now.since(since);
         let observation = if done == 0 { timeout / 3 } else { timeout / 5 };
         let remaining = elapsed.as_millis().saturating_mul(total.saturating_sub(done).into());
         elapsed >= observation && remaining > (timeout.as_millis() / 2).saturating_mul(done.into())
     }
 
     /// The answer for proposals that have not left this node, if waiting would not help.
-    pub(super) fn proposal_refusal(&self) -> Option<ProposeError> {
-        if self.is_removed() {
-            return Some(ProposeError::Misconfigured(self.not_member()));
+    pub(super) fn proposal_refusal(&self, state: &State, download: Download) -> Option<ProposeError> {
+        if self.is_removed(state) {
+            return Some(ProposeError::Misconfigured(state.not_member()));
         }
-        self.is_far_behind(self.config.proposal_timeout).then_some(ProposeError::CatchingUp)
+        self.is_far_behind(state, download, state.config.proposal_timeout).then_some(ProposeError::CatchingUp)
     }
 
     /// The same for reads.
-    pub(super) fn read_refusal(&self) -> Option<ReadError> {
-        if self.is_removed() {
+    pub(super) fn read_refusal(&self, state: &State, download: Download) -> Option<ReadError> {
+        if self.is_removed(state) {
             return Some(ReadError::Misconfigured);
         }
-        self.is_far_behind(self.config.read_timeout).then_some(ReadError::CatchingUp)
+        self.is_far_behind(state, download, state.config.read_timeout).then_some(ReadError::CatchingUp)
     }
 }

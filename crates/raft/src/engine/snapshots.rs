@@ -1,126 +1,168 @@
-//! Sends a snapshot to a follower that is too far behind (Raft, section 7).
+//! Takes snapshots, compacts the log behind them, and installs those from a leader (Raft, section 7).
+
+mod compaction;
+mod conversion;
+mod download;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use super::Engine;
-use super::event::Event;
-use super::io::Output;
-use super::progress::Pace;
-use super::tasks::Task;
-use super::transfer::Transfer;
-use crate::entry::EntryId;
-use crate::membership::Configuration;
+use self::compaction::Compaction;
+use self::conversion::Conversion;
+use self::download::{Incoming, Received};
+use super::admin::CALLS_MAX;
+use super::applying::Applying;
+use super::membership::Membership;
+use super::readiness::Readiness;
+use super::replication::Chunk;
+use super::state::State;
+use super::tasks::{Download, Task};
+use super::{Committed, EngineOutput, Event, Output};
+use crate::entry::{EntryId, Index};
+use crate::error::AdminError;
 use crate::message::{Payload, SnapshotProgress};
-use crate::storage::SnapshotMeta;
 
-impl Engine {
-    /// Asks the storage for the chunk that a peer needs next.
-    pub(super) fn load_snapshot(&mut self, to: NodeId) {
-        let max_bytes = self.config.snapshot_chunk_bytes;
-        let Some(transfer) = self.transfer(to) else { return };
-        transfer.is_loading = true;
-        let offset = transfer.next;
-        if self.compaction.attached {
-            self.outbox.push(Task::Load { to, meta: self.snapshot_meta(), offset, max_bytes });
-        } else {
-            self.outbox.push(Output::LoadSnapshot { to, offset, max_bytes });
-        }
+#[derive(Clone, Debug, Default)]
+pub(super) struct Snapshotting {
+    compaction: Compaction,
+    conversion: Conversion,
+    incoming: Incoming,
+    /// The calls that wait for a snapshot, each with the index that it must cover.
+    requests: Vec<(u64, Index)>,
+}
+
+impl Snapshotting {
+    /// The state machine's database is ahead of the newest snapshot.
+    pub(super) fn resume(&mut self, state: &State) {
+        self.compaction.resume(&state.config);
     }
 
-    fn transfer(&mut self, to: NodeId) -> Option<&mut Transfer> {
-        let Pace::Snapshot(transfer) = &mut self.peer(to)?.pace else { return None };
-        Some(transfer)
+    /// Counts a batch of entries that is handed to the state machine.
+    pub(super) fn count(&mut self, state: &State, batch: &[Committed]) {
+        self.compaction.count(&state.config, batch);
+        self.conversion.note(state, batch);
     }
 
-    /// Chunks are read one after another, because one ends early at the end of a part.
-    fn fill_window(&mut self, to: NodeId) {
-        let (messages_max, bytes_max) = (self.config.inflight_messages_max, self.config.inflight_bytes_max);
-        if self.transfer(to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max)) {
-            self.load_snapshot(to);
-        }
+    pub(super) fn take_if_due(&mut self, state: &mut State, applying: &Applying) {
+        self.compaction.start_if_due(state, applying);
     }
 
-    /// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than one.
-    pub(super) fn snapshot_window_received(&mut self, from: NodeId, bytes: u64) {
-        if let Some(transfer) = self.transfer(from) {
-            transfer.peer_window = bytes;
-        }
+    /// `bytes` is the snapshot's size, or `None` if the state machine's database stands in for its data.
+    pub(super) fn taken(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {
+        self.compaction.finish(state, last, data, bytes);
     }
 
-    pub(super) fn snapshot_loaded(
-        &mut self,
-        to: NodeId,
-        meta: SnapshotMeta,
-        total: u64,
-        offset: u64,
-        data: Bytes,
-    ) {
-        let (now, managed) = (self.now, self.managed);
-        let Some(transfer) = self.transfer(to) else { return };
-        transfer.total = total;
-        if transfer.meta.as_ref().is_some_and(|sent| sent.last != meta.last) && transfer.next > 0 {
-            // A newer snapshot has replaced the one that was being sent: begin again. It may be shorter than
-            // the offset that was asked for, so that is not looked at before.
-            *transfer = Transfer::new(now);
-            return self.load_snapshot(to);
+    pub(super) fn failed(&mut self, state: &mut State, reason: String) {
+        self.compaction.abort();
+        for (id, _) in self.requests.drain(..) {
+            state.outbox.push(EngineOutput::AdminDone {
+                id,
+                result: Err(AdminError::SnapshotFailed(reason.clone())),
+            });
         }
-        if transfer.next != offset {
-            return;
-        }
-        // All releases receive a format 1 snapshot in memory, without a pause.
-        let is_format_1 =
-            || Configuration::from_membership(&meta.membership).is_ok_and(|it| it.is_format_1());
-        if transfer.meta.is_none() && managed && is_format_1() {
-            transfer.peer_window = u64::MAX;
-        }
-        transfer.meta = Some(meta.clone());
-        transfer.sent(data.len() as u64, now);
-        self.send(to, Payload::Snapshot { meta, total, offset, data });
-        self.fill_window(to);
+        state.event(Event::SnapshotFailed { reason });
     }
 
-    pub(super) fn snapshot_answered(&mut self, from: NodeId, last: EntryId, progress: SnapshotProgress) {
-        let (now, patience) = (self.now, self.config.election_timeout_max);
-        let log_last = self.log.last();
-        let Some(peer) = self.peer(from) else { return };
-        let is_checking = peer.is_checking();
-        let Pace::Snapshot(transfer) = &mut peer.pace else { return };
-        if transfer.meta.as_ref().is_none_or(|meta| meta.last != last) {
-            return;
+    /// A follower needs a snapshot, and the stored one has no data.
+    pub(super) fn want_data(&mut self) {
+        self.compaction.want_data();
+    }
+
+    pub(super) fn follower_installed(&mut self, node: NodeId) {
+        self.compaction.follower_installed(node);
+    }
+
+    pub(super) fn request(&mut self, state: &mut State, id: u64) {
+        if self.requests.len() >= CALLS_MAX {
+            return state.outbox.push(EngineOutput::AdminDone { id, result: Err(AdminError::Overloaded) });
         }
-        match progress {
-            SnapshotProgress::Installed => {
-                let matched = last.index.min(log_last);
-                peer.acknowledged(matched);
-                peer.probe(matched + 1);
-                self.compaction.catching_up.insert(from);
-                self.advance_commit();
-            }
-            SnapshotProgress::Received(next) if next > transfer.total => {
-                self.refuse(from, "an acknowledgement beyond the end of the snapshot");
-            }
-            SnapshotProgress::Received(next) => {
-                if next > transfer.offset {
-                    transfer.acknowledged(next, patience, now);
-                } else if is_checking || (next < transfer.offset && transfer.peer_window == 0) {
-                    transfer.rewind(next, now);
-                } else {
-                    // With several chunks in flight, this may only be reordering. A loss check will tell.
-                    return;
+        self.requests.push((id, state.log.commit()));
+    }
+
+    /// Removes bincode data, answers the calls that the newest snapshot satisfies, and starts one for the others.
+    pub(super) fn flush(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
+        self.conversion.advance(state, applying, &mut self.compaction);
+        while let Some(&(id, index)) = self.requests.first() {
+            if index > state.log.snapshot().index {
+                if index <= applying.dispatched() {
+                    self.compaction.start(state, applying);
                 }
-                peer.answered();
-                self.fill_window(from);
+                return;
             }
-            SnapshotProgress::Refused => {
-                // Asking again at once would not help: its limit has to be raised first.
-                *transfer = Transfer::new(now + patience.saturating_mul(REFUSED_PATIENCE));
-                peer.answered();
-                self.event(Event::SnapshotRefused { node: from, last });
+            if !self.compaction.discard_unless_needed(state, index) {
+                return;
             }
+            self.requests.remove(0);
+            state
+                .outbox
+                .push_after_sync(EngineOutput::AdminDone { id, result: Ok(membership.members(state)) });
         }
+    }
+
+    pub(super) fn has_bincode_data(&self, state: &State) -> bool {
+        self.conversion.has_bincode_data(state)
+    }
+
+    pub(super) fn is_converting(&self, state: &State) -> bool {
+        self.conversion.is_in_progress(state)
+    }
+
+    /// Returns the snapshot's last entry if this chunk has completed it, and it is installed.
+    pub(super) fn chunk_received(
+        &mut self,
+        state: &mut State,
+        readiness: &mut Readiness,
+        from: NodeId,
+        chunk: Chunk,
+    ) -> Option<EntryId> {
+        let received = self.incoming.chunk_received(state, readiness, from, chunk)?;
+        Some(self.install(state, received))
+    }
+
+    /// Like [`Self::chunk_received`], for a part that the storage has made durable.
+    pub(super) fn part_stored(
+        &mut self,
+        state: &mut State,
+        download: Download,
+        stored: u64,
+    ) -> Option<EntryId> {
+        let received = self.incoming.part_stored(state, download, stored)?;
+        Some(self.install(state, received))
+    }
+
+    fn install(
+        &mut self,
+        state: &mut State,
+        Received { from, snapshot, configuration, bytes }: Received,
+    ) -> EntryId {
+        let (last, meta) = (snapshot.meta.last, snapshot.meta.clone());
+        state.install_snapshot(snapshot, configuration);
+        self.compaction.installed(bytes);
+        state.outbox.withdraw_restores();
+        state.outbox.push_after_sync(Output::Restore(meta).into());
+        sweep_files(state);
+        state.send_after_sync(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });
+        last
+    }
+
+    /// The bytes received of a leader's snapshot, and the total.
+    pub(super) fn download_progress(&self) -> Option<(u64, u64)> {
+        self.incoming.progress()
+    }
+
+    /// Abandons a download that the commit index has overtaken.
+    pub(super) fn committed(&mut self, commit: Index) {
+        self.incoming.abandon_through(commit);
+    }
+
+    pub(super) fn term_changed(&mut self) {
+        self.incoming = Incoming::default();
     }
 }
 
-/// How many election timeouts a leader waits before it offers a refused snapshot again.
-const REFUSED_PATIENCE: u32 = 16;
+/// Removes the files of older snapshots, once the newest is durable.
+fn sweep_files(state: &mut State) {
+    if state.attachment.has_snapshot_files {
+        state.outbox.push_after_sync(Task::Sweep(state.log.snapshot().index).into());
+    }
+}

@@ -8,7 +8,11 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::{Engine, EngineOutput, Role};
+use super::applying::Applying;
+use super::replication::Progress;
+use super::sleep::Sleep;
+use super::state::State;
+use super::{EngineOutput, Event};
 use crate::entry::{Index, Term};
 use crate::envelope::Control;
 
@@ -17,10 +21,8 @@ type Digest = (u32, u64);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verification {
-    /// Whether the state machine has digests.
-    pub(super) is_enabled: bool,
     /// The index at which this node owes a digest.
-    pub(super) target: Option<Index>,
+    target: Option<Index>,
     round: Option<Box<Round>>,
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
@@ -39,13 +41,6 @@ struct Round {
     /// How long the leader's own digest took.
     took: Option<Duration>,
     digests: BTreeMap<NodeId, Option<Digest>>,
-}
-
-impl Verification {
-    /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
-    pub(super) fn peer_restarted(&mut self, node: NodeId) {
-        self.verified.remove(&node);
-    }
 }
 
 impl Round {
@@ -67,108 +62,132 @@ impl Round {
     }
 }
 
-impl Engine {
-    /// On a leader: ends a round that is complete or overdue, or starts one.
-    pub(super) fn advance_verification(&mut self) {
-        let (Role::Leader(leader), true) = (&self.role, self.verification.is_enabled) else { return };
-        let Some(interval) = self.config.divergence_check_interval else { return };
-        let Some(round) = self.verification.round.as_ref().filter(|round| round.term == self.hard.term)
-        else {
-            let (state, index) = (&self.verification, self.log.last());
-            // A group that is about to sleep has no later chance.
-            let is_due = state.next_round.max(self.started + interval) <= self.now
-                || (state.last != index && self.is_idle());
-            if is_due && state.affordable <= self.now && !self.is_asleep() && self.has_unverified_peer() {
-                self.verification.last = index;
-                let (term, began, digests) = (self.hard.term, self.now, BTreeMap::new());
-                self.verification.round = Some(Box::new(Round { term, index, began, took: None, digests }));
-                self.broadcast(Control::Verify(index));
-            }
-            return;
-        };
-        let Some(took) = round.took else { return };
-        let is_complete = leader
-            .peers
-            .iter()
-            .all(|(node, peer)| round.digests.contains_key(node) || !self.is_reachable(peer));
-        if !is_complete && self.now.since(round.began) < took.saturating_mul(2).saturating_add(interval) {
-            return;
-        }
-        let (index, outliers) = (round.index, round.outliers(self.config.node));
-        let pause = if outliers.is_empty() { interval } else { interval.max(PAUSE_AFTER_ALARM) };
-        self.verification.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        self.verification.round = None;
-        self.verification.next_round = self.now + pause;
-        self.verification.affordable = self.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
-        for node in outliers {
-            self.wake(false);
-            self.broadcast(Control::Diverged(index, node));
-        }
+impl Verification {
+    /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
+    pub(super) fn peer_restarted(&mut self, node: NodeId) {
+        self.verified.remove(&node);
     }
 
-    fn has_unverified_peer(&self) -> bool {
-        let (Role::Leader(leader), last) = (&self.role, self.log.last()) else { return false };
-        let is_unverified =
-            |(node, peer)| self.is_reachable(peer) && self.verification.verified.get(node) != Some(&last);
-        leader.peers.iter().any(is_unverified) && self.configuration_at(self.commit).revision.is_some()
+    /// The index beyond which nothing may be applied, because a digest is owed there.
+    pub(super) fn target(&self) -> Option<Index> {
+        self.target
+    }
+
+    /// On a leader: ends a round that is complete or overdue, or starts one. Returns whether a replica has diverged.
+    pub(super) fn advance(&mut self, state: &mut State, sleep: &Sleep) -> bool {
+        let (Some(leadership), true) = (state.leadership(), state.attachment.has_digest) else {
+            return false;
+        };
+        let Some(interval) = state.config.divergence_check_interval else { return false };
+        let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
+            let index = state.log.last();
+            // A group that is about to sleep has no later chance.
+            let is_due = self.next_round.max(state.started + interval) <= state.now
+                || (self.last != index && sleep.is_idle(state));
+            if is_due && self.affordable <= state.now && !sleep.is_asleep() && self.has_unverified_peer(state)
+            {
+                self.last = index;
+                let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
+                self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
+                broadcast(state, &Control::Verify(index));
+                self.digest_requested(state, index);
+            }
+            return false;
+        };
+        let Some(took) = round.took else { return false };
+        let is_complete = leadership
+            .peers()
+            .iter()
+            .all(|(node, peer)| round.digests.contains_key(node) || !peer.is_reachable(state));
+        if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(interval) {
+            return false;
+        }
+        let (index, outliers) = (round.index, round.outliers(state.node()));
+        let pause = if outliers.is_empty() { interval } else { interval.max(PAUSE_AFTER_ALARM) };
+        self.verified = round.digests().map(|(node, _)| (node, index)).collect();
+        self.round = None;
+        self.next_round = state.now + pause;
+        self.affordable = state.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
+        for &node in &outliers {
+            broadcast(state, &Control::Diverged(index, node));
+            state.event(Event::Diverged { node, index });
+        }
+        !outliers.is_empty()
+    }
+
+    fn has_unverified_peer(&self, state: &State) -> bool {
+        let (Some(leadership), last) = (state.leadership(), state.log.last()) else { return false };
+        let is_unverified = |(node, peer): (&NodeId, &Progress)| {
+            peer.is_reachable(state) && self.verified.get(node) != Some(&last)
+        };
+        leadership.peers().iter().any(is_unverified) && state.log.committed_configuration().revision.is_some()
     }
 
     /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is stuck.
-    pub(super) fn is_verifying(&self) -> bool {
-        let state = &self.verification;
-        let Some(interval) = self.config.divergence_check_interval.filter(|_| state.is_enabled) else {
+    pub(super) fn is_busy(&self, state: &State) -> bool {
+        let Some(interval) = state.config.divergence_check_interval.filter(|_| state.attachment.has_digest)
+        else {
             return false;
         };
-        match state.round.as_ref().filter(|round| round.term == self.hard.term) {
-            Some(round) => self.now.since(round.began) < interval,
-            None => state.last != self.log.last() && self.has_unverified_peer(),
+        match self.round.as_ref().filter(|round| round.term == state.term()) {
+            Some(round) => state.now.since(round.began) < interval,
+            None => self.last != state.log.last() && self.has_unverified_peer(state),
         }
     }
 
-    fn broadcast(&mut self, control: Control) {
-        for node in self.peers().into_iter().chain([self.config.node]) {
-            self.send_control(node, control.clone());
-        }
-    }
-
-    pub(super) fn digest_requested(&mut self, index: Index) {
-        if self.verification.is_enabled {
-            self.verification.target = Some(index);
+    pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
+        if state.attachment.has_digest {
+            self.target = Some(index);
         } else {
-            self.digest_computed(index, None);
+            self.digest_computed(state, index, None);
         }
     }
 
     /// Asks the state machine for the digest that is owed, once it has been given that entry.
-    pub(super) fn request_digest_if_due(&mut self) {
-        let dispatched = self.applying.dispatched;
-        let Some(target) = self.verification.target.take_if(|target| *target <= dispatched) else { return };
-        if target == dispatched && self.is_restored() {
-            self.outbox.push(EngineOutput::Digest);
+    pub(super) fn request_digest_if_due(&mut self, state: &mut State, applying: &Applying) {
+        let dispatched = applying.dispatched();
+        let Some(target) = self.target.take_if(|target| *target <= dispatched) else { return };
+        if target == dispatched && applying.is_restored() {
+            state.outbox.push(EngineOutput::Digest);
         } else {
-            self.digest_computed(target, None);
+            self.digest_computed(state, target, None);
         }
         // Later entries were held back.
-        self.dirty = true;
+        state.dirty = true;
     }
 
-    pub(super) fn digest_computed(&mut self, index: Index, digest: Option<u64>) {
-        if let Some(leader) = self.leader {
-            self.send_control(leader, Control::Digest(index, self.versions.own.zip(digest)));
+    pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<u64>) {
+        let digest = state.attachment.application_version.zip(digest);
+        match state.leader() {
+            Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
+            Some(leader) => state.send_control(leader, Control::Digest(index, digest)),
+            None => {}
         }
     }
 
-    pub(super) fn digest_received(&mut self, from: NodeId, index: Index, digest: Option<Digest>) {
-        let is_member = self.configuration().members.contains_key(&from);
-        let Some(round) = self.verification.round.as_mut().filter(|round| round.index == index) else {
+    pub(super) fn digest_received(
+        &mut self,
+        state: &State,
+        from: NodeId,
+        index: Index,
+        digest: Option<Digest>,
+    ) {
+        let is_member = state.configuration().members.contains_key(&from);
+        let Some(round) = self.round.as_mut().filter(|round| round.index == index) else {
             return;
         };
-        if from == self.config.node {
-            round.took = Some(self.now.since(round.began));
+        if from == state.node() {
+            round.took = Some(state.now.since(round.began));
         }
         if is_member {
             round.digests.insert(from, digest);
         }
+    }
+}
+
+fn broadcast(state: &mut State, control: &Control) {
+    for node in state.peers() {
+        state.send_control(node, control.clone());
     }
 }
 

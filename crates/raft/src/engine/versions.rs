@@ -1,160 +1,128 @@
 //! Format 2.1 and application versions. Members report both in their hellos, and the leader commits what all support.
 
-use quorate_core::{NodeId, Time};
+use quorate_core::NodeId;
 
-use super::{Engine, EngineOutput, Role};
-use crate::entry::{Index, Term};
+use super::state::State;
+use crate::entry::Index;
 use crate::envelope::Hello;
 use crate::error::{AdminError, Misconfiguration};
 use crate::membership::{Configuration, Revision};
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Versions {
-    /// The state machine's application version. `None` for a driver without an applier.
-    pub(super) own: Option<u32>,
-    /// The end of the log at the start, until it is applied.
-    pub(super) replaying: Option<Index>,
-    /// The version of a leader's configuration, from its hello in that term.
-    pub(super) of_leader: Option<(Term, Index)>,
-    /// The earliest time to ask the leader for a hello again.
-    next_inquiry: Time,
+/// The highest format that this node is ready to use, for its hellos.
+pub(super) fn ready_format(state: &State) -> u8 {
+    let wants = state.attachment.application_version.is_some()
+        && state.config.format_revision >= 1
+        && state.config.format_version >= 2;
+    if wants || state.configuration().revision.is_some() { Hello::FORMAT_2_1 } else { 2 }
 }
 
-impl Engine {
-    /// The highest format that this node is ready to use, for its hellos.
-    pub(super) fn ready_format(&self) -> u8 {
-        let wants = self.versions.own.is_some()
-            && self.config.format_revision >= 1
-            && self.config.format_version >= 2;
-        if wants || self.configuration().revision.is_some() { Hello::FORMAT_2_1 } else { 2 }
-    }
+/// Whether a peer's latest hello said that it reads format 2.1.
+pub(super) fn reads_format_2_1(state: &State, node: NodeId) -> bool {
+    let hello = state.contacts.get(node).and_then(|contact| contact.hello.as_ref());
+    hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
+}
 
-    /// Whether a peer's latest hello said that it reads format 2.1.
-    pub(super) fn reads_format_2_1(&self, node: NodeId) -> bool {
-        let hello = self.contacts.get(node).and_then(|contact| contact.hello.as_ref());
-        hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
-    }
-
-    /// The application version that this node reports. A program that cannot read the node's data must not raise the
-    /// cluster's, because that would also lock out the program that can.
-    pub(super) fn declared_version(&self) -> u32 {
-        let own = self.versions.own.unwrap_or(0);
-        self.versions.replaying.map_or(own, |_| own.min(self.configuration().application_version()))
-    }
-
-    pub(super) fn note_replay(&mut self) {
-        let applied = self.applying.applied;
-        if self.versions.replaying.take_if(|end| applied >= self.log.last().min(*end)).is_some()
-            && self.is_ahead_of_cluster()
-        {
-            self.wake(true);
-            self.poll_profiles();
-            self.versions.next_inquiry = self.now;
-            self.ask_for_revision();
+/// Whether a leader is known that cannot append stamped entries.
+pub(super) fn leader_uses_format_1(state: &State) -> bool {
+    match state.leader().filter(|_| state.managed) {
+        Some(leader) if leader == state.node() => state.configuration().is_format_1(),
+        Some(leader) => {
+            state.log.committed_configuration().is_format_1()
+                && state.contacts.get(leader).is_none_or(|contact| contact.format_1)
         }
+        None => false,
     }
+}
 
-    pub(super) fn reported_version(&self, node: NodeId) -> Option<u32> {
-        if node == self.config.node {
-            return Some(self.declared_version());
-        }
-        Some(self.contacts.get(node)?.profile?.1.application)
+/// The application version that this node reports. A program that cannot read the node's data must not raise the
+/// cluster's, because that would also lock out the program that can.
+pub(super) fn declared(state: &State) -> u32 {
+    let own = state.attachment.application_version.unwrap_or(0);
+    state.attachment.replaying.map_or(own, |_| own.min(state.configuration().application_version()))
+}
+
+/// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the cluster has.
+pub(super) fn finish_replay(state: &mut State, applied: Index) -> bool {
+    state.attachment.replaying.take_if(|end| applied >= state.log.last().min(*end)).is_some()
+        && is_ahead_of_cluster(state)
+}
+
+/// The application version that a node has last reported.
+pub(super) fn reported(state: &State, node: NodeId) -> Option<u32> {
+    if node == state.node() {
+        return Some(declared(state));
     }
+    Some(state.contacts.get(node)?.profile?.1.application)
+}
 
-    /// The revision of a cluster that these nodes form.
-    pub(super) fn first_revision(&self, nodes: impl Iterator<Item = NodeId> + Clone) -> Option<Revision> {
-        let is_ready = |node| node == self.config.node || self.reads_format_2_1(node);
-        let application = nodes.clone().map(|node| self.reported_version(node).unwrap_or(0)).min()?;
-        (self.ready_format() >= Hello::FORMAT_2_1 && nodes.into_iter().all(is_ready))
-            .then_some(Revision { since: 0, application })
+/// The revision of a cluster that these nodes form.
+pub(super) fn first_revision(
+    state: &State,
+    mut nodes: impl Iterator<Item = NodeId> + Clone,
+) -> Option<Revision> {
+    let is_ready = |node| node == state.node() || reads_format_2_1(state, node);
+    let application = nodes.clone().map(|node| reported(state, node).unwrap_or(0)).min()?;
+    (ready_format(state) >= Hello::FORMAT_2_1 && nodes.all(is_ready))
+        .then_some(Revision { since: 0, application })
+}
+
+/// Whether this node supports more than the cluster has.
+pub(super) fn is_ahead_of_cluster(state: &State) -> bool {
+    let current = state.configuration();
+    match current.revision {
+        Some(revision) => state.attachment.application_version > Some(revision.application),
+        None => ready_format(state) >= Hello::FORMAT_2_1 && !current.is_format_1(),
     }
+}
 
-    /// Whether this node supports more than the cluster has.
-    pub(super) fn is_ahead_of_cluster(&self) -> bool {
-        let current = self.configuration();
-        match current.revision {
-            Some(revision) => self.versions.own > Some(revision.application),
-            None => self.ready_format() >= Hello::FORMAT_2_1 && !current.is_format_1(),
-        }
+/// On a leader: the next configuration, if all members have just reported more than the cluster has.
+pub(super) fn raised_configuration(state: &State) -> Option<Configuration> {
+    let current = state.configuration();
+    if !is_ahead_of_cluster(state) || current.is_joint() {
+        return None;
     }
-
-    /// On a leader: the next configuration, if all members have just reported more than the cluster has.
-    pub(super) fn raised_configuration(&self) -> Option<Configuration> {
-        let current = self.configuration();
-        if !self.is_ahead_of_cluster() || current.is_joint() {
+    let mut application = declared(state);
+    for node in current.members.keys().filter(|node| **node != state.node()) {
+        // An older report may come from a process that has since been rolled back.
+        let (at, profile) = state.contacts.get(*node)?.profile?;
+        if state.now.since(at) > state.config.election_timeout_max {
             return None;
         }
-        let mut application = self.declared_version();
-        for node in current.members.keys().filter(|node| **node != self.config.node) {
-            // An older report may come from a process that has since been rolled back.
-            let (at, profile) = self.contacts.get(*node)?.profile?;
-            if self.now.since(at) > self.config.election_timeout_max {
-                return None;
-            }
-            application = application.min(profile.application);
-        }
-        let since = match current.revision {
-            Some(revision) if revision.application >= application => return None,
-            Some(revision) => revision.since,
-            None => self.log.last() + 1,
-        };
-        let mut next = Configuration { revision: Some(Revision { since, application }), ..current.clone() };
-        if next.changes.is_empty() && !next.predecessors.is_empty() {
-            // Without a token, this would look like a recovered cluster that has never had a leader.
-            next.changes.push(0);
-        }
-        (next.stored_bytes_max() <= self.config.configuration_bytes_max).then_some(next)
+        application = application.min(profile.application);
     }
+    let since = match current.revision {
+        Some(revision) if revision.application >= application => return None,
+        Some(revision) => revision.since,
+        None => state.log.last() + 1,
+    };
+    let mut next = Configuration { revision: Some(Revision { since, application }), ..current.clone() };
+    if next.changes.is_empty() && !next.predecessors.is_empty() {
+        // Without a token, this would look like a recovered cluster that has never had a leader.
+        next.changes.push(0);
+    }
+    (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
+}
 
-    /// The revision that a proposal may rely on, and whether it is known not to be out of date.
-    pub(super) fn known_revision(&self) -> (Option<Revision>, bool) {
-        if let Role::Leader(leader) = &self.role {
-            // The proposal follows the configuration in the log, so it cannot be committed without it.
-            let may_rise = self.versions.replaying.is_some() && self.is_ahead_of_cluster();
-            return (self.configuration().revision, self.commit >= leader.first && !may_rise);
-        }
-        let committed = self.configuration_at(self.commit);
-        let is_informed = |(term, version)| term == self.hard.term && version <= committed.version;
-        (committed.revision, self.leader_uses_format_1() || self.versions.of_leader.is_some_and(is_informed))
+/// Fails if the newest configuration needs a newer application version than this node has.
+pub(super) fn check_own(state: &State) -> Result<(), Misconfiguration> {
+    let cluster = state.configuration().application_version();
+    match state.attachment.application_version {
+        Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
+        _ => Ok(()),
     }
+}
 
-    /// Asks the leader for a hello, which names its configuration.
-    pub(super) fn ask_for_revision(&mut self) {
-        let is_due = self.versions.next_inquiry <= self.now && self.sends_hellos();
-        if let Some(leader) = self.leader.filter(|leader| is_due && *leader != self.config.node) {
-            self.versions.next_inquiry = self.now + self.config.heartbeat_interval;
-            self.send_hello(leader, false);
+/// Refuses to add an empty node that has reported an older version than the cluster's.
+pub(super) fn check_new_members(state: &State, next: &Configuration) -> Result<(), AdminError> {
+    let required = next.application_version();
+    for &node in next.members.keys().filter(|node| !state.is_member(**node)) {
+        let profile =
+            state.recent_hello(node).filter(|hello| hello.version == 0).and_then(|hello| hello.profile);
+        if let Some(version) =
+            profile.map(|profile| profile.application).filter(|version| *version < required)
+        {
+            return Err(AdminError::ApplicationTooOld { node, version, required });
         }
     }
-
-    pub(super) fn check_application_version(&self) -> Result<(), Misconfiguration> {
-        let cluster = self.configuration().application_version();
-        match self.versions.own {
-            Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Refuses to add an empty node that has reported an older version than the cluster's.
-    pub(super) fn check_new_members(&self, next: &Configuration) -> Result<(), AdminError> {
-        let required = next.application_version();
-        for &node in next.members.keys().filter(|node| !self.configuration().members.contains_key(node)) {
-            let profile =
-                self.recent_hello(node).filter(|hello| hello.version == 0).and_then(|hello| hello.profile);
-            if let Some(version) =
-                profile.map(|profile| profile.application).filter(|version| *version < required)
-            {
-                return Err(AdminError::ApplicationTooOld { node, version, required });
-            }
-        }
-        Ok(())
-    }
-
-    /// Stops a node that has learned of a newer version, before it acknowledges that and could get a vote.
-    pub(super) fn stop_if_too_old(&mut self) {
-        if let Err(problem) = self.check_application_version() {
-            self.stopped = true;
-            self.outbox.push(EngineOutput::Stop(problem));
-        }
-    }
+    Ok(())
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::engine::extended::Stamp;
+use crate::engine::stamped::Stamp;
 use crate::entry::{Index, Term};
 use crate::error::ProposeError;
 use crate::session::SessionId;

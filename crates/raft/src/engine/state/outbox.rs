@@ -4,17 +4,16 @@ use std::collections::VecDeque;
 
 use quorate_core::BootId;
 
-use super::EngineOutput;
-use super::io::Output;
+use crate::engine::{EngineOutput, Output};
 use crate::entry::{Entry, EntryId, Index};
 use crate::message::Payload;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
 
 /// Batches storage changes into a [`Write`], and holds back the outputs that depend on it.
 ///
-/// An output queued with [`Outbox::promise`] cannot be polled until its write is durable.
+/// An output queued with [`Outbox::push_after_sync`] cannot be polled until its write is durable.
 #[derive(Clone, Debug)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     boot: BootId,
     truncation: u64,
     /// The sequence of the last write that was sealed.
@@ -25,7 +24,7 @@ pub(super) struct Outbox {
     /// The write being built. Its sequence will be `sealed + 1`.
     staged: Write,
     is_staged: bool,
-    promised: VecDeque<(u64, EngineOutput)>,
+    held: VecDeque<(u64, EngineOutput)>,
     ready: VecDeque<EngineOutput>,
 }
 
@@ -39,17 +38,17 @@ impl Outbox {
             hard_state: 0,
             staged: Write::default(),
             is_staged: false,
-            promised: VecDeque::new(),
+            held: VecDeque::new(),
             ready: VecDeque::new(),
         }
     }
 
-    pub(super) fn truncation(&self) -> u64 {
+    pub(crate) fn truncation(&self) -> u64 {
         self.truncation
     }
 
     /// The sequence that covers everything staged so far.
-    pub(super) fn sequence(&self) -> u64 {
+    pub(crate) fn sequence(&self) -> u64 {
         self.sealed + u64::from(self.is_staged)
     }
 
@@ -86,7 +85,7 @@ impl Outbox {
         self.staged.discard_before = Some(discard_before);
     }
 
-    pub(super) fn discard(&mut self, before: Index) {
+    pub(crate) fn discard(&mut self, before: Index) {
         self.seal_before_reshaping();
         self.staged.discard_before = Some(before);
     }
@@ -124,45 +123,45 @@ impl Outbox {
     }
 
     /// Queues an output that waits for no write.
-    pub(super) fn push(&mut self, output: impl Into<EngineOutput>) {
+    pub(crate) fn push(&mut self, output: impl Into<EngineOutput>) {
         self.ready.push_back(output.into());
     }
 
-    /// An output that may be seen only once everything staged so far is durable.
-    pub(super) fn promise(&mut self, output: EngineOutput) {
-        self.promise_after(self.sequence(), output);
+    /// Queues an output that is released once everything staged so far is durable.
+    pub(crate) fn push_after_sync(&mut self, output: EngineOutput) {
+        self.hold(self.sequence(), output);
     }
 
-    /// An output that may be seen only once the newest term and vote are durable.
-    pub(super) fn promise_hard_state(&mut self, output: EngineOutput) {
-        self.promise_after(self.hard_state, output);
+    /// Queues an output that is released once the newest term and vote are durable.
+    pub(crate) fn push_after_hard_state(&mut self, output: EngineOutput) {
+        self.hold(self.hard_state, output);
     }
 
     /// True while something staged or written is not yet durable.
-    pub(super) fn has_unpersisted(&self) -> bool {
+    pub(crate) fn has_unpersisted(&self) -> bool {
         self.sequence() > self.persisted
     }
 
-    pub(super) fn is_persisted(&self, sequence: u64) -> bool {
+    pub(crate) fn is_persisted(&self, sequence: u64) -> bool {
         sequence <= self.persisted
     }
 
-    fn promise_after(&mut self, sequence: u64, output: EngineOutput) {
+    fn hold(&mut self, sequence: u64, output: EngineOutput) {
         if sequence <= self.persisted {
             return self.ready.push_back(output);
         }
-        // The queue is in order of sequence, so a promise behind a later one waits for that too.
-        let sequence = self.promised.back().map_or(sequence, |(last, _)| sequence.max(*last));
+        // The queue is in order of sequence, so an output behind a later one waits for that too.
+        let sequence = self.held.back().map_or(sequence, |(last, _)| sequence.max(*last));
         // Drop superseded replies, to limit the queue while the disk is stalled.
-        let recent = self.promised.len().saturating_sub(PROMISES_COMPARED)..;
-        let needless = self
-            .promised
+        let recent = self.held.len().saturating_sub(HELD_COMPARED)..;
+        let redundant = self
+            .held
             .range(recent)
-            .rposition(|(earlier, promised)| *earlier == sequence && supersedes(&output, promised));
-        if let Some(at) = needless {
-            self.promised.remove(at + self.promised.len().saturating_sub(PROMISES_COMPARED));
+            .rposition(|(earlier, held)| *earlier == sequence && supersedes(&output, held));
+        if let Some(at) = redundant {
+            self.held.remove(at + self.held.len().saturating_sub(HELD_COMPARED));
         }
-        self.promised.push_back((sequence, output));
+        self.held.push_back((sequence, output));
     }
 
     /// Releases the outputs that waited for this write. Returns false if this incarnation did not issue it.
@@ -171,10 +170,10 @@ impl Outbox {
             return false;
         }
         self.persisted = self.persisted.max(id.sequence);
-        while self.promised.front().is_some_and(|(sequence, _)| *sequence <= self.persisted) {
-            let Some((_, output)) = self.promised.pop_front() else { break };
+        while self.held.front().is_some_and(|(sequence, _)| *sequence <= self.persisted) {
+            let Some((_, output)) = self.held.pop_front() else { break };
             let stale = self
-                .promised
+                .held
                 .front()
                 .is_some_and(|(sequence, next)| *sequence <= self.persisted && supersedes(next, &output));
             if !stale {
@@ -185,17 +184,17 @@ impl Outbox {
     }
 
     /// Cancels held restores, because a newer snapshot has replaced theirs.
-    pub(super) fn withdraw_restores(&mut self) {
-        self.promised.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
+    pub(crate) fn withdraw_restores(&mut self) {
+        self.held.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
 
     /// Cancels the restore of a new engine.
-    pub(super) fn cancel_restore(&mut self) {
+    pub(crate) fn cancel_restore(&mut self) {
         self.ready.retain(|output| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
     }
 
     #[inline]
-    pub(super) fn pop(&mut self) -> Option<EngineOutput> {
+    pub(crate) fn pop(&mut self) -> Option<EngineOutput> {
         self.ready.pop_front()
     }
 }
@@ -224,5 +223,5 @@ fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
     covers && a == b && later.term == earlier.term
 }
 
-/// How many of the latest promises a new one is compared with.
-const PROMISES_COMPARED: usize = 64;
+/// How many of the latest held outputs a new one is compared with.
+const HELD_COMPARED: usize = 64;

@@ -4,12 +4,14 @@ use std::collections::vec_deque::{Iter, VecDeque};
 use std::hash::{Hash, Hasher};
 
 use crate::entry::{Entry, EntryId, Index, Term};
-use crate::storage::TermRun;
+use crate::error::ConfigError;
+use crate::membership::Configuration;
+use crate::storage::{Recovered, SnapshotMeta, TermRun};
 
-/// The term boundaries of the whole log, and a bounded cache of its newest entries. Older entries must be
-/// loaded from storage.
+/// The term boundaries and configurations of the whole log, and a bounded cache of its newest entries. Older entries
+/// must be loaded from storage.
 #[derive(Clone, Debug)]
-pub(super) struct LogView {
+pub(crate) struct LogView {
     /// The last discarded entry.
     before: EntryId,
     last: Index,
@@ -22,47 +24,115 @@ pub(super) struct LogView {
     stable: Index,
     /// Writes in flight, as (sequence, last index that the write makes durable).
     marks: VecDeque<(u64, Index)>,
+    commit: Index,
+    /// The last entry of the newest snapshot, written or being written.
+    snapshot: EntryId,
+    /// The snapshot's configuration, or an empty one, and then those in the log.
+    configurations: Vec<(Index, Configuration)>,
 }
 
 impl LogView {
-    pub(super) fn new(before: EntryId, last: Index, runs: Vec<TermRun>, tail_bytes_max: usize) -> Self {
-        Self {
-            before,
-            last,
-            runs: runs.into(),
+    pub(super) fn new(
+        recovered: Recovered,
+        snapshot: &SnapshotMeta,
+        tail_bytes_max: usize,
+    ) -> Result<Self, ConfigError> {
+        let covered = snapshot.last.index;
+        if recovered.before_first.index > covered {
+            let reason =
+                "has a gap between the snapshot and the log; replace the disk while a majority works";
+            return Err(ConfigError { field: "recovered", reason });
+        }
+        let later = recovered.memberships.into_iter().filter(|(index, _)| *index > covered);
+        let configurations = std::iter::once((covered, snapshot.membership.clone()))
+            .chain(later)
+            .map(|(index, membership)| Some((index, Configuration::from_membership(&membership).ok()?)))
+            .collect::<Option<_>>()
+            .ok_or(ConfigError {
+                field: "recovered",
+                reason: "holds a damaged or newer configuration; use the release that wrote it or replace the disk",
+            })?;
+        Ok(Self {
+            before: recovered.before_first,
+            last: recovered.last,
+            runs: recovered.terms.into(),
             tail: VecDeque::new(),
             tail_bytes: 0,
             tail_bytes_max,
-            stable: last,
+            stable: recovered.last,
             marks: VecDeque::new(),
-        }
+            commit: covered,
+            snapshot: snapshot.last,
+            configurations,
+        })
+    }
+
+    pub(crate) fn commit(&self) -> Index {
+        self.commit
+    }
+
+    /// Sets the commit index without an event.
+    pub(crate) fn set_commit(&mut self, index: Index) {
+        assert!(index <= self.last, "the commit index is within the log");
+        self.commit = index;
+    }
+
+    pub(crate) fn snapshot(&self) -> EntryId {
+        self.snapshot
+    }
+
+    pub(super) fn set_snapshot(&mut self, last: EntryId) {
+        self.snapshot = last;
+    }
+
+    /// The newest configuration, committed or not.
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.configurations[self.configurations.len() - 1].1
+    }
+
+    pub(crate) fn configuration_at(&self, index: Index) -> &Configuration {
+        let upto = self.configurations.partition_point(|(at, _)| *at <= index);
+        &self.configurations[upto.saturating_sub(1)].1
+    }
+
+    pub(crate) fn committed_configuration(&self) -> &Configuration {
+        self.configuration_at(self.commit)
+    }
+
+    pub(crate) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
+        self.configurations.iter().map(|(_, configuration)| configuration)
+    }
+
+    /// Records the decoded form of the configuration entry at `index`.
+    pub(crate) fn push_configuration(&mut self, index: Index, configuration: Configuration) {
+        self.configurations.push((index, configuration));
     }
 
     /// The entry before the first one.
-    pub(super) fn before(&self) -> EntryId {
+    pub(crate) fn before(&self) -> EntryId {
         self.before
     }
 
-    pub(super) fn first(&self) -> Index {
+    pub(crate) fn first(&self) -> Index {
         self.before.index + 1
     }
 
-    pub(super) fn last(&self) -> Index {
+    pub(crate) fn last(&self) -> Index {
         self.last
     }
 
-    pub(super) fn last_id(&self) -> EntryId {
+    pub(crate) fn last_id(&self) -> EntryId {
         let term = self.runs.back().map_or(self.before.term, |run| run.term);
         EntryId::new(term, self.last)
     }
 
     /// The last durable index.
-    pub(super) fn stable(&self) -> Index {
+    pub(crate) fn stable(&self) -> Index {
         self.stable
     }
 
     /// The term at `index`, if that lies between the entry before the first and the last.
-    pub(super) fn term(&self, index: Index) -> Option<Term> {
+    pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.before.index {
             return Some(self.before.term);
         }
@@ -76,7 +146,11 @@ impl LogView {
         Some(self.runs[run].term)
     }
 
-    pub(super) fn contains(&self, id: EntryId) -> bool {
+    pub(crate) fn entry_id(&self, index: Index) -> Option<EntryId> {
+        self.term(index).map(|term| EntryId::new(term, index))
+    }
+
+    pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
 
@@ -85,7 +159,7 @@ impl LogView {
     ///
     /// When two logs differ at an index, all that they can share lies at or before this. Applied on both
     /// sides, it skips a whole term of conflicts in one exchange (Raft, end of section 5.3).
-    pub(super) fn last_possible_match(&self, index: Index, term: Term) -> EntryId {
+    pub(crate) fn last_possible_match(&self, index: Index, term: Term) -> EntryId {
         let mut index = index.min(self.last);
         while index > self.before.index {
             let at = self.runs.partition_point(|run| run.first <= index);
@@ -114,8 +188,9 @@ impl LogView {
         self.tail.extend(entries.iter().cloned());
     }
 
-    /// Drops the entry at `from` and all after it.
-    pub(super) fn truncate(&mut self, from: Index) {
+    /// Drops the entry at `from` and all after it. Returns whether that changes the configuration.
+    pub(super) fn truncate(&mut self, from: Index) -> bool {
+        assert!(from > self.commit, "a committed entry is never dropped");
         assert!(from > self.before.index, "what a snapshot covers is never truncated");
         while self.tail.back().is_some_and(|entry| entry.id.index >= from) {
             if let Some(entry) = self.tail.pop_back() {
@@ -130,18 +205,35 @@ impl LogView {
         for mark in &mut self.marks {
             mark.1 = mark.1.min(self.last);
         }
+        let changes_configuration = self.configurations.last().is_some_and(|(index, _)| *index >= from);
+        self.configurations.retain(|(index, _)| *index < from);
+        changes_configuration
     }
 
-    /// Drops everything; the next entry follows `after`.
-    pub(super) fn restart(&mut self, after: EntryId) {
-        let tail_bytes_max = self.tail_bytes_max;
-        let marks = self.marks.iter().map(|(sequence, _)| (*sequence, after.index)).collect();
-        *self = Self::new(after, after.index, Vec::new(), tail_bytes_max);
-        self.marks = marks;
+    /// Drops all entries. The next one follows the snapshot.
+    pub(super) fn restart_at_snapshot(&mut self) {
+        let index = self.snapshot.index;
+        (self.before, self.last, self.stable, self.tail_bytes) = (self.snapshot, index, index, 0);
+        (self.runs, self.tail) = (VecDeque::new(), VecDeque::new());
+        self.marks.iter_mut().for_each(|mark| mark.1 = index);
+        self.configurations.truncate(1);
+    }
+
+    /// Starts the log after a leader's snapshot.
+    pub(super) fn install(&mut self, last: EntryId, configuration: Configuration) {
+        (self.snapshot, self.commit) = (last, last.index);
+        if self.contains(last) {
+            self.compact(last.index);
+        } else {
+            self.restart_at_snapshot();
+        }
+        self.configurations[0] = (last.index, configuration);
     }
 
     /// Drops the entries up to and including `through`, which a snapshot covers.
-    pub(super) fn discard(&mut self, through: Index) {
+    pub(super) fn compact(&mut self, through: Index) {
+        let replaced = self.configurations.partition_point(|(at, _)| *at <= through).saturating_sub(1);
+        self.configurations.drain(..replaced);
         let Some(term) = self.term(through) else { return };
         if through <= self.before.index {
             return;
@@ -176,7 +268,7 @@ impl LogView {
     }
 
     /// The entries in `from..to` that fit in `max_bytes`, but at least one. `None` if they are not cached.
-    pub(super) fn slice(&self, from: Index, to: Index, max_bytes: usize) -> Option<Iter<'_, Entry>> {
+    pub(crate) fn slice(&self, from: Index, to: Index, max_bytes: usize) -> Option<Iter<'_, Entry>> {
         let start = self.last + 1 - self.tail.len() as u64;
         if from < start {
             return None;
@@ -192,7 +284,7 @@ impl LogView {
     }
 
     /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
-    pub(super) fn evict(&mut self) {
+    pub(crate) fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
             let Some(entry) = self.tail.pop_front() else { break };
             self.tail_bytes -= entry.cost();

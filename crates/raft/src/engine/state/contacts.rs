@@ -10,7 +10,7 @@ use crate::envelope::{Hello, Profile};
 use crate::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Contacts {
+pub(crate) struct Contacts {
     peers: BTreeMap<NodeId, Contact>,
     /// Each address with the version of the configuration that it came from.
     addresses: BTreeMap<NodeId, (Index, String)>,
@@ -19,21 +19,21 @@ pub(super) struct Contacts {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Contact {
-    pub(super) store: StoreId,
+pub(crate) struct Contact {
+    pub(crate) store: StoreId,
     /// Its latest message used wire format 1.
-    pub(super) format_1: bool,
-    pub(super) hello: Option<(Time, Hello)>,
+    pub(crate) format_1: bool,
+    pub(crate) hello: Option<(Time, Hello)>,
     /// From the latest hello that had one.
-    pub(super) profile: Option<(Time, Profile)>,
+    pub(crate) profile: Option<(Time, Profile)>,
 }
 
 impl Contacts {
-    pub(super) fn get(&self, node: NodeId) -> Option<&Contact> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Contact> {
         self.peers.get(&node)
     }
 
-    pub(super) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
+    pub(crate) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
         let contact = bounded_entry(&mut self.peers, node);
         if contact.store != store {
             (contact.hello, contact.profile) = (None, None);
@@ -42,12 +42,19 @@ impl Contacts {
         contact
     }
 
-    pub(super) fn address(&self, node: NodeId) -> &str {
+    pub(crate) fn hello_received(&mut self, node: NodeId, store: StoreId, hello: Hello, now: Time) {
+        let contact = self.heard(node, store, false);
+        let kept = contact.profile.filter(|_| hello.format >= Hello::FORMAT_2_1);
+        contact.profile = hello.profile.map(|profile| (now, profile)).or(kept);
+        contact.hello = Some((now, hello));
+    }
+
+    pub(crate) fn address(&self, node: NodeId) -> &str {
         self.addresses.get(&node).map_or("", |(_, address)| address)
     }
 
     /// Returns whether the address changed. Replaying an old configuration does not change it.
-    pub(super) fn set_address(&mut self, node: NodeId, version: Index, address: &str) -> bool {
+    pub(crate) fn set_address(&mut self, node: NodeId, version: Index, address: &str) -> bool {
         let known = bounded_entry(&mut self.addresses, node);
         if address.is_empty() || version < known.0 {
             return false;
@@ -57,7 +64,7 @@ impl Contacts {
 
     /// Counts a hello, and switches between the recorded and the configured address while none is answered.
     /// Otherwise wrong recorded addresses could leave no majority to correct them.
-    pub(super) fn alternate_address(&mut self, node: NodeId, configured: Option<&String>) -> Option<String> {
+    pub(crate) fn alternate_address(&mut self, node: NodeId, configured: Option<&String>) -> Option<String> {
         let configured =
             configured.filter(|address| !address.is_empty() && *address != self.address(node))?;
         let attempts = self.attempts.entry(node).or_default();
@@ -69,12 +76,12 @@ impl Contacts {
         }
     }
 
-    pub(super) fn address_works(&mut self, node: NodeId) {
+    pub(crate) fn address_works(&mut self, node: NodeId) {
         self.attempts.entry(node).and_modify(|attempts| *attempts -= *attempts % HELLOS_PER_ADDRESS);
     }
 
     /// Lets any configuration override the addresses that came from truncated entries.
-    pub(super) fn truncate(&mut self, from: Index) {
+    pub(crate) fn truncate(&mut self, from: Index) {
         self.addresses.values_mut().filter(|known| known.0 >= from).for_each(|known| known.0 = 0);
     }
 }
@@ -88,14 +95,14 @@ fn bounded_entry<T: Default>(map: &mut BTreeMap<NodeId, T>, node: NodeId) -> &mu
 
 /// Recent signs of an operator's mistake.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Problems {
+pub(crate) struct Problems {
     latest: Option<(Time, Misconfiguration)>,
     emitted: Vec<(Time, Misconfiguration)>,
 }
 
 impl Problems {
     /// Returns whether to emit the problem now.
-    pub(super) fn note(&mut self, problem: &Misconfiguration, now: Time) -> bool {
+    pub(crate) fn note(&mut self, problem: &Misconfiguration, now: Time) -> bool {
         self.latest = Some((now, problem.clone()));
         self.emitted.retain(|(at, _)| now.since(*at) < REPEAT_AFTER);
         let emit = self.emitted.len() < EMITTED_MAX && self.emitted.iter().all(|(_, known)| known != problem);
@@ -106,13 +113,13 @@ impl Problems {
     }
 
     /// A node that a leader contacts may have been added since it was told otherwise.
-    pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
+    pub(crate) fn leader_changed(&mut self, leader: Option<NodeId>) {
         self.latest.take_if(|(_, problem)| {
             leader.is_some() && matches!(problem, Misconfiguration::NotMember { .. })
         });
     }
 
-    pub(super) fn latest(&self, now: Time, window: Duration) -> Option<Misconfiguration> {
+    pub(crate) fn latest(&self, now: Time, window: Duration) -> Option<Misconfiguration> {
         self.latest.clone().filter(|(at, _)| now.since(*at) <= window).map(|(_, problem)| problem)
     }
 }

@@ -7,17 +7,18 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::{NodeId, Time};
 
-use super::extended::{Stamp, is_stamped};
-use super::{Engine, Event, Role};
+use super::State;
+use crate::engine::Event;
+use crate::engine::stamped::{Stamp, is_stamped};
 use crate::entry::{Entry, EntryPayload};
 use crate::state_machine::{nanos, unix_nanos};
 
 /// A wall clock is kept as its distance from this node's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Clocks {
+pub(crate) struct Clocks {
     own: Option<i128>,
     /// Whether the state machine uses time, or the log has gained a stamp.
-    pub(super) are_used: bool,
+    are_used: bool,
     /// On a leader: the wall clock to stamp. `None` leaves the replicated clock where it is.
     agreed: Option<i128>,
     /// Whether [`Event::ClockAhead`] was emitted, and the clock has been ahead since.
@@ -51,42 +52,42 @@ impl Clocks {
         (self.unstamped, self.counted_to) = (Duration::ZERO, now);
     }
 
+    /// The state machine uses time.
+    pub(crate) fn enable(&mut self) {
+        self.are_used = true;
+    }
+
+    /// The clock for a hello. A cluster without stamps sends none, so its messages are the same in each run.
+    pub(crate) fn for_hello(&self, now: Time) -> Option<u64> {
+        self.own.filter(|_| self.are_used).map(|own| reading(own, now))
+    }
+
     /// Whether the leader stamps another wall clock than its own.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         self.agreed != self.own
     }
 }
 
-impl Engine {
-    pub(super) fn set_wall_clock(&mut self, time: SystemTime) {
+impl State {
+    pub(crate) fn set_wall_clock(&mut self, time: SystemTime) {
         self.clocks.own = Some(offset(unix_nanos(time), self.now));
         self.compare_clocks();
     }
 
-    /// The clock for a hello. A cluster without stamps sends none, so its messages are the same in each run.
-    pub(super) fn wall_clock(&self) -> Option<u64> {
-        self.clocks.own.filter(|_| self.clocks.are_used).map(|own| reading(own, self.now))
-    }
-
-    pub(super) fn start_stamping(&mut self) {
+    pub(crate) fn start_stamping(&mut self) {
         self.clocks.at_election = self.clocks.unstamped;
         self.compare_clocks();
     }
 
-    pub(super) fn read_clocks(&self) -> Stamp {
-        let led = if let Role::Leader(leader) = &self.role {
-            self.now.since(leader.elected)
-        } else {
-            Duration::ZERO
-        };
+    pub(crate) fn read_clocks(&self) -> Stamp {
+        let led = self.leadership().map_or(Duration::ZERO, |leadership| self.now.since(leadership.elected()));
         let wall = self.clocks.agreed.map_or(0, |agreed| reading(agreed, self.now));
         Stamp { wall, monotonic: nanos(self.clocks.at_election + led) }
     }
 
     /// On a leader: chooses between its own wall clock and the latest time that a majority has reached.
-    pub(super) fn compare_clocks(&mut self) {
-        let (Role::Leader(_), Some(own), current) = (&self.role, self.clocks.own, self.configuration())
-        else {
+    fn compare_clocks(&mut self) {
+        let (true, Some(own), current) = (self.is_leader(), self.clocks.own, self.configuration()) else {
             return;
         };
         let clock = |node: &NodeId| {
@@ -104,10 +105,9 @@ impl Engine {
     }
 
     /// Compares the clocks with one that a peer has just reported.
-    pub(super) fn clock_received(&mut self) {
+    pub(crate) fn check_wall_clock(&mut self) {
         self.compare_clocks();
-        let (Role::Leader(_), Some(own), Some(agreed)) = (&self.role, self.clocks.own, self.clocks.agreed)
-        else {
+        let (true, Some(own), Some(agreed)) = (self.is_leader(), self.clocks.own, self.clocks.agreed) else {
             return;
         };
         if own > agreed && !std::mem::replace(&mut self.clocks.is_reported, true) {

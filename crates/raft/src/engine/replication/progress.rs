@@ -1,4 +1,4 @@
-//! What a leader knows of one peer.
+//! A leader's replication state for one peer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,36 +6,37 @@ use std::time::Duration;
 use quorate_core::{StoreId, Time};
 
 use super::transfer::Transfer;
+use crate::engine::state::State;
 use crate::entry::Index;
 
 /// A peer's progress, as its leader sees it.
 #[derive(Clone, Debug)]
-pub(super) struct Progress {
-    /// The peer's log is the leader's up to here, durably.
-    pub(super) matched: Index,
-    /// The next index to send.
+pub(crate) struct Progress {
+    /// The last index that the peer is known to hold durably (`matchIndex`).
+    pub(crate) matched: Index,
+    /// The next index to send (`nextIndex`).
     pub(super) next: Index,
-    pub(super) pace: Pace,
-    /// Appends on their way: the last index of each, its bytes and when it left.
+    pub(super) mode: Mode,
+    /// Appends in flight: the last index, size and send time of each.
     inflight: VecDeque<(Index, usize, Time)>,
     inflight_bytes: usize,
-    /// The commit index that the peer was told.
-    pub(super) commit_told: Index,
+    /// The commit index that was last sent to the peer.
+    pub(super) commit_sent: Index,
     /// Until when the peer may have callers that wait for a commit.
     pub(super) callers_until: Time,
     /// The last round that the peer confirmed.
-    pub(super) round: u64,
+    pub(crate) round: u64,
     /// When the lease that the peer granted ends, on the leader's clock.
     pub(super) lease_expiry: Time,
     /// When the peer was last heard from.
-    pub(super) heard: Option<Time>,
+    pub(crate) heard: Option<Time>,
     /// When its present store was first heard from.
-    pub(super) first_heard: Option<Time>,
+    pub(crate) first_heard: Option<Time>,
     /// Entries are being read from storage for it.
     pub(super) loading: bool,
-    /// The store it speaks from, and whether its word counts.
-    pub(super) store: Option<StoreId>,
-    pub(super) counts: bool,
+    /// The store that it replies from, and whether its replies count towards a quorum.
+    pub(crate) store: Option<StoreId>,
+    pub(crate) counts: bool,
     /// It was no longer a member at the last quorum check.
     pub(super) removed: bool,
     /// A limit on `inflight_bytes` that halves on a loss, for transports with short queues.
@@ -44,14 +45,14 @@ pub(super) struct Progress {
     checks: (u32, Time),
 }
 
-/// How a peer is sent to.
+/// How entries are sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Pace {
-    /// One append at a time, until one is accepted. `sent`: when the one that is on its way left.
+pub(super) enum Mode {
+    /// One append at a time, until one is accepted. `sent` is the send time of the one in flight.
     Probe { sent: Option<Time> },
     /// Appends are pipelined, each sent without waiting for the one before.
     Replicate,
-    /// The entries it needs are gone: it gets a snapshot, piece by piece.
+    /// The entries that it needs are compacted, so it receives a snapshot in chunks.
     Snapshot(Transfer),
 }
 
@@ -60,10 +61,10 @@ impl Progress {
         Self {
             matched: 0,
             next: last + 1,
-            pace: Pace::Probe { sent: None },
+            mode: Mode::Probe { sent: None },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
-            commit_told: 0,
+            commit_sent: 0,
             callers_until: Time::ZERO,
             round: 0,
             lease_expiry: Time::ZERO,
@@ -78,17 +79,25 @@ impl Progress {
         }
     }
 
-    /// Back to one append at a time, after what is known to match.
+    pub(crate) fn is_reachable(&self, state: &State) -> bool {
+        self.heard.is_some_and(|at| state.now.since(at) <= state.config.election_timeout_max)
+    }
+
+    pub(crate) fn receives_snapshot(&self) -> bool {
+        matches!(self.mode, Mode::Snapshot(_))
+    }
+
+    /// Returns to one append at a time, from `next` or after the last match.
     pub(super) fn probe(&mut self, next: Index) {
-        self.pace = Pace::Probe { sent: None };
+        self.mode = Mode::Probe { sent: None };
         self.next = next.max(self.matched + 1);
         self.clear_inflight();
     }
 
     /// Whether to ask now about data sent at `since`. Unanswered checks back off exponentially.
-    pub(super) fn check_is_due(&mut self, since: Time, patience: Duration, now: Time) -> bool {
+    pub(super) fn check_is_due(&mut self, since: Time, timeout: Duration, now: Time) -> bool {
         let (count, last) = self.checks;
-        let due = now.since(since.max(last)) >= patience.saturating_mul(1 << count.min(3));
+        let due = now.since(since.max(last)) >= timeout.saturating_mul(1 << count.min(3));
         if due {
             self.checks = (count.saturating_add(1), now);
         }
@@ -113,7 +122,7 @@ impl Progress {
     }
 
     pub(super) fn replicate(&mut self) {
-        self.pace = Pace::Replicate;
+        self.mode = Mode::Replicate;
         self.next = self.matched + 1;
         self.clear_inflight();
     }
@@ -140,12 +149,12 @@ impl Progress {
         self.inflight.len() < messages_max && self.inflight_bytes < bytes_max.min(self.window)
     }
 
-    /// When the oldest append that is still on its way left, if it goes beyond `last`.
+    /// The send time of the oldest append in flight, if it goes beyond `last`.
     pub(super) fn oldest_inflight_beyond(&self, last: Index) -> Option<Time> {
         self.inflight.front().filter(|(index, ..)| *index > last).map(|(.., since)| *since)
     }
 
-    /// When the oldest append that is still on its way left.
+    /// The send time of the oldest append in flight.
     pub(super) fn oldest_inflight(&self) -> Option<Time> {
         self.inflight.front().map(|(.., since)| *since)
     }

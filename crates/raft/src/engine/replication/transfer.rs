@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use crate::storage::SnapshotMeta;
 
-/// A snapshot on its way to a peer.
+/// A snapshot in flight to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(super) struct Transfer {
     /// What it covers; unknown until the first chunk has been read.
@@ -63,7 +63,7 @@ impl Transfer {
         self.inflight.push_back(Chunk { end: self.next, sent: now, flight: self.next - self.offset });
     }
 
-    /// Takes in progress, and sizes the window so that a chunk is acknowledged within about `target`.
+    /// Records progress, and sizes the window so that a chunk is acknowledged within about `target`.
     pub(super) fn acknowledged(&mut self, offset: u64, target: Duration, now: Time) {
         while let Some(chunk) = self.inflight.front().copied().filter(|chunk| chunk.end <= offset) {
             self.inflight.pop_front();

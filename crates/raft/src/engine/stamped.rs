@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::Engine;
+use super::state::State;
 use crate::session::SessionId;
 use crate::state_machine::nanos;
 use crate::wire::WireError;
@@ -110,31 +110,17 @@ pub(super) fn is_stamped(command: &[u8]) -> bool {
     command.starts_with(MAGIC) && command.len() > KIND_AT
 }
 
-impl Engine {
-    /// On a leader: fills in the clocks of a stamped command.
-    pub(super) fn stamp(&self, command: Bytes) -> Bytes {
-        if !is_stamped(&command) || self.configuration().is_format_1() {
-            return command;
-        }
-        let Stamp { wall, monotonic } = self.read_clocks();
-        let mut command = BytesMut::from(command);
-        let mut clocks = &mut command[MAGIC.len()..KIND_AT];
-        clocks.put_u64_le(wall);
-        clocks.put_u64_le(monotonic);
-        command.freeze()
+/// On a leader: fills in the clocks of a stamped command.
+pub(super) fn stamp(state: &State, command: Bytes) -> Bytes {
+    if !is_stamped(&command) || state.configuration().is_format_1() {
+        return command;
     }
-
-    /// Whether a leader is known that cannot append stamped entries.
-    pub(super) fn leader_uses_format_1(&self) -> bool {
-        match self.leader.filter(|_| self.managed) {
-            Some(leader) if leader == self.config.node => self.configuration().is_format_1(),
-            Some(leader) => {
-                self.configuration_at(self.commit).is_format_1()
-                    && self.contacts.get(leader).is_none_or(|contact| contact.format_1)
-            }
-            None => false,
-        }
-    }
+    let Stamp { wall, monotonic } = state.read_clocks();
+    let mut command = BytesMut::from(command);
+    let mut clocks = &mut command[MAGIC.len()..KIND_AT];
+    clocks.put_u64_le(wall);
+    clocks.put_u64_le(monotonic);
+    command.freeze()
 }
 
 /// The plain command inside a stamped one. `None` if format 1 cannot express it.

@@ -1,0 +1,289 @@
+//! The hello exchange: addresses, supported versions, clocks and fencing. A settled cluster sends none.
+
+mod takeover;
+
+use quorate_core::{NodeId, StoreId, Time};
+
+use self::takeover::Takeover;
+use super::admin::Admin;
+use super::membership::bootstrap;
+use super::state::State;
+use super::{EngineOutput, admission, versions};
+use crate::entry::{Index, Term};
+use crate::envelope::{Control, Header, Hello, LogState, Profile};
+use crate::error::Misconfiguration;
+use crate::membership::Revision;
+
+#[derive(Clone, Debug)]
+pub(super) struct Handshake {
+    /// The next round of periodic hellos.
+    deadline: Time,
+    /// The version of a leader's configuration, from its hello in that term.
+    leader_version: Option<(Term, Index)>,
+    /// The earliest time to ask the leader for a hello again.
+    next_inquiry: Time,
+    takeover: Takeover,
+}
+
+/// The sender of a control message.
+pub(super) struct Sender {
+    pub(super) node: NodeId,
+    pub(super) term: Term,
+    pub(super) store: StoreId,
+    pub(super) header: Header,
+}
+
+impl Handshake {
+    pub(super) fn new(state: &State, has_log: bool) -> Self {
+        let takeover = Takeover::new(state, has_log);
+        Self { deadline: state.now, leader_version: None, next_inquiry: Time::ZERO, takeover }
+    }
+
+    pub(super) fn deadline(&self, state: &State) -> Option<Time> {
+        is_enabled(state).then_some(self.deadline)
+    }
+
+    pub(super) fn leader_changed(&mut self, state: &State) {
+        self.takeover.leader_changed(state);
+    }
+
+    pub(super) fn wake(&mut self, state: &State) {
+        self.deadline = state.now + state.config.election_timeout_min;
+        self.poll_profiles(state);
+    }
+
+    /// Greets the peers that this node has no working contact with, or needs a profile from.
+    pub(super) fn check_deadline(&mut self, state: &mut State, admin: &Admin) {
+        if self.deadline(state).is_none_or(|deadline| deadline > state.now) {
+            return;
+        }
+        let (config, current) = (&state.config, state.configuration());
+        let forming = state.log.last() == 0 && !state.identity().joining;
+        self.deadline =
+            state.now + if forming { config.heartbeat_interval } else { config.election_timeout_min };
+        let mut peers = state.peers();
+        if let Some(leadership) = state.leadership() {
+            let is_silent = |node| !leadership.peer(node).is_some_and(|peer| peer.is_reachable(state));
+            peers.retain(|node| is_silent(*node) || needs_profile(state, *node));
+        } else if let Some(leader) = state.leader() {
+            // A new process reports its application version until a leader has answered.
+            let is_new = current.revision.is_some() && self.leader_version.is_none();
+            peers.retain(|node| *node == leader && (is_new || current.is_format_1()));
+        }
+        peers.extend(self.takeover.listed_strangers(state));
+        peers.sort_unstable();
+        peers.dedup();
+        for peer in peers {
+            greet(state, peer, admin.is_adding(peer));
+        }
+    }
+
+    /// On a leader that waits for its peers' versions or clocks: asks now, before the group can fall asleep.
+    pub(super) fn poll_profiles(&mut self, state: &State) {
+        if state.is_leader() && needs_profile(state, state.node()) {
+            self.deadline = state.now;
+        }
+    }
+
+    /// Returns whether the hello introduces a peer of this cluster, which may have restarted.
+    pub(super) fn hello_received(
+        &mut self,
+        state: &mut State,
+        admin: &mut Admin,
+        sender: &Sender,
+        hello: Hello,
+    ) -> bool {
+        if !is_enabled(state) {
+            return false;
+        }
+        let (from, header) = (sender.node, &sender.header);
+        let related = admission::shares_origin(state, from, sender.store, header);
+        // A stranger must not redirect the traffic of a member.
+        if state.contacts.address(from).is_empty() && (related || !state.is_member(from)) {
+            state.set_address(from, 0, &hello.address);
+        } else if related && hello.version > state.configuration().version {
+            state.set_address(from, hello.version, &hello.address);
+        }
+        if hello.is_reply {
+            state.contacts.address_works(from);
+        } else {
+            let reply = own_hello(state, from, admin.is_adding(from), hello.format >= Hello::FORMAT_2_1);
+            send(state, from, Hello { is_reply: true, ..reply });
+        }
+        if !related {
+            self.foreign_hello(state, admin, sender, &hello);
+            return false;
+        }
+        bootstrap::note_existing_cluster(state, header);
+        let is_informed = header.log != LogState::Empty && hello.version >= state.configuration().version;
+        if is_informed && !hello.receiver_is_member && state.leader().is_none() {
+            state.report_problem(state.not_member());
+        }
+        if state.leader() == Some(from) && sender.term == state.term() {
+            self.leader_version = Some((sender.term, hello.version));
+        }
+        let is_introduction = !hello.is_reply;
+        if is_introduction {
+            self.poll_profiles(state);
+        }
+        state.contacts.hello_received(from, sender.store, hello, state.now);
+        state.check_wall_clock();
+        check_for_lost_majority(state);
+        is_introduction
+    }
+
+    /// Decides which of two clusters stops. A recovery wins, unless it turns out to be a mistake in time.
+    fn foreign_hello(&mut self, state: &mut State, admin: &mut Admin, sender: &Sender, hello: &Hello) {
+        let (peer, header, current) = (sender.node, &sender.header, state.configuration());
+        let is_predecessor = header.instance.is_none_or(|theirs| current.predecessors.contains(&theirs));
+        if state.is_newly_recovered() && (hello.has_leader || !is_predecessor) {
+            return state.fence(Misconfiguration::RecoveryConflict { peer });
+        }
+        // Only a voter's reply shows that the recovered node has taken its place. A copy that was restored
+        // elsewhere, or added as a new member, must not stop the original.
+        let replaced = state.identity().instance.is_some_and(|ours| hello.predecessors.contains(&ours));
+        let took_over = hello.is_reply && current.voters.contains_key(&peer);
+        if replaced && took_over && (hello.has_leader || state.leader().is_none()) {
+            return state.fence(Misconfiguration::Fenced);
+        }
+        // After a restore the old nodes are added while they still hold their logs, and are then fenced and emptied.
+        let is_replacing = header.instance.is_some_and(|theirs| current.predecessors.contains(&theirs));
+        if !replaced && !is_replacing && header.log == LogState::Durable {
+            admin.refuse_to_add(state, peer);
+        }
+        admission::foreign_message(state, peer, header, false);
+        if replaced && hello.has_leader {
+            self.takeover.successor_heard(state, peer, hello);
+        }
+    }
+
+    /// Greets a node that has answered at a voter's address, if it could be this cluster's successor.
+    pub(super) fn stranger_found(
+        &mut self,
+        state: &mut State,
+        admin: &Admin,
+        dialled: NodeId,
+        found: NodeId,
+    ) {
+        if is_enabled(state) && self.takeover.note_stranger(state, dialled, found) {
+            let address = state.contacts.address(dialled).to_owned();
+            state.set_address(found, 0, &address);
+            greet(state, found, admin.is_adding(found));
+        }
+    }
+
+    /// Fences the winner of an election, before it accepts a write, if a restored cluster has replaced its own.
+    pub(super) fn check_takeover(&self, state: &mut State) {
+        self.takeover.election_won(state);
+    }
+
+    /// The revision that a proposal may rely on, and whether it is known not to be out of date.
+    pub(super) fn known_revision(&self, state: &State) -> (Option<Revision>, bool) {
+        if let Some(leadership) = state.leadership() {
+            // The proposal follows the configuration in the log, so it cannot be committed without it.
+            let may_rise = state.attachment.replaying.is_some() && versions::is_ahead_of_cluster(state);
+            return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
+        }
+        let committed = state.log.committed_configuration();
+        let is_informed = |(term, version)| term == state.term() && version <= committed.version;
+        (
+            committed.revision,
+            versions::leader_uses_format_1(state) || self.leader_version.is_some_and(is_informed),
+        )
+    }
+
+    /// Asks the leader for a hello, which names its configuration.
+    pub(super) fn ask_for_revision(&mut self, state: &mut State, admin: &Admin) {
+        let is_due = self.next_inquiry <= state.now && is_enabled(state);
+        if let Some(leader) = state.leader().filter(|leader| is_due && *leader != state.node()) {
+            self.next_inquiry = state.now + state.config.heartbeat_interval;
+            greet(state, leader, admin.is_adding(leader));
+        }
+    }
+
+    /// Exchanges hellos at once, because this node declares a new version.
+    pub(super) fn announce_version(&mut self, state: &mut State, admin: &Admin) {
+        self.poll_profiles(state);
+        self.next_inquiry = state.now;
+        self.ask_for_revision(state, admin);
+    }
+}
+
+pub(super) fn is_enabled(state: &State) -> bool {
+    state.config.format_version >= 2 || state.identity().instance.is_some()
+}
+
+/// Greets a node that this one is adding, or has just added.
+pub(super) fn greet_new_member(state: &mut State, to: NodeId) {
+    greet(state, to, true);
+}
+
+/// Tells a candidate this node's clock, which it needs for its first stamp.
+pub(super) fn send_profile(state: &mut State, admin: &Admin, to: NodeId) {
+    if state.managed && (state.configuration().revision.is_some() || versions::reads_format_2_1(state, to)) {
+        let hello = own_hello(state, to, admin.is_adding(to), true);
+        state.send_control(to, Control::Hello(Hello { is_reply: true, ..hello }));
+    }
+}
+
+/// Whether a leader wants a peer's application version or clock.
+fn needs_profile(state: &State, node: NodeId) -> bool {
+    let is_missing = state.configuration().revision.is_some() && versions::reported(state, node).is_none();
+    is_missing || versions::is_ahead_of_cluster(state) || state.clocks.is_in_doubt()
+}
+
+fn greet(state: &mut State, to: NodeId, is_adding: bool) {
+    send(state, to, own_hello(state, to, is_adding, state.configuration().revision.is_some()));
+}
+
+fn send(state: &mut State, to: NodeId, hello: Hello) {
+    if let Some(address) = state.contacts.alternate_address(to, state.config.addresses.get(&to)) {
+        state.outbox.push(EngineOutput::SetAddress { node: to, address });
+    }
+    state.send_control(to, Control::Hello(hello));
+}
+
+fn own_hello(state: &State, to: NodeId, is_adding: bool, format_2_1: bool) -> Hello {
+    let (node, configuration, format) = (state.node(), state.configuration(), versions::ready_format(state));
+    let profile = Profile { application: versions::declared(state), wall: state.clocks.for_hello(state.now) };
+    // A peer could not take back an address from an entry that is later overwritten.
+    let previous =
+        state.log.configuration_at(configuration.version.saturating_sub(1).max(state.log.commit()));
+    let records = configuration.members.get(&node).zip(previous.members.get(&node));
+    let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
+    Hello {
+        is_reply: false,
+        format,
+        version: configuration.version,
+        address: if is_moving { String::new() } else { state.contacts.address(node).to_owned() },
+        receiver_is_member: state.is_member(to) || is_adding,
+        bootstrap: state.config.initial_members(),
+        awaits: state.hard().vote,
+        joining: state.identity().joining,
+        has_leader: state.leader().is_some(),
+        predecessors: configuration.predecessors.clone(),
+        profile: (format_2_1 && format >= Hello::FORMAT_2_1).then_some(profile),
+    }
+}
+
+fn check_for_lost_majority(state: &mut State) {
+    let current = state.configuration();
+    if state.leader().is_some() || current.is_format_1() {
+        return;
+    }
+    // A new disk may have copied the log from the last leader. Only a newer configuration can have given
+    // it a vote.
+    let is_newer = |hello: &Hello| hello.version > current.version;
+    let is_informed = !current.members.keys().any(|node| state.recent_hello(*node).is_some_and(is_newer));
+    let is_wiped = |node: &NodeId| {
+        if *node == state.node() {
+            return is_informed && !current.has_vote(*node, state.store());
+        }
+        state.recent_hello(*node).is_some_and(|hello| is_informed || hello.version == 0)
+            && state.contacts.get(*node).is_some_and(|contact| !current.has_vote(*node, contact.store))
+    };
+    let wiped: Vec<_> = current.voters.keys().copied().filter(is_wiped).collect();
+    if 2 * wiped.len() >= current.voters.len() {
+        state.report_problem(Misconfiguration::MajorityLost { wiped });
+    }
+}

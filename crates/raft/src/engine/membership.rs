@@ -1,0 +1,183 @@
+//! Membership changes on the leader (Raft, section 6), and the member list.
+
+pub(super) mod bootstrap;
+mod duplicates;
+mod leader_transfer;
+
+use std::collections::BTreeMap;
+
+use quorate_core::NodeId;
+
+use self::duplicates::Duplicates;
+pub(super) use self::leader_transfer::{LeaderTransfer, successor};
+use super::replication::{Leadership, Progress};
+use super::state::State;
+use super::{Event, handshake, versions};
+use crate::entry::{EntryPayload, Index};
+use crate::membership::{Configuration, Members, Replica, Report};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Membership {
+    pub(super) transfer: LeaderTransfer,
+    pub(super) duplicates: Duplicates,
+    /// The version of the last configuration that an event announced.
+    announced: Index,
+    /// On a leader: the voters last reported as unavailable.
+    unavailable: Vec<NodeId>,
+}
+
+impl Membership {
+    pub(super) fn stepped_down(&mut self) {
+        self.transfer = LeaderTransfer::default();
+        self.unavailable.clear();
+    }
+
+    pub(super) fn members(&self, state: &State) -> Members {
+        let mut report = report(state);
+        // The commit index is unknown after a restart, so a node without a leader shows its newest configuration.
+        if state.leader().is_none() {
+            report.configuration = state.configuration().clone();
+        }
+        self.duplicates.mark(state, report.members(state.leader()))
+    }
+
+    /// One change at a time, and none before an entry of this term is committed: until then an earlier
+    /// leader's uncommitted configuration could still win.
+    fn may_reconfigure(&self, state: &State) -> bool {
+        state.leadership().is_some_and(|leadership| leadership.has_committed_in_term(state))
+            && state.configuration().version <= state.log.commit()
+            && !self.transfer.is_active()
+    }
+
+    /// Appends the members' new goals, if they are based on the current configuration.
+    pub(super) fn configure_requested(&self, state: &mut State, next: Configuration) {
+        let current = state.configuration();
+        let follows = next.version == current.version && next.instance == current.instance;
+        let same_voters = next.voters == current.voters && !next.is_joint() && !current.is_joint();
+        if follows && same_voters && !current.is_format_1() && self.may_reconfigure(state) {
+            append_configuration(state, next);
+        }
+    }
+
+    /// Takes the next step towards the members' goals.
+    ///
+    /// A configuration that raises the cluster's version is returned instead of appended. No call has asked for it,
+    /// so the caller must first wake the group.
+    pub(super) fn reconfigure(&mut self, state: &mut State) -> Option<Configuration> {
+        if !state.managed || !self.may_reconfigure(state) {
+            return None;
+        }
+        let current = state.configuration();
+        if current.is_format_1() {
+            bootstrap::upgrade_if_ready(state);
+        } else if !current.binds(&current.voters, state.node(), state.store()) {
+            self.transfer.begin(state, successor(state)?);
+        } else if let Some(raised) = versions::raised_configuration(state) {
+            return Some(raised);
+        } else if let Some(leadership) = state.leadership().filter(|leadership| has_work(state, leadership)) {
+            let may_promote =
+                |node| may_promote_disks(state, leadership) && !self.duplicates.suspects(state, node);
+            let next = report(state).next_configuration(may_promote)?;
+            append_configuration(state, next);
+        }
+        None
+    }
+
+    /// Emits the committed configuration if it is new. Returns whether it was.
+    pub(super) fn announce(&mut self, state: &mut State) -> bool {
+        if state.configuration().version <= self.announced {
+            return false;
+        }
+        let committed = state.log.committed_configuration();
+        let is_new = committed.version > self.announced && !committed.is_joint();
+        if is_new {
+            self.announced = committed.version;
+            state.event(Event::MembersChanged(
+                self.duplicates.mark(state, report(state).members(state.leader())),
+            ));
+        }
+        is_new
+    }
+
+    /// At each quorum check: drops removed peers, reports unavailable voters, and raises the mark for catching up.
+    pub(super) fn review_peers(&mut self, state: &mut State) {
+        let (members, commit) = (state.peers(), state.log.commit());
+        let is_committed = state.configuration().version <= commit;
+        if let Some(leadership) = state.leadership_mut() {
+            leadership.drop_removed_peers(|node| is_committed && !members.contains(&node));
+        }
+        self.check_fault_tolerance(state);
+        if let Some(leadership) = state.leadership_mut() {
+            leadership.raise_catch_up_index(commit);
+        }
+    }
+
+    fn check_fault_tolerance(&mut self, state: &mut State) {
+        let report = report(state);
+        if !state.managed || report.configuration.is_joint() {
+            return;
+        }
+        let voters = report.configuration.voters.keys().copied();
+        let unavailable: Vec<_> = voters.clone().filter(|node| !report.is_healthy_voter(*node)).collect();
+        if self.unavailable != unavailable {
+            self.unavailable.clone_from(&unavailable);
+            state.event(Event::FaultToleranceChanged { voters: voters.len(), unavailable });
+        }
+    }
+}
+
+/// The other voters must have answered since the new disk appeared. A promotion that they cannot commit
+/// would also take the vote from the old disk, which may only be unmounted.
+fn may_promote_disks(state: &State, leadership: &Leadership) -> bool {
+    let appeared = leadership.peers().values().filter_map(|peer| peer.first_heard).max();
+    state.config.promote_replaced_disks
+        && leadership.quorum_value(state, 1, |peer| (peer.heard > appeared).into()) == 1
+}
+
+/// Whether a change may need another step. It runs at each flush, so it does not allocate.
+pub(super) fn has_work(state: &State, leadership: &Leadership) -> bool {
+    let current = state.configuration();
+    let replaced = |(node, peer): (&NodeId, &Progress)| {
+        current.voters.get(node).is_some_and(|bound| *bound != peer.store)
+            && leadership.is_caught_up(state, peer)
+    };
+    current.is_joint()
+        || current.members.values().any(|member| member.pending.is_some())
+        || leadership.peers().iter().any(replaced)
+}
+
+pub(super) fn append_configuration(state: &mut State, mut next: Configuration) {
+    let index = state.log.last() + 1;
+    next.version = index;
+    state.append_payload(EntryPayload::Membership(next.to_membership()));
+    state.log.push_configuration(index, next);
+    state.publish_addresses();
+    for node in state.peers() {
+        let Some(leadership) = state.leadership_mut() else { return };
+        if leadership.add_peer(node, index - 1).heard.is_none() {
+            // A new member needs the leader's address to answer.
+            handshake::greet_new_member(state, node);
+        }
+    }
+}
+
+/// The committed configuration and, on a leader, the state of each replica.
+pub(super) fn report(state: &State) -> Report {
+    let mut configuration = state.log.committed_configuration().clone();
+    // A restored node has no recorded address.
+    for (node, member) in configuration.members.iter_mut().filter(|(_, member)| member.address.is_empty()) {
+        member.address = state.config.addresses.get(node).cloned().unwrap_or_default();
+    }
+    let version = |node| configuration.revision.and(versions::reported(state, node));
+    let lag = state.is_leader().then_some(0);
+    let own = Replica { store: state.store(), lag, caught_up: true, application: version(state.node()) };
+    let mut replicas = BTreeMap::from([(state.node(), own)]);
+    if let Some(leadership) = state.leadership() {
+        for (node, peer) in leadership.peers().iter().filter(|(_, peer)| peer.counts) {
+            let lag = peer.is_reachable(state).then(|| state.log.commit().saturating_sub(peer.matched));
+            let (caught_up, application) = (leadership.is_caught_up(state, peer), version(*node));
+            replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up, application })));
+        }
+    }
+    Report { configuration, replicas }
+}

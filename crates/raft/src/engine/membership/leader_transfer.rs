@@ -1,0 +1,110 @@
+//! Leadership transfer (Ongaro's thesis, section 3.10).
+//!
+//! The leader first has followers stop forwarding, and commits what it has. So the change of term finds no
+//! proposal in flight, and none ends with an unknown outcome.
+//!
+//! Voters ignore their lease grants in the target's election, and the order to start it may arrive at any later
+//! time. So the order names the last entry, and the leader holds no lease until it commits a later one. From
+//! then on the target either ignores the order or has too short a log to win.
+
+use std::collections::BTreeSet;
+
+use quorate_core::{NodeId, Time};
+
+use crate::engine::replication::{Leadership, Progress};
+use crate::engine::state::State;
+use crate::entry::{EntryPayload, Index};
+use crate::envelope::Control;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LeaderTransfer {
+    attempt: Option<Attempt>,
+    /// The earliest start of another attempt after one has failed.
+    next_attempt: Time,
+}
+
+#[derive(Clone, Debug)]
+struct Attempt {
+    target: NodeId,
+    began: Time,
+    /// Followers that may still forward proposals.
+    draining: BTreeSet<NodeId>,
+    /// The last index in the latest `TimeoutNow`.
+    ordered_at: Option<Index>,
+}
+
+impl LeaderTransfer {
+    pub(crate) fn is_active(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    /// Whether a transfer no longer accepts forwarded proposals.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.draining.is_empty())
+    }
+
+    /// Begins even if an attempt has just failed.
+    pub(crate) fn begin_now(&mut self, state: &mut State, target: NodeId) {
+        self.next_attempt = Time::ZERO;
+        self.begin(state, target);
+    }
+
+    pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
+        let Some(leadership) = state.leadership() else { return };
+        let is_able = leadership.peer(target).is_some_and(|peer| can_lead(state, leadership, target, peer));
+        if self.is_active() || state.now < self.next_attempt || !is_able {
+            return;
+        }
+        let reachable = leadership.peers().iter().filter(|(_, peer)| peer.is_reachable(state));
+        let draining: BTreeSet<_> = reachable.map(|(node, _)| *node).collect();
+        for node in &draining {
+            state.send_control(*node, Control::Drain);
+        }
+        self.attempt = Some(Attempt { target, began: state.now, draining, ordered_at: None });
+    }
+
+    pub(crate) fn drained(&mut self, follower: NodeId) {
+        if let Some(attempt) = &mut self.attempt {
+            attempt.draining.remove(&follower);
+        }
+    }
+
+    pub(crate) fn advance(&mut self, state: &mut State) {
+        let (Some(attempt), Some(leadership)) = (&mut self.attempt, state.leadership()) else { return };
+        let elapsed = state.now.since(attempt.began);
+        if elapsed >= state.config.election_timeout_max {
+            // Writes get a turn before the next attempt.
+            *self = Self { attempt: None, next_attempt: state.now + state.config.election_timeout_max };
+            if leadership.lease_needs_entry(state) {
+                state.append_payload(EntryPayload::Blank);
+            }
+            return;
+        }
+        if elapsed >= state.config.election_timeout_min / 2 {
+            attempt.draining.clear();
+        }
+        let (target, last) = (attempt.target, state.log.last());
+        let is_current =
+            state.log.commit() == last && leadership.peer(target).is_some_and(|peer| peer.matched == last);
+        if is_current && attempt.draining.is_empty() && attempt.ordered_at != Some(last) {
+            attempt.ordered_at = Some(last);
+            if let Some(leadership) = state.leadership_mut() {
+                leadership.suspend_lease(last);
+            }
+            state.send_control(target, Control::TimeoutNow(last));
+        }
+    }
+}
+
+/// The best voter to transfer leadership to.
+pub(crate) fn successor(state: &State) -> Option<NodeId> {
+    let leadership = state.leadership()?;
+    let able = leadership.peers().iter().filter(|(node, peer)| can_lead(state, leadership, **node, peer));
+    able.max_by_key(|(_, peer)| (peer.matched, peer.heard)).map(|(node, _)| *node)
+}
+
+fn can_lead(state: &State, leadership: &Leadership, node: NodeId, peer: &Progress) -> bool {
+    let current = state.configuration();
+    let is_voter = peer.store.is_some_and(|store| current.binds(&current.voters, node, store));
+    !current.is_format_1() && is_voter && leadership.is_caught_up(state, peer)
+}

@@ -1,0 +1,108 @@
+//! What a leader knows about its term and its peers. Other parts can read a peer's progress, but not change it.
+
+use std::collections::BTreeMap;
+
+use quorate_core::{NodeId, Time};
+
+use super::progress::{Mode, Progress};
+use crate::engine::state::State;
+use crate::entry::Index;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Leadership {
+    pub(super) peers: BTreeMap<NodeId, Progress>,
+    elected: Time,
+    /// The index of the term's first entry.
+    first: Index,
+    /// The leader holds no lease before this index is committed.
+    lease_from: Index,
+    /// The commit index at the last quorum check. A peer that holds it has caught up.
+    catch_up_index: Index,
+}
+
+impl Leadership {
+    /// For a term whose first entry is appended next. Probes start after `last`.
+    pub(crate) fn new(state: &State, last: Index) -> Self {
+        let first = state.log.last() + 1;
+        Self {
+            peers: state.peers().into_iter().map(|node| (node, Progress::new(last))).collect(),
+            elected: state.now,
+            first,
+            lease_from: first,
+            catch_up_index: first,
+        }
+    }
+
+    pub(crate) fn elected(&self) -> Time {
+        self.elected
+    }
+
+    /// Until an entry of its own term is committed, a leader may not know all that its predecessor committed.
+    pub(crate) fn has_committed_in_term(&self, state: &State) -> bool {
+        state.log.commit() >= self.first
+    }
+
+    pub(crate) fn peers(&self) -> &BTreeMap<NodeId, Progress> {
+        &self.peers
+    }
+
+    pub(crate) fn peer(&self, node: NodeId) -> Option<&Progress> {
+        self.peers.get(&node)
+    }
+
+    /// Starts to replicate to a node after `last`, unless it is a peer already.
+    pub(crate) fn add_peer(&mut self, node: NodeId, last: Index) -> &Progress {
+        self.peers.entry(node).or_insert_with(|| Progress::new(last))
+    }
+
+    /// Drops the peers that were also removed at the previous call. The delay lets their open calls be answered.
+    pub(crate) fn drop_removed_peers(&mut self, is_removed: impl Fn(NodeId) -> bool) {
+        self.peers.retain(|node, peer| {
+            let removed = is_removed(*node);
+            !(std::mem::replace(&mut peer.removed, removed) && removed)
+        });
+    }
+
+    /// The highest value that a quorum has reached.
+    pub(crate) fn quorum_value(&self, state: &State, own: u64, of_peer: impl Fn(&Progress) -> u64) -> u64 {
+        state.configuration().quorum_value(|node| {
+            if node == state.node() {
+                return Some((state.store(), own));
+            }
+            let peer = self.peers.get(&node).filter(|peer| peer.counts)?;
+            Some((peer.store?, of_peer(peer)))
+        })
+    }
+
+    pub(crate) fn reaches_quorum(&self, state: &State) -> bool {
+        self.quorum_value(state, 1, |peer| peer.is_reachable(state).into()) == 1
+    }
+
+    pub(crate) fn raise_catch_up_index(&mut self, commit: Index) {
+        self.catch_up_index = self.catch_up_index.max(commit);
+    }
+
+    /// Whether the peer is at most one election timeout behind (Ongaro's thesis, section 4.2.1).
+    pub(crate) fn is_caught_up(&self, state: &State, peer: &Progress) -> bool {
+        let needed = self.catch_up_index.max(state.log.committed_configuration().version);
+        peer.is_reachable(state) && peer.mode == Mode::Replicate && peer.matched >= needed
+    }
+
+    pub(crate) fn lease_expiry(&self, state: &State) -> Option<Time> {
+        if state.config.lease_drift_ppm.is_none() || state.log.commit() < self.lease_from {
+            return None;
+        }
+        let expiry = self.quorum_value(state, u64::MAX, |peer| peer.lease_expiry.as_nanos());
+        (expiry > 0).then_some(Time::from_nanos(expiry))
+    }
+
+    /// Gives up the lease until an entry after `last` is committed.
+    pub(crate) fn suspend_lease(&mut self, last: Index) {
+        self.lease_from = last + 1;
+    }
+
+    /// Whether the lease waits for an entry that the log does not have yet.
+    pub(crate) fn lease_needs_entry(&self, state: &State) -> bool {
+        state.config.lease_drift_ppm.is_some() && self.lease_from > state.log.last()
+    }
+}

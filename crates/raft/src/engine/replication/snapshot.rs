@@ -1,0 +1,122 @@
+//! Sends a snapshot to a follower that is too far behind (Raft, section 7).
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+
+use super::peer;
+use super::progress::Mode;
+use super::transfer::Transfer;
+use crate::engine::state::State;
+use crate::engine::tasks::Task;
+use crate::engine::{Event, Output};
+use crate::entry::EntryId;
+use crate::membership::Configuration;
+use crate::message::{Payload, SnapshotProgress};
+use crate::storage::SnapshotMeta;
+
+/// The bytes at `offset` of a snapshot of `total` bytes.
+pub(crate) struct Chunk {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) total: u64,
+    pub(crate) offset: u64,
+    pub(crate) data: Bytes,
+}
+
+fn transfer(state: &mut State, to: NodeId) -> Option<&mut Transfer> {
+    let Mode::Snapshot(transfer) = &mut peer(state, to)?.mode else { return None };
+    Some(transfer)
+}
+
+/// Asks the storage for the chunk that a peer needs next.
+pub(super) fn load_chunk(state: &mut State, to: NodeId) {
+    let Some(transfer) = transfer(state, to) else { return };
+    transfer.is_loading = true;
+    let (offset, max_bytes) = (transfer.next, state.config.snapshot_chunk_bytes);
+    if state.attachment.runs_snapshot_tasks() {
+        state.outbox.push(Task::Load { to, meta: state.snapshot_meta(), offset, max_bytes });
+    } else {
+        state.outbox.push(Output::LoadSnapshot { to, offset, max_bytes });
+    }
+}
+
+/// Chunks are read one after another, because one ends early at the end of a part.
+fn fill_window(state: &mut State, to: NodeId) {
+    let (messages_max, bytes_max) = (state.config.inflight_messages_max, state.config.inflight_bytes_max);
+    if transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max)) {
+        load_chunk(state, to);
+    }
+}
+
+/// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than one.
+pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u64) {
+    if let Some(transfer) = transfer(state, from) {
+        transfer.peer_window = bytes;
+    }
+}
+
+pub(crate) fn chunk_loaded(state: &mut State, to: NodeId, Chunk { meta, total, offset, data }: Chunk) {
+    let (now, managed) = (state.now, state.managed);
+    let Some(transfer) = transfer(state, to) else { return };
+    transfer.total = total;
+    // A newer snapshot may be shorter than the requested offset, so this comes before the offset is compared.
+    if transfer.meta.as_ref().is_some_and(|sent| sent.last != meta.last) && transfer.next > 0 {
+        *transfer = Transfer::new(now);
+        return load_chunk(state, to);
+    }
+    if transfer.next != offset {
+        return;
+    }
+    // All releases receive a format 1 snapshot in memory, without a pause.
+    let is_format_1 = || Configuration::from_membership(&meta.membership).is_ok_and(|it| it.is_format_1());
+    if transfer.meta.is_none() && managed && is_format_1() {
+        transfer.peer_window = u64::MAX;
+    }
+    transfer.meta = Some(meta.clone());
+    transfer.sent(data.len() as u64, now);
+    state.send(to, Payload::Snapshot { meta, total, offset, data });
+    fill_window(state, to);
+}
+
+/// Returns whether the peer has installed the snapshot.
+pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress: SnapshotProgress) -> bool {
+    let (now, timeout, log_last) = (state.now, state.config.election_timeout_max, state.log.last());
+    let Some(peer) = peer(state, from) else { return false };
+    let is_checking = peer.is_checking();
+    let Mode::Snapshot(transfer) = &mut peer.mode else { return false };
+    if transfer.meta.as_ref().is_none_or(|meta| meta.last != last) {
+        return false;
+    }
+    match progress {
+        SnapshotProgress::Installed => {
+            let matched = last.index.min(log_last);
+            peer.acknowledged(matched);
+            peer.probe(matched + 1);
+            return true;
+        }
+        SnapshotProgress::Received(next) if next > transfer.total => {
+            state.refuse(from, "an acknowledgement beyond the end of the snapshot");
+        }
+        SnapshotProgress::Received(next) => {
+            if next > transfer.offset {
+                transfer.acknowledged(next, timeout, now);
+            } else if is_checking || (next < transfer.offset && transfer.peer_window == 0) {
+                transfer.rewind(next, now);
+            } else {
+                // With several chunks in flight, this may only be reordering. A loss check decides.
+                return false;
+            }
+            peer.answered();
+            fill_window(state, from);
+        }
+        SnapshotProgress::Refused => {
+            // An immediate retry would not help: the peer's limit must be raised first.
+            *transfer = Transfer::new(now + timeout.saturating_mul(TIMEOUTS_AFTER_REFUSAL));
+            peer.answered();
+            state.event(Event::SnapshotRefused { node: from, last });
+        }
+    }
+    false
+}
+
+/// How many election timeouts a leader waits before it offers a refused snapshot again.
+const TIMEOUTS_AFTER_REFUSAL: u32 = 16;

@@ -1,0 +1,174 @@
+//! Decides when to take a snapshot, and how much of the log to keep behind it.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+
+use super::sweep_files;
+use crate::config::Config;
+use crate::engine::applying::Applying;
+use crate::engine::replication::Progress;
+use crate::engine::state::State;
+use crate::engine::{Committed, EngineOutput, Output};
+use crate::entry::{EntryId, Index};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Compaction {
+    /// The cost and number of the entries that were applied since the last snapshot began.
+    since: (u64, u64),
+    /// The size of the newest snapshot, if this process wrote or received it with its data.
+    snapshot_bytes: Option<u64>,
+    /// A snapshot is being taken, after which the log can be discarded through this index.
+    taking: Option<Index>,
+    /// A follower needs a snapshot with data.
+    wants_data: bool,
+    /// The cost of all applied entries, and samples of it by index.
+    total: u64,
+    samples: VecDeque<(Index, u64)>,
+    /// Followers that have installed the current snapshot.
+    catching_up: BTreeSet<NodeId>,
+}
+
+impl Compaction {
+    /// The size of the entries before the resumed index is unknown, so a snapshot is due.
+    pub(super) fn resume(&mut self, config: &Config) {
+        self.since.0 = config.snapshot_after_bytes.min(u64::MAX / 2);
+    }
+
+    pub(super) fn want_data(&mut self) {
+        self.wants_data = self.snapshot_bytes.is_none();
+    }
+
+    pub(super) fn follower_installed(&mut self, node: NodeId) {
+        self.catching_up.insert(node);
+    }
+
+    /// A leader's snapshot has replaced the state.
+    pub(super) fn installed(&mut self, bytes: u64) {
+        (self.since, self.snapshot_bytes, self.wants_data) = ((0, 0), Some(bytes), false);
+        self.samples.clear();
+    }
+
+    pub(super) fn count(&mut self, config: &Config, batch: &[Committed]) {
+        let Some(first) = batch.first() else { return };
+        let keep = config.keep_bytes();
+        if self.samples.back().is_none_or(|(_, total)| self.total - total >= keep / 16) {
+            self.samples.push_back((first.id.index - 1, self.total));
+        }
+        let bytes: u64 = batch.iter().map(|entry| entry.payload.cost() as u64).sum();
+        self.total += bytes;
+        self.since = (self.since.0 + bytes, self.since.1 + batch.len() as u64);
+        while self.samples.front().is_some_and(|(_, total)| self.total - total > keep) {
+            self.samples.pop_front();
+        }
+    }
+
+    /// The last entry to discard after a snapshot at the newest applied index.
+    fn discard_through(&self, config: &Config, last: Index) -> Index {
+        let by_entries = last.saturating_sub(config.snapshot_keep_entries);
+        if self.total <= config.keep_bytes() {
+            return by_entries;
+        }
+        by_entries.max(self.samples.front().map_or(last, |(index, _)| *index))
+    }
+
+    pub(super) fn start_if_due(&mut self, state: &mut State, applying: &Applying) {
+        let ((bytes, entries), config) = (self.since, &state.config);
+        let exceeds = |factor: u64| {
+            bytes >= config.snapshot_after_bytes.saturating_mul(factor)
+                || entries >= config.after_entries().saturating_mul(factor)
+        };
+        if !(self.wants_data || exceeds(1)) {
+            return;
+        }
+        let size = self.snapshot_bytes.unwrap_or(0);
+        // A state that is larger than the entries since is not worth writing again yet.
+        let is_worthwhile = self.database_stands_in(state, applying) || bytes >= size;
+        // A new snapshot would restart a transfer, so it waits for that, up to a limit.
+        let is_overdue = exceeds(OVERDUE_FACTOR) && bytes >= size.saturating_mul(OVERDUE_FACTOR);
+        if self.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring(state, applying))) {
+            self.start(state, applying);
+        }
+    }
+
+    /// Whether a sync of the state machine's database can serve as the snapshot.
+    fn database_stands_in(&self, state: &State, applying: &Applying) -> bool {
+        state.attachment.is_on_disk
+            && !self.wants_data
+            && !state.log.configuration_at(applying.dispatched()).is_format_1()
+    }
+
+    /// Whether a reachable peer is receiving a snapshot, or the entries that were appended meanwhile.
+    fn is_transferring(&self, state: &State, applying: &Applying) -> bool {
+        let Some(leadership) = state.leadership() else { return false };
+        let through = self.discard_through(&state.config, applying.dispatched());
+        leadership.peers().iter().any(|(node, peer)| {
+            let is_behind = peer.matched < through && self.catching_up.contains(node);
+            (is_behind || peer.receives_snapshot()) && peer.is_reachable(state)
+        })
+    }
+
+    /// Starts a snapshot at the last entry that was handed to the state machine. Returns false if a snapshot or a
+    /// restore is in progress.
+    pub(super) fn start(&mut self, state: &mut State, applying: &Applying) -> bool {
+        let is_idle = self.taking.is_none() && applying.is_restored();
+        let Some(last) = state.log.entry_id(applying.dispatched()).filter(|_| is_idle) else { return false };
+        self.taking = Some(self.discard_through(&state.config, last.index));
+        self.since = (0, 0);
+        self.catching_up.clear();
+        // Frees the files of a snapshot that a crash interrupted.
+        sweep_files(state);
+        if self.database_stands_in(state, applying) {
+            state.outbox.push(EngineOutput::SyncStateMachine);
+        } else {
+            state.outbox.push(Output::TakeSnapshot { last });
+        }
+        true
+    }
+
+    pub(super) fn abort(&mut self) {
+        (self.taking, self.wants_data) = (None, false);
+    }
+
+    pub(super) fn finish(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {
+        let unrequested = last.index.saturating_sub(state.config.snapshot_keep_entries);
+        let through = self.taking.take().unwrap_or(unrequested);
+        let adds_data = self.wants_data && bytes.is_some();
+        if last.index + u64::from(adds_data) <= state.log.snapshot().index || !state.log.contains(last) {
+            return;
+        }
+        let through = through.clamp(state.log.before().index, last.index);
+        self.snapshot_bytes = bytes;
+        self.wants_data &= !adds_data;
+        state.store_snapshot(last, data, through);
+        if state.attachment.runs_snapshot_tasks() {
+            // Tasks that read the new snapshot must follow its write.
+            state.seal_write();
+            sweep_files(state);
+        }
+        state.compact(through);
+    }
+
+    /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns whether they are
+    /// gone.
+    pub(super) fn discard_unless_needed(&self, state: &mut State, through: Index) -> bool {
+        if through <= state.log.before().index {
+            return true;
+        }
+        let needs =
+            |peer: &Progress| peer.matched < through && peer.is_reachable(state) && !peer.receives_snapshot();
+        if state.leadership().is_some_and(|leadership| leadership.peers().values().any(needs)) {
+            return false;
+        }
+        let snapshot = state.log.snapshot().index;
+        let through = through.max(self.discard_through(&state.config, snapshot).min(snapshot));
+        state.outbox.discard(through + 1);
+        state.compact(through);
+        state.dirty = true;
+        true
+    }
+}
+
+/// While a snapshot is being sent, the thresholds for the next one are this many times higher.
+const OVERDUE_FACTOR: u64 = 4;

@@ -1,0 +1,108 @@
+//! Addresses outgoing messages, and gives them their headers.
+
+use quorate_core::NodeId;
+
+use super::State;
+use crate::engine::{EngineOutput, Event};
+use crate::entry::{EntryId, Index};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
+use crate::message::{Message, Payload};
+
+/// The fields of a [`Header`] that belong to one message.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Flags {
+    pub(crate) transfer: bool,
+    pub(crate) lease_ms: u32,
+    pub(crate) pulse: Pulse,
+}
+
+impl State {
+    pub(crate) fn message(&self, to: NodeId, payload: Payload, flags: Flags) -> EngineOutput {
+        let term = self.hard.term + u64::from(matches!(payload, Payload::PreVote { .. }));
+        let message = Message { term, store: self.store(), standing: self.hard.standing, payload };
+        // A node that belongs to no cluster yet answers in the peer's format.
+        let format_2 = self.identity.instance.is_some()
+            || (self.log.last() == 0 && self.contacts.get(to).is_some_and(|contact| !contact.format_1));
+        let Flags { transfer, lease_ms, pulse } = flags;
+        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.raft_header(to) });
+        EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
+    }
+
+    pub(crate) fn send(&mut self, to: NodeId, payload: Payload) {
+        self.outbox.push(self.message(to, payload, Flags::default()));
+    }
+
+    /// Sends once the term and the vote are durable.
+    pub(crate) fn send_after_hard_state(&mut self, to: NodeId, payload: Payload) {
+        self.outbox.push_after_hard_state(self.message(to, payload, Flags::default()));
+    }
+
+    /// Sends once everything staged so far is durable.
+    pub(crate) fn send_after_sync(&mut self, to: NodeId, payload: Payload) {
+        self.outbox.push_after_sync(self.message(to, payload, Flags::default()));
+    }
+
+    pub(crate) fn send_control(&mut self, to: NodeId, control: Control) {
+        debug_assert_ne!(to, self.config.node, "a node handles its own requests without a message");
+        let message = Box::new(ControlMessage { term: self.hard.term, store: self.store(), control });
+        let envelope = Envelope(Contents::Control(self.header(to), message));
+        self.outbox.push(EngineOutput::Send { to, envelope });
+    }
+
+    /// Reports a message that violates the protocol.
+    pub(crate) fn refuse(&mut self, from: NodeId, reason: &'static str) {
+        self.event(Event::Refused { from, reason });
+    }
+
+    fn header(&self, to: NodeId) -> Header {
+        let progress = self.leadership().and_then(|leadership| leadership.peer(to));
+        let matched = progress.map_or(0, |peer| peer.matched);
+        let heard = progress.and_then(|peer| peer.store).or_else(|| Some(self.contacts.get(to)?.store));
+        Header {
+            instance: self.identity.instance,
+            log: match (self.log.last(), self.log.stable()) {
+                (0, _) => LogState::Empty,
+                (_, 0) => LogState::Unsynced,
+                _ => LogState::Durable,
+            },
+            receiver: heard.or_else(|| self.format_1_store(to)),
+            acknowledged: EntryId::new(self.log.term(matched).unwrap_or(0), matched),
+            ..Header::default()
+        }
+    }
+
+    /// The header of a Raft message. A leader's durable log fences a single-node cluster, so the leader does not
+    /// claim one towards a new member that has never answered. Its hellos still tell the two clusters apart.
+    fn raft_header(&self, to: NodeId) -> Header {
+        let header = self.header(to);
+        let Some(leadership) = self.leadership() else { return header };
+        let is_unconfirmed = leadership.peer(to).is_some_and(|peer| peer.store.is_none())
+            && !self.configuration().voters.contains_key(&to);
+        if is_unconfirmed && header.log == LogState::Durable {
+            Header { log: LogState::Unsynced, ..header }
+        } else {
+            header
+        }
+    }
+
+    /// A peer's hello, if it arrived within the last election timeout.
+    pub(crate) fn recent_hello(&self, node: NodeId) -> Option<&Hello> {
+        let (at, hello) = self.contacts.get(node)?.hello.as_ref()?;
+        (self.now.since(*at) <= self.config.election_timeout_max).then_some(hello)
+    }
+
+    /// Passes the addresses of the current configuration to the transport.
+    pub(crate) fn publish_addresses(&mut self) {
+        let configuration = self.configuration().clone();
+        for (node, member) in configuration.members {
+            let local = self.config.addresses.get(&node).filter(|_| !member.address_is_explicit);
+            self.set_address(node, configuration.version, &local.cloned().unwrap_or(member.address));
+        }
+    }
+
+    pub(crate) fn set_address(&mut self, node: NodeId, version: Index, address: &str) {
+        if self.managed && self.contacts.set_address(node, version, address) && node != self.config.node {
+            self.outbox.push(EngineOutput::SetAddress { node, address: address.to_owned() });
+        }
+    }
+}
