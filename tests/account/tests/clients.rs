@@ -14,8 +14,16 @@ use tokio::task::JoinSet;
 use crate::{NODES, field, patiently};
 
 /// The errors of `propose_once` that a restart may cause.
-const TRANSIENT: [&str; 7] =
-    ["NoLeader", "LeaderChanged", "LeaderLost", "TimedOut", "Overtaken", "Stopped", "NotRunning"];
+const TRANSIENT: [&str; 8] = [
+    "CatchingUp",
+    "NoLeader",
+    "LeaderChanged",
+    "LeaderLost",
+    "TimedOut",
+    "Overtaken",
+    "Stopped",
+    "NotRunning",
+];
 
 #[derive(Default)]
 pub(crate) struct Clients {
