@@ -47,11 +47,10 @@ pub use sealed::Sealed;
 pub use simulated::SimulatedDisk;
 pub use stream::StreamId;
 
-// Paths of earlier releases.
 #[cfg(any(unix, windows))]
-#[doc(hidden)]
-pub use directory::Directory;
-#[doc(hidden)]
+#[doc(no_inline)]
+pub use disk::Directory;
+#[doc(no_inline)]
 pub use {
     disk::{Claim, Disk, File, Open},
     simulated::{Chances, CrashFates, SimulatedFile, Tear},
