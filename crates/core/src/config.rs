@@ -10,8 +10,7 @@ use core::fmt;
 
 /// A config that can be checked before anything is started.
 ///
-/// Some configs also have an inherent `check` with their crate's own error. Write `CheckConfig::check(&config)` to
-/// get the shared error from those.
+/// If a config also has an inherent `check`, write `CheckConfig::check(&config)` to get the shared error.
 ///
 /// ```
 /// use quorate_core::{CheckConfig, InvalidConfig};

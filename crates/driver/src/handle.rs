@@ -20,10 +20,10 @@ use crate::StopReason;
 /// Why a [`Handle`]'s work stopped. The error in [`StopReason::Failed`] can be downcast to its crate's own type.
 pub type Stop = StopReason<Arc<dyn std::error::Error + Send + Sync>>;
 
-/// The handle of something that runs in the background: a node, an endpoint, a broker or a projector.
+/// The handle of something that runs in the background.
 ///
-/// Some handles have an inherent method with one of these names and another signature, which method syntax selects.
-/// Write `Handle::watch(&node)` to get the form below.
+/// If a handle has an inherent method with one of these names, method syntax selects that one. Write
+/// `Handle::watch(&node)` to get the form below.
 ///
 /// ```
 /// use quorate_driver::Handle;
