@@ -55,7 +55,11 @@ impl RemoteTopic {
     /// Creates the topic if it is missing, and returns the settings that it then has.
     pub(super) async fn open(&self, config: &TopicConfig, existing: Existing) -> Result<TopicConfig> {
         config.validate()?;
-        let old = match found(self.api.info(&self.stream).await)? {
+        let info = found(self.api.info(&self.stream).await)?;
+        // An older cluster may accept concurrent creations and keep the last one. An update is ordered after them.
+        let may_be_overwritten =
+            info.is_none() && self.api.may_be_clustered() && !self.api.is_at_least([2, 12, 0]);
+        let old = match info {
             Some(info) => {
                 self.api.note_existing(&self.stream);
                 info.config
@@ -79,8 +83,9 @@ impl RemoteTopic {
             main.max_msgs =
                 if main.max_msgs.min(old.max_msgs) > 0 { main.max_msgs.max(old.max_msgs) } else { -1 };
         }
-        if (&main.description, main.num_replicas, main.max_msgs)
-            != (&old.description, old.num_replicas, old.max_msgs)
+        if may_be_overwritten
+            || (&main.description, main.num_replicas, main.max_msgs)
+                != (&old.description, old.num_replicas, old.max_msgs)
         {
             let held = self.api.info(&self.side_stream).await?.state.bytes;
             self.store(self.side_config(main.num_replicas), held.max(config.bytes_max / 4), Existing::Update)

@@ -372,7 +372,7 @@ impl Api {
         self.connection.domain.is_none() || self.connection.domain == *server_domain
     }
 
-    fn may_be_clustered(&self) -> bool {
+    pub(crate) fn may_be_clustered(&self) -> bool {
         let server = self.connection.link.server();
         server.is_clustered || !self.is_local(&server.domain)
     }
