@@ -8,6 +8,8 @@ mod event_loop;
 pub mod handle;
 mod host;
 mod inbox;
+#[cfg(feature = "transport")]
+pub mod network;
 mod storage;
 
 pub use builder::Builder;
