@@ -8,11 +8,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::{Builder, Context, Driver, Host, Inbox, StopReason};
-use quorate_transport::{AddressError, PeerEvent, PeerEvents, Refusal, Registration, SendError, Transport};
+use quorate_transport::{AddressError, PeerEvent, PeerEvents, Refusal, SendError, Transport};
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
-use crate::network::{self, PROTOCOL, Receiver};
+use crate::network::{self, Packets};
 use crate::swim::{Input, Output, Packet, Swim};
 use crate::{Config, Error, Event, Members, SeedError};
 
@@ -34,10 +34,8 @@ pub(crate) struct Status {
 }
 
 pub(crate) struct SwimHost {
-    transport: Arc<dyn Transport>,
+    packets: Packets,
     inbox: Inbox<Self>,
-    receiver: Arc<Receiver>,
-    _registration: Registration,
     /// The nodes whose addresses this host gave to the transport.
     addressed: BTreeSet<NodeId>,
     /// At most one request is in flight to each node or seed.
@@ -62,15 +60,13 @@ impl SwimHost {
             .name(transport.local().node)
             .message_bytes_max(4 * Packet::LEN_MAX)
             .tick_interval(config.sync_interval);
-        let receiver = Arc::new(Receiver::new(builder.inbox().clone()));
+        let packets = Packets::register(transport, builder.inbox()).map_err(Error::Register)?;
         let pending_seeds = core.seeds().map(|seed| (seed.clone(), SeedError::NoAnswer)).collect();
         let events = broadcast::Sender::new(EVENTS_MAX);
         let host = Self {
-            _registration: transport.register(PROTOCOL, receiver.clone()).map_err(Error::Register)?,
-            refusals: tokio::spawn(report_refusals(transport.events(), events.clone())),
-            transport,
+            refusals: tokio::spawn(report_refusals(packets.transport().events(), events.clone())),
+            packets,
             inbox: builder.inbox().clone(),
-            receiver,
             addressed: BTreeSet::new(),
             requests: BTreeMap::new(),
             config,
@@ -91,7 +87,7 @@ impl SwimHost {
     /// Runs before each send, because dialling a seed may have replaced the address.
     fn set_address(&mut self, node: NodeId, address: &str) {
         let is_first = self.addressed.insert(node);
-        match self.transport.set_peer_address(node, address) {
+        match self.packets.transport().set_peer_address(node, address) {
             Err(error @ AddressError::Invalid { .. }) if is_first => {
                 tracing::warn!(%node, %error, "a member advertises an address that the transport cannot use");
             }
@@ -108,7 +104,8 @@ impl SwimHost {
         if let Some(to) = to {
             self.set_address(to, &address);
         }
-        let (transport, inbox, status) = (self.transport.clone(), self.inbox.clone(), self.status.clone());
+        let (transport, inbox, status) =
+            (self.packets.transport().clone(), self.inbox.clone(), self.status.clone());
         let timeout = self.config.sync_timeout;
         let task = tokio::spawn(async move {
             let request = tokio::time::timeout(timeout, network::request(&*transport, to, &address, packet));
@@ -157,13 +154,13 @@ impl Host for SwimHost {
         match output {
             Output::Send { to, address, packet } => {
                 self.set_address(to, &address);
-                let sent = network::send(&*self.transport, to, &packet, self.config.probe_interval);
+                let sent = self.packets.send(to, &packet, self.config.probe_interval);
                 if let Err(SendError::Closed(_)) = sent {
                     cx.stop(StopReason::Shutdown);
                 }
             }
             Output::Request { to, address, packet } => self.start_request(to, address, packet),
-            Output::Response { packet } => self.receiver.respond(packet),
+            Output::Response { packet } => self.packets.respond(packet),
             Output::Event(event) => self.on_event(event),
             Output::Left { acknowledged } => {
                 self.status.send_modify(|status| status.leave_acknowledged = acknowledged);
@@ -179,7 +176,7 @@ impl Host for SwimHost {
             tracing::warn!(members_max, "the member table is full, so new members are ignored");
         }
         self.addressed.iter().filter(|node| !core.knows(**node)).for_each(|node| {
-            self.transport.remove_peer_address(*node);
+            self.packets.transport().remove_peer_address(*node);
         });
         self.addressed.retain(|node| core.knows(*node));
         self.status.send_modify(|status| status.suspected.retain(|node| core.knows(*node)));
@@ -210,7 +207,6 @@ impl Host for SwimHost {
 impl Drop for SwimHost {
     fn drop(&mut self) {
         self.requests.values().chain([&self.refusals]).for_each(JoinHandle::abort);
-        self.receiver.close();
     }
 }
 

@@ -1,15 +1,14 @@
 //! Carries packets over a `Transport`.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::Inbox;
+use quorate_driver::network::Network;
 use quorate_transport::{
-    Body, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, SendError, Status, StatusCode,
+    Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError, SendError, Status, StatusCode,
     Transport,
 };
 use tokio::sync::oneshot;
@@ -21,77 +20,72 @@ use crate::swim::{DecodeError, Input, Packet};
 /// The protocol ID of membership messages, `0x0030`.
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0030);
 
-/// Decodes incoming packets and queues them for the core.
-pub(crate) struct Receiver {
-    inbox: Inbox<SwimHost>,
-    /// The callers whose requests are in the inbox, in the same order.
-    callers: Mutex<VecDeque<oneshot::Sender<Packet>>>,
-    invalid: AtomicU64,
+/// The membership protocol on a transport.
+pub(crate) struct Packets {
+    network: Network,
+    callers: Callers,
 }
 
-impl Receiver {
-    pub(crate) fn new(inbox: Inbox<SwimHost>) -> Self {
-        Self { inbox, callers: Mutex::default(), invalid: AtomicU64::new(0) }
+/// The callers whose requests are in the inbox, in the same order.
+#[derive(Clone, Default)]
+struct Callers(Arc<Mutex<VecDeque<oneshot::Sender<Packet>>>>);
+
+impl Packets {
+    pub(crate) fn register(
+        transport: Arc<dyn Transport>,
+        inbox: &Inbox<SwimHost>,
+    ) -> Result<Self, RegisterError> {
+        let (callers, messages, requests) = (Callers::default(), inbox.clone(), inbox.clone());
+        let on_message = move |from: NodeIdentity, message: Incoming| {
+            let packet = Packet::decode(&message.body)?;
+            let _ = messages.deliver(Input::Message { from: from.node, packet }, message.body.len());
+            Ok::<_, DecodeError>(())
+        };
+        let waiting = callers.clone();
+        let on_call = move |from: NodeIdentity, call: Incoming| {
+            let request = Input::Request { from: from.node, packet: Packet::decode(&call.body)? };
+            let (caller, response) = oneshot::channel();
+            let mut waiting = waiting.lock();
+            let queued = requests.deliver(request, call.body.len()).map(|()| waiting.push_back(caller));
+            Ok(async move {
+                queued.map_err(|error| Status::new(StatusCode::Rejected, error.to_string()))?;
+                let stopped = |_| Status::new(StatusCode::Failed, "membership has stopped");
+                Ok(response.await.map_err(stopped)?.encode().into())
+            })
+        };
+        Ok(Self { network: Network::serve(transport, PROTOCOL, on_message, on_call)?, callers })
     }
 
+    pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
+        self.network.transport()
+    }
+
+    /// Sends a packet, which the transport may drop after `timeout`.
+    pub(crate) fn send(&self, to: NodeId, packet: &Packet, timeout: Duration) -> Result<(), SendError> {
+        let body = packet.encode();
+        let lane = if body.len() <= CONTROL_BYTES_MAX { Lane::Control } else { Lane::Normal };
+        self.network.send(to, self.network.message(body).on_lane(lane).within(timeout))
+    }
+
+    /// Answers the oldest request.
     pub(crate) fn respond(&self, packet: Packet) {
-        if let Some(caller) = self.callers().pop_front() {
+        if let Some(caller) = self.callers.lock().pop_front() {
             let _ = caller.send(packet);
         }
     }
+}
 
-    /// Fails the requests that the stopped core will not answer.
-    pub(crate) fn close(&self) {
-        self.callers().clear();
-    }
-
-    fn decode(&self, from: NodeId, body: &[u8]) -> Result<Packet, DecodeError> {
-        Packet::decode(body).inspect_err(|error| {
-            let total = self.invalid.fetch_add(1, Ordering::Relaxed) + 1;
-            if total.is_power_of_two() {
-                tracing::warn!(%from, %error, total, "refused an invalid membership packet");
-            }
-        })
-    }
-
-    fn callers(&self) -> MutexGuard<'_, VecDeque<oneshot::Sender<Packet>>> {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+/// Fails the requests that the stopped core will not answer.
+impl Drop for Packets {
+    fn drop(&mut self) {
+        self.callers.lock().clear();
     }
 }
 
-#[async_trait]
-impl Handler for Receiver {
-    fn on_message(&self, from: NodeIdentity, message: Incoming) {
-        if let Ok(packet) = self.decode(from.node, &message.body) {
-            let _ = self.inbox.deliver(Input::Message { from: from.node, packet }, message.body.len());
-        }
+impl Callers {
+    fn lock(&self) -> MutexGuard<'_, VecDeque<oneshot::Sender<Packet>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let packet = self.decode(from.node, &call.body);
-        let packet = packet.map_err(|error| Status::new(StatusCode::Rejected, error.to_string()))?;
-        let (caller, response) = oneshot::channel();
-        {
-            let mut callers = self.callers();
-            let queued = self.inbox.deliver(Input::Request { from: from.node, packet }, call.body.len());
-            queued.map_err(|error| Status::new(StatusCode::Rejected, error.to_string()))?;
-            callers.push_back(caller);
-        }
-        let packet = response.await.map_err(|_| Status::new(StatusCode::Failed, "membership has stopped"))?;
-        Ok(packet.encode().into())
-    }
-}
-
-/// Sends a packet, which the transport may drop after `timeout`.
-pub(crate) fn send(
-    transport: &dyn Transport,
-    to: NodeId,
-    packet: &Packet,
-    timeout: Duration,
-) -> Result<(), SendError> {
-    let body = packet.encode();
-    let lane = if body.len() <= CONTROL_BYTES_MAX { Lane::Control } else { Lane::Normal };
-    transport.try_send(to, Message::new(PROTOCOL, body).on_lane(lane).within(timeout))
 }
 
 /// Makes one request. It first dials `address` if the node is not known.
