@@ -1,28 +1,6 @@
-//! Types shared by the quorate crates: node IDs, time, a seeded RNG and the sans-IO [`Core`] trait.
-//! The crate is `no_std`. By default it has no dependencies and needs no allocator.
+//! [design]: manual::design
 //!
-//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
-//!
-//! ```sh
-//! cargo add quorate-core --path "$QUORATE/crates/core"
-//! ```
-//!
-//! | Task | Type |
-//! |---|---|
-//! | Write a protocol as a sans-IO state machine | [`Core`] |
-//! | Represent real or simulated monotonic time | [`Time`] |
-//! | Identify a node or cluster | [`NodeId`], [`ClusterId`] |
-//! | Identify a process incarnation or its durable state | [`BootId`], [`StoreId`] |
-//! | Decide whether a failed request is safe to retry | [`Outcome`] |
-//! | Compute exponential backoff with jitter | [`Backoff`], [`Jitter`] |
-//! | Generate reproducible random numbers | [`Rng`] |
-//! | Hash state identically across runs | [`Fingerprint`] |
-//! | Decode untrusted bytes with bounds checks | [`wire::Reader`] |
-//! | Accept any failure detector | [`Liveness`] |
-//! | Accept any mapping from keys to nodes | `Placement` (feature `alloc`) |
-//!
-//! IDs implement `FromStr`, std's integer formatting traits and, with the `serde` feature, the serde traits.
-
+#![doc = include_str!("../README.md")]
 #![no_std]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -39,6 +17,7 @@ mod identity;
 #[cfg(feature = "serde")]
 mod identity_serde;
 mod liveness;
+pub mod manual;
 mod outcome;
 #[cfg(feature = "alloc")]
 mod placement;
@@ -69,7 +48,3 @@ pub use protocol::Core;
 pub use rng::Rng;
 pub use text::ParseIdError;
 pub use time::Time;
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;

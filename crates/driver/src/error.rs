@@ -69,6 +69,11 @@ impl<E: std::error::Error + Send + Sync + 'static> StopReason<E> {
 }
 
 impl<E> StopReason<E> {
+    /// Describes a caught panic by its message.
+    pub fn from_panic(payload: &(dyn Any + Send)) -> Self {
+        Self::Panic(panic_message(payload))
+    }
+
     /// Converts the error of a failure, and keeps the other reasons.
     pub fn map<F>(self, convert: impl FnOnce(E) -> F) -> StopReason<F> {
         match self {

@@ -2,5 +2,7 @@
 
 mod event_loop;
 mod handle;
+#[cfg(feature = "transport")]
+mod network;
 mod probe;
 mod storage;
