@@ -3,6 +3,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::{CheckConfig, InvalidConfig};
 
 use crate::Error;
 
@@ -24,6 +25,11 @@ use crate::Error;
 /// # Ok::<(), quorate_membership::Error>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct Config {
     /// The addresses of up to 32 nodes to join through. The list may include this node. Default: none, which starts a
@@ -33,13 +39,16 @@ pub struct Config {
     /// empty.
     pub metadata: Bytes,
     /// The time between this node's probes. A shorter one detects failures sooner and sends more. Default: 1 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub probe_interval: Duration,
     /// How long a direct probe waits before other members are asked to probe. It must be less than `probe_interval`,
     /// and should exceed the round-trip time. Default: 500 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub probe_timeout: Duration,
     /// How many members are asked to probe, from 0 to 16. More tolerate more broken links. Default: 3.
     pub indirect_probes: u32,
     /// The time between rounds of gossip, while there are changes to spread. Default: 200 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub gossip_interval: Duration,
     /// How many members each round of gossip goes to, from 1 to 16. Default: 3.
     pub gossip_fanout: u32,
@@ -54,13 +63,17 @@ pub struct Config {
     /// The largest factor by which a node that misses replies slows its own probes, from 1 to 100. Default: 8.
     pub health_multiplier_max: u32,
     /// The longest time between full syncs, which repair lost gossip and heal partitions. Default: 30 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sync_interval: Duration,
     /// The time limit of one full sync, including the connection to a seed. Default: 5 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sync_timeout: Duration,
     /// How long a leaving node waits for an acknowledgement. Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub leave_timeout: Duration,
     /// How long a failed or departed member is remembered. A longer partition heals only through the seeds. Default:
     /// 1 hour.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub tombstone_retention: Duration,
     /// How many other nodes are tracked, from 1 to 100,000. At the limit a new member replaces the oldest tombstone, or
     /// is ignored if there is none. Default: 10,000.
@@ -128,6 +141,24 @@ impl Config {
         check_range("seeds.len()", self.seeds.len(), 0..=32)?;
         self.seeds.iter().try_for_each(|seed| check_address("seeds", seed.trim()))?;
         check_metadata(&self.metadata)
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(|error| match error {
+            Error::Config { field, value, expected } => {
+                InvalidConfig::new(field, format_args!("{value}"), expected)
+            }
+            _ => {
+                let len = self.metadata.len();
+                InvalidConfig::new(
+                    "metadata",
+                    format_args!("{len} bytes"),
+                    format_args!("at most {METADATA_MAX} bytes"),
+                )
+            }
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::Outcome;
 use quorate_transport::{AddressError, CallError, RegisterError};
 
 use crate::METADATA_MAX;
@@ -47,6 +48,19 @@ pub enum Error {
     #[error(transparent)]
     NotQueued(quorate_driver::Error),
 }
+
+impl Error {
+    /// Whether the failed call took effect. A join that has timed out is unknown, because the node keeps trying.
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Config { .. } | Self::MetadataTooLarge { .. } | Self::Register(_) => Outcome::NotDone,
+            Self::NotJoined { .. } | Self::LeaveUnacknowledged => Outcome::Unknown,
+            Self::NotQueued(error) => error.outcome(),
+        }
+    }
+}
+
+quorate_core::impl_has_outcome!(Error);
 
 /// Why a node could not sync with a seed.
 #[derive(Clone, Debug, thiserror::Error)]

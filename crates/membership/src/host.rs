@@ -7,33 +7,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_driver::handle::{Observer, Publisher};
 use quorate_driver::{Builder, Context, Driver, Host, Inbox, StopReason};
 use quorate_transport::{AddressError, PeerEvent, PeerEvents, Refusal, SendError, Transport};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::network::{self, Packets};
 use crate::swim::{Input, Output, Packet, Swim};
-use crate::{Config, Error, Event, Members, SeedError};
+use crate::{Config, Error, Event, Members, MembershipStatus, SeedError, telemetry};
 
 /// What the handle reads while the host runs, and after it has stopped.
 #[derive(Debug)]
 pub(crate) struct Published {
+    /// Apart from the status, so that a suspicion does not wake those who route by the members.
     pub(crate) members: watch::Receiver<Members>,
-    pub(crate) status: watch::Receiver<Status>,
-    pub(crate) events: broadcast::WeakSender<Event>,
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Status {
-    /// The latest failure of each seed. It is empty once the node has joined.
-    pub(crate) pending_seeds: BTreeMap<Arc<str>, SeedError>,
-    /// The members that are suspected, and the nodes that have a tombstone.
-    pub(crate) suspected: BTreeSet<NodeId>,
-    pub(crate) leave_acknowledged: bool,
+    pub(crate) observer: Observer<MembershipStatus, Event>,
 }
 
 pub(crate) struct SwimHost {
+    id: NodeId,
     packets: Packets,
     inbox: Inbox<Self>,
     /// The nodes whose addresses this host gave to the transport.
@@ -44,8 +37,8 @@ pub(crate) struct SwimHost {
     config: Config,
     members: watch::Sender<Members>,
     members_changed: bool,
-    status: watch::Sender<Status>,
-    events: broadcast::Sender<Event>,
+    is_passive: bool,
+    publisher: Publisher<MembershipStatus, Event>,
     /// Held until the turn's snapshot is published, so that a subscriber's `members` is never older than its event.
     pending_events: Vec<Event>,
 }
@@ -56,30 +49,29 @@ impl SwimHost {
         core: Swim,
         config: Config,
     ) -> Result<(Driver<Self>, Published), Error> {
+        let id = transport.local().node;
         let builder = Builder::new()
-            .name(transport.local().node)
+            .name(id)
             .message_bytes_max(4 * Packet::LEN_MAX)
             .tick_interval(config.sync_interval);
         let packets = Packets::register(transport, builder.inbox()).map_err(Error::Register)?;
-        let pending_seeds = core.seeds().map(|seed| (seed.clone(), SeedError::NoAnswer)).collect();
-        let events = broadcast::Sender::new(EVENTS_MAX);
+        let status = MembershipStatus::new(core.members(), core.seeds().cloned());
+        telemetry::status(id, &status);
+        let (members, publisher) = (watch::Sender::new(status.members.clone()), Publisher::new(status));
+        let published = Published { members: members.subscribe(), observer: publisher.observer() };
         let host = Self {
-            refusals: tokio::spawn(report_refusals(packets.transport().events(), events.clone())),
+            id,
+            refusals: tokio::spawn(report_refusals(id, packets.transport().events(), publisher.clone())),
             packets,
             inbox: builder.inbox().clone(),
             addressed: BTreeSet::new(),
             requests: BTreeMap::new(),
             config,
-            members: watch::Sender::new(core.members()),
+            members,
             members_changed: false,
-            status: watch::Sender::new(Status { pending_seeds, ..Status::default() }),
-            events,
+            is_passive: false,
+            publisher,
             pending_events: Vec::new(),
-        };
-        let published = Published {
-            members: host.members.subscribe(),
-            status: host.status.subscribe(),
-            events: host.events.downgrade(),
         };
         Ok((builder.start(core, host, ()), published))
     }
@@ -104,14 +96,16 @@ impl SwimHost {
         if let Some(to) = to {
             self.set_address(to, &address);
         }
-        let (transport, inbox, status) =
-            (self.packets.transport().clone(), self.inbox.clone(), self.status.clone());
-        let timeout = self.config.sync_timeout;
+        let (transport, inbox) = (self.packets.transport().clone(), self.inbox.clone());
+        let (id, publisher, timeout) = (self.id, self.publisher.clone(), self.config.sync_timeout);
         let task = tokio::spawn(async move {
             let request = tokio::time::timeout(timeout, network::request(&*transport, to, &address, packet));
             match request.await.unwrap_or(Err(SeedError::NoAnswer)) {
                 Ok((from, packet)) => inbox.complete(Input::Response { from, address, packet }),
-                Err(error) => status.send_modify(|status| status.request_failed(&address, error)),
+                Err(error) => {
+                    telemetry::sync_failed(id);
+                    publisher.update_status(|status| status.request_failed(&address, error));
+                }
             }
         });
         self.requests.insert(key, task);
@@ -163,7 +157,10 @@ impl Host for SwimHost {
             Output::Response { packet } => self.packets.respond(packet),
             Output::Event(event) => self.on_event(event),
             Output::Left { acknowledged } => {
-                self.status.send_modify(|status| status.leave_acknowledged = acknowledged);
+                self.publisher.update_status(|status| {
+                    status.leave_acknowledged = acknowledged;
+                    false
+                });
                 cx.stop(StopReason::Shutdown);
             }
         }
@@ -179,11 +176,16 @@ impl Host for SwimHost {
             self.packets.transport().remove_peer_address(*node);
         });
         self.addressed.retain(|node| core.knows(*node));
-        self.status.send_modify(|status| status.suspected.retain(|node| core.knows(*node)));
+        // Tombstones are not part of the public status, so its readers are not woken.
+        self.publisher.update_status(|status| {
+            status.suspected.retain(|node| core.knows(*node));
+            false
+        });
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
-        if !self.members_changed && self.pending_events.is_empty() {
+        let was_passive = mem::replace(&mut self.is_passive, cx.core().is_passive());
+        if !self.members_changed && self.pending_events.is_empty() && was_passive == self.is_passive {
             return;
         }
         if mem::take(&mut self.members_changed) {
@@ -192,10 +194,15 @@ impl Host for SwimHost {
                 self.members.send_replace(members);
             }
         }
-        self.status.send_modify(|status| self.pending_events.iter().for_each(|event| status.apply(event)));
+        self.publisher.update_status(|status| {
+            (status.members, status.is_passive) = (self.members.borrow().clone(), self.is_passive);
+            self.pending_events.iter().for_each(|event| status.apply(event));
+            telemetry::status(self.id, status);
+            true
+        });
         for event in self.pending_events.drain(..) {
-            // Fails only if there are no subscribers.
-            let _ = self.events.send(event);
+            telemetry::event(self.id, &event);
+            self.publisher.emit(event);
         }
     }
 
@@ -210,48 +217,21 @@ impl Drop for SwimHost {
     }
 }
 
-impl Status {
-    fn apply(&mut self, event: &Event) {
-        match event {
-            Event::Joined(member) | Event::Recovered(member) => {
-                self.pending_seeds.clear();
-                self.suspected.remove(&member.id);
-            }
-            Event::Suspected(member) | Event::Failed(member) | Event::Left(member) => {
-                self.suspected.insert(member.id);
-            }
-            Event::Updated(_) | Event::Conflict { .. } | Event::Lagged { .. } => {}
-        }
-    }
-
-    fn request_failed(&mut self, address: &str, error: SeedError) {
-        let Some(last) = self.pending_seeds.get_mut(address) else {
-            return tracing::debug!(address, %error, "membership sync failed");
-        };
-        let is_own =
-            |error: &AddressError| matches!(error, AddressError::Refused { refusal: Refusal::Itself, .. });
-        if matches!(&error, SeedError::Dial(error) if is_own(error)) {
-            tracing::warn!(seed = address, "skipping a seed that is this node, or a duplicate of its ID");
-            self.pending_seeds.remove(address);
-        } else if last.to_string() != error.to_string() {
-            tracing::warn!(seed = address, %error, "cannot join through a seed; retrying");
-            *last = error;
-        }
-    }
-}
-
 /// Reports a duplicate ID that the core cannot see, because peers refuse this process in favour of a newer one.
-async fn report_refusals(mut peers: PeerEvents, events: broadcast::Sender<Event>) {
-    let mut is_reported = false;
+async fn report_refusals(id: NodeId, mut peers: PeerEvents, publisher: Publisher<MembershipStatus, Event>) {
+    let mut was_refused = false;
     while let Some(event) = peers.next().await {
-        match event {
-            PeerEvent::Refused { why: Refusal::OldBoot, .. } if !is_reported => {
-                is_reported = true;
-                log_conflict(None);
-                let _ = events.send(Event::Conflict { address: None });
-            }
-            PeerEvent::Up { .. } => is_reported = false,
-            _ => {}
+        let is_refused = match event {
+            PeerEvent::Refused { why: Refusal::OldBoot, .. } => true,
+            PeerEvent::Up { .. } => false,
+            _ => continue,
+        };
+        publisher.update_status(|status| mem::replace(&mut status.is_refused, is_refused) != is_refused);
+        if !mem::replace(&mut was_refused, is_refused) && is_refused {
+            let event = Event::Conflict { address: None };
+            log_conflict(None);
+            telemetry::event(id, &event);
+            publisher.emit(event);
         }
     }
 }
@@ -263,7 +243,5 @@ fn log_conflict(other: Option<&str>) {
     );
 }
 
-/// How many events a subscriber may lag by.
-const EVENTS_MAX: usize = 4096;
 /// How many full syncs may be in flight. More are skipped.
 const REQUESTS_MAX: usize = 64;

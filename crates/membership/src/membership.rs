@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{BoxStream, StreamExt};
 use quorate_core::{Fingerprint, Liveness, NodeId, Rng, Time};
-use quorate_driver::Driver;
+use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::{Driver, Handle};
 use quorate_transport::Transport;
-use tokio::sync::broadcast::error::RecvError;
 
 use crate::config::{check_metadata, invalid};
 use crate::host::{Published, SwimHost};
 use crate::swim::Swim;
-use crate::{Config, Error, Event, Members};
+use crate::{Config, Error, Event, Members, MembershipStatus};
 
 /// A running member of a gossip cluster. The [crate page](crate) has an example.
 ///
@@ -62,8 +62,8 @@ impl Membership {
     ///
     /// [`Error::NotJoined`] after `timeout`, with the cause for each seed. [`Error::NotQueued`] if the node stopped.
     pub async fn joined(&self, timeout: Duration) -> Result<(), Error> {
-        let mut status = self.0.published.status.clone();
-        let joined = async { status.wait_for(|status| status.pending_seeds.is_empty()).await.map(drop) };
+        let mut status = self.0.published.observer.receiver().clone();
+        let joined = async { status.wait_for(MembershipStatus::has_joined).await.map(drop) };
         match tokio::time::timeout(timeout, joined).await {
             Ok(joined) => joined.map_err(|_| Error::NotQueued(quorate_driver::Error::NotRunning)),
             Err(_) => {
@@ -88,14 +88,7 @@ impl Membership {
     ///
     /// A suspicion is not a change. The stream does not keep the node running, and ends when the node stops.
     pub fn watch(&self) -> BoxStream<'static, Members> {
-        let mut members = self.0.published.members.clone();
-        members.mark_changed();
-        let snapshots = stream::unfold(members, |mut members| async {
-            members.changed().await.ok()?;
-            let snapshot = members.borrow_and_update().clone();
-            Some((snapshot, members))
-        });
-        snapshots.fuse().boxed()
+        Watch::from(self.0.published.members.clone()).boxed()
     }
 
     /// Yields each change from now on. Read [`members`](Self::members) after this call to miss none.
@@ -103,16 +96,8 @@ impl Membership {
     /// A reader that is more than 4,096 events behind gets [`Event::Lagged`]. The stream ends when the node stops.
     #[doc(alias = "subscribe")]
     pub fn events(&self) -> BoxStream<'static, Event> {
-        let events = self.0.published.events.upgrade().map(|events| events.subscribe());
-        let events = stream::unfold(events, |mut events| async {
-            let event = match events.as_mut()?.recv().await {
-                Ok(event) => event,
-                Err(RecvError::Lagged(count)) => Event::Lagged { count },
-                Err(RecvError::Closed) => return None,
-            };
-            Some((event, events))
-        });
-        events.fuse().boxed()
+        let events = self.0.published.observer.events();
+        events.map(|event| event.unwrap_or_else(|lagged| Event::Lagged { count: lagged.missed })).boxed()
     }
 
     /// Replaces this node's metadata without waiting. Other members may skip a value that is soon replaced.
@@ -138,15 +123,47 @@ impl Membership {
     #[doc(alias = "shutdown")]
     pub async fn leave(&self) -> Result<(), Error> {
         self.0.driver.shutdown().await;
-        let is_acknowledged = self.0.published.status.borrow().leave_acknowledged;
+        let is_acknowledged = self.0.published.observer.receiver().borrow().leave_acknowledged;
         is_acknowledged.then_some(()).ok_or(Error::LeaveUnacknowledged)
+    }
+}
+
+/// The node is healthy once it has joined, unless another process uses its ID. A shutdown is a
+/// [`leave`](Membership::leave) whose result is not reported.
+impl Handle for Membership {
+    type Status = MembershipStatus;
+    type Event = Event;
+
+    fn status(&self) -> MembershipStatus {
+        self.0.published.observer.status()
+    }
+
+    fn watch(&self) -> Watch<MembershipStatus> {
+        self.0.published.observer.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.0.published.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.0.driver.health()?;
+        self.0.published.observer.receiver().borrow().health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.0.driver.shutdown().await.into_stop()
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.0.driver.stopped().await.into_stop()
     }
 }
 
 /// A node is suspected from its first missed probe, or its leave, until it refutes or returns, or its tombstone expires.
 impl Liveness for Membership {
     fn is_suspected(&self, node: NodeId) -> bool {
-        self.0.published.status.borrow().suspected.contains(&node)
+        self.0.published.observer.receiver().borrow().suspected.contains(&node)
     }
 }
 

@@ -114,6 +114,11 @@ impl Swim {
         Members::new(live.chain([&self.local.member]).cloned().collect())
     }
 
+    /// Whether another running process holds this node's ID.
+    pub(crate) fn is_passive(&self) -> bool {
+        self.local.role == Role::Passive
+    }
+
     /// The seeds, without this node's own address.
     pub(crate) fn seeds(&self) -> impl Iterator<Item = &Arc<str>> {
         self.schedule.seeds()

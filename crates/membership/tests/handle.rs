@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt};
 use quorate_membership::swim::Packet;
 use quorate_membership::{
-    Config, Error, Event, Liveness, METADATA_MAX, Membership, NodeId, PROTOCOL, SeedError,
+    Config, Error, Event, Handle, Liveness, METADATA_MAX, Membership, NodeId, Outcome, PROTOCOL, SeedError,
 };
 use quorate_transport::{CallError, ClusterId, MemoryConfig, MemoryNetwork, Message, StatusCode, Transport};
 use tokio::time::{sleep, timeout};
@@ -67,6 +67,7 @@ async fn crashed_member_is_suspected_then_dropped_and_returns_at_a_new_address()
     nodes.pop();
     assert!(matches!(events.next().await, Some(Event::Suspected(member)) if member.id() == five));
     assert!(nodes[0].is_suspected(five) && nodes[0].members().member(five).is_some());
+    assert_eq!(Vec::from_iter(nodes[0].status().suspects()), [five]);
     assert!(matches!(events.next().await, Some(Event::Failed(member)) if member.id() == five));
     assert!(nodes[0].is_suspected(five) && nodes[0].members().member(five).is_none());
     converge(&nodes, 2 * SECOND).await;
@@ -274,4 +275,20 @@ async fn malformed_and_oversized_gossip_is_refused() {
     }
     sleep(30 * SECOND).await;
     assert_eq!(events.next().now_or_never(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_is_unhealthy_until_it_has_joined() {
+    let network = network();
+    let second = start(&network, 2, seeded());
+    assert_eq!(second.joined(SECOND).await.unwrap_err().outcome(), Outcome::Unknown);
+    assert!(second.health().unwrap_err().to_string().starts_with("not joined; seed memory:1: "));
+
+    let _first = start(&network, 1, seeded());
+    let mut changes = Handle::watch(&second);
+    while !changes.next().await.unwrap().has_joined() {}
+    assert_eq!((second.health(), second.status().members().len()), (Ok(()), 2));
+
+    second.shutdown().await;
+    assert_eq!(second.set_metadata("late").unwrap_err().outcome(), Outcome::NotDone);
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate_membership::{Config, Error, Event, Membership, SeedError};
+use quorate_membership::{Config, Error, Event, Handle, Membership, SeedError};
 use quorate_net::{ClusterId, Endpoint};
 use quorate_transport::{AddressError, Refusal};
 use tokio::time::timeout;
@@ -74,6 +74,7 @@ async fn duplicate_id_is_reported_and_the_survivor_keeps_it() {
     let mut events = futures_util::stream::select(first.events(), second.events());
     let conflict = async { while !matches!(events.next().await, Some(Event::Conflict { .. }) | None) {} };
     timeout(PATIENCE, conflict).await.expect("one of the two reports the conflict");
+    assert!([&first, &second].iter().any(|node| node.status().has_conflict() && node.health().is_err()));
 
     duplicate.shutdown().await;
     first.set_metadata("survivor").unwrap();

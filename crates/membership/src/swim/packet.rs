@@ -1,4 +1,4 @@
-//! The wire format, which `docs/design.md` describes.
+//! The wire format, which the [design](crate::manual::design) describes.
 
 use std::sync::Arc;
 

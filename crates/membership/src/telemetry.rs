@@ -1,0 +1,39 @@
+//! Metrics, compiled out without the `metrics` feature. [Operations](crate::manual::operations) lists them.
+#![cfg_attr(not(feature = "metrics"), allow(unused_variables))]
+
+use quorate_core::NodeId;
+
+use crate::{Event, MembershipStatus};
+
+pub(crate) fn status(node: NodeId, status: &MembershipStatus) {
+    #[cfg(feature = "metrics")]
+    for (name, count) in [
+        ("quorate_membership_members", status.members().len()),
+        ("quorate_membership_suspects", status.suspects().count()),
+    ] {
+        metrics::gauge!(name, "node" => node.to_string()).set(count as f64);
+    }
+}
+
+pub(crate) fn event(node: NodeId, event: &Event) {
+    #[cfg(feature = "metrics")]
+    {
+        let kind = match event {
+            Event::Joined(_) => "joined",
+            Event::Updated(_) => "updated",
+            Event::Suspected(_) => "suspected",
+            Event::Recovered(_) => "recovered",
+            Event::Failed(_) => "failed",
+            Event::Left(_) => "left",
+            Event::Conflict { .. } => "conflict",
+            Event::Lagged { .. } => return,
+        };
+        metrics::counter!("quorate_membership_events_total", "node" => node.to_string(), "kind" => kind)
+            .increment(1);
+    }
+}
+
+pub(crate) fn sync_failed(node: NodeId) {
+    #[cfg(feature = "metrics")]
+    metrics::counter!("quorate_membership_sync_failures_total", "node" => node.to_string()).increment(1);
+}
