@@ -11,7 +11,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use quorate_failure_detector::Method;
+use quorate_failure_detector::algorithm::Method;
 use quorate_failure_detector::trace::{Kind, Panel, Score, Trace, calibrate, svg};
 
 struct Options {

@@ -30,7 +30,8 @@ use crate::monitor::SPARED_INTERVALS;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{Adaptive, Beat, Detector, Time};
+/// use quorate_failure_detector::algorithm::{Adaptive, Beat, Detector};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Adaptive::new(Duration::from_millis(100), 3.0);
 /// for seq in 1..=2_000 {

@@ -11,7 +11,8 @@ use crate::schedule::Schedule;
 /// Use it when the detection time is prescribed. It does not adapt to the network or the load.
 ///
 /// ```
-/// use quorate_failure_detector::{Beat, Detector, Fixed, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Detector, Fixed};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Fixed::new();
 /// detector.heartbeat(Beat::new(Time::from_millis(1_000), 1));
@@ -56,7 +57,8 @@ impl Detector for Fixed {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{Beat, Chen, Detector, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Chen, Detector};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Chen::new(Duration::from_secs(1), 1_000);
 /// for seq in 1..=10 {
@@ -142,7 +144,8 @@ impl Detector for Chen {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{Beat, Bertier, Detector, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Bertier, Detector};
+/// use quorate_failure_detector::Time;
 ///
 /// // Every second heartbeat is `late` milliseconds late.
 /// let deadline = |late: u64| {
@@ -212,7 +215,8 @@ impl Detector for Bertier {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{Beat, Detector, Longest, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Detector, Longest};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Longest::new(Duration::from_secs(1), 100);
 /// for (seq, millis) in [(1, 1_000), (2, 2_500), (3, 3_000)] {

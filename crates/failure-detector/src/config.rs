@@ -1,6 +1,7 @@
+use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_core::Time;
+use quorate_core::{CheckConfig, InvalidConfig, Time};
 
 use crate::detector::SECOND;
 use crate::monitor::EARLY_PARTS;
@@ -8,7 +9,7 @@ use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, P
 
 /// Failure detector settings: a target false positive rate or a maximum detection time.
 ///
-/// Choose one of the two, and [`Quality`](crate::Quality) reports both as observed. The [`choosing`](crate::choosing)
+/// Choose one of the two, and [`Quality`](crate::Quality) reports both as observed. The [`choosing`](crate::manual::choosing)
 /// guide explains the trade-off.
 ///
 /// ```
@@ -21,26 +22,36 @@ use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, P
 /// assert!(failover.interval < leaders.interval);
 /// ```
 #[derive(Clone, PartialEq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct Config {
     /// The heartbeat interval, from 1 ms to 1 hour. Default: 1 s. It must be the same on all nodes. Detection takes at
     /// least one interval. Halving it doubles the traffic, which is about 60 bytes per heartbeat and peer.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub interval: Duration,
     /// The detection target. Default: one false positive per peer per hour.
     pub aim: Aim,
     /// How long to wait for a newly watched peer's first heartbeat, at least `interval`. Default: 10 s, which lets
     /// nodes that start together connect. [`every`](Self::every) raises it to three intervals, and
     /// [`for_detection_within`](Self::for_detection_within) to the detection time.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub first_wait: Duration,
     /// The maximum wait for a heartbeat, above `interval`. Default: 60 s; [`every`](Self::every) raises it to five
     /// intervals. It bounds detection time even after a bad history, such as a long partition.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub detection_max: Duration,
     /// The peer pause (garbage collection, VM migration) that [`Adaptive`] tolerates during warm-up. Default: 3 s.
     /// After 300 heartbeats it shrinks in inverse proportion to their count. It ends when the history is long enough to
     /// expect one false positive. It is also the acceptable pause of the [Akka preset](Aim::Phi).
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub pause: Duration,
     /// The minimum safety margin added to the interval, capped by `detection_max`. Default: 5 ms, which covers normal
     /// timer and scheduler delay. Without it, a very regular network would spend the false positive budget to save a
     /// few milliseconds. Applies only to [`Aim::MistakesPerHour`].
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub margin_min: Duration,
     /// How late this process may wake before it treats the delay as a local pause, above zero. Default: 250 ms. Capped
     /// at half the interval or 5 ms, whichever is longer.
@@ -48,12 +59,15 @@ pub struct Config {
     /// A local pause restarts the wait for each peer (see [`Monitor::skip`](crate::Monitor::skip)), so too small a
     /// value slows detection on a busy machine. A shorter stall above 2 ms postpones suspicion once by its own length,
     /// so that queued heartbeats can be read.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub local_pause: Duration,
     /// The maximum number of watched peers, from 1 to 1,000,000. Default: 10,000. Each uses about 10 kB.
     pub peers_max: usize,
 }
 
 /// The detection target of a [`Config`]: a false positive rate, a timeout, or an algorithm and threshold.
+///
+/// In TOML it is `{ mistakes_per_hour = 1.0 }`, `{ detect_within = "3s" }` or `{ level = ["phi", 8.0] }`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -67,6 +81,7 @@ pub struct Config {
 /// ```
 #[doc(alias("target", "threshold"))]
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum Aim {
     /// A long-run target for false positives per peer per hour, met by [`Adaptive`]. Must be above zero and at most the
@@ -74,7 +89,7 @@ pub enum Aim {
     MistakesPerHour(f64),
     /// A fixed timeout from the arrival of the last heartbeat. A crash is suspected within this time plus that
     /// heartbeat's network delay.
-    DetectWithin(Duration),
+    DetectWithin(#[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))] Duration),
     /// A built-in algorithm and a suspicion threshold in its unit.
     Level(Method, f64),
     /// Phi accrual with explicit settings and a φ threshold, such as `Aim::Phi(PhiConfig::akka(), 8.0)`.
@@ -90,7 +105,8 @@ pub enum Aim {
     /// | `phi_max` | 8, logistic model (Akka) | the threshold |
     Phi(PhiConfig, f64),
     /// A factory for a [`Custom`] detector, and a suspicion threshold in its unit. The factory receives the heartbeat
-    /// interval. It is called for each new peer and after each peer restart.
+    /// interval. It is called for each new peer and after each peer restart. It has no serde form.
+    #[cfg_attr(feature = "serde", serde(skip))]
     Custom(fn(Duration) -> Box<dyn Custom>, f64),
 }
 
@@ -156,49 +172,50 @@ impl Config {
     ///
     /// [`Error::Config`] for the first field that cannot work.
     pub fn validate(&self) -> Result<(), Error> {
-        let check =
-            |held: bool, field, reason| if held { Ok(()) } else { Err(Error::Config { field, reason }) };
-        let interval = self.interval;
-        check((INTERVAL_MIN..=INTERVAL_MAX).contains(&interval), "interval", "must be from 1 ms to 1 hour")?;
-        match self.aim {
-            Aim::MistakesPerHour(mistakes) => {
-                check(
-                    mistakes > 0.0 && mistakes <= self.beats_per_hour(),
-                    "aim",
-                    "must be above zero false positives per hour, and at most one per heartbeat",
-                )?;
-            }
+        self.check_rules(|field, _, reason| Error::Config { field, reason })
+    }
+
+    /// Applies the rules in order. `reject` gets the field, value and requirement of the first that is broken.
+    fn check_rules<E>(&self, reject: fn(&'static str, &dyn Debug, &'static str) -> E) -> Result<(), E> {
+        let check = |holds: bool, field, value: &dyn Debug, reason| match holds {
+            true => Ok(()),
+            false => Err(reject(field, value, reason)),
+        };
+        let &Self { interval, aim, first_wait, detection_max, local_pause, peers_max, .. } = self;
+        let is_in_range = (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval);
+        check(is_in_range, "interval", &interval, "must be from 1 ms to 1 hour")?;
+        let (holds, reason) = match aim {
+            Aim::MistakesPerHour(mistakes) => (
+                mistakes > 0.0 && mistakes <= self.beats_per_hour(),
+                "must be above zero false positives per hour, and at most one per heartbeat",
+            ),
             Aim::DetectWithin(time) => {
-                check(time > interval, "aim", "must be a detection time above the heartbeat interval")?
+                (time > interval, "must be a detection time above the heartbeat interval")
             }
             Aim::Level(_, level) | Aim::Phi(_, level) | Aim::Custom(_, level) => {
-                check(
-                    level > 0.0 && level.is_finite(),
-                    "aim",
-                    "must be a finite suspicion threshold above zero",
-                )?;
+                (level > 0.0 && level.is_finite(), "must be a finite suspicion threshold above zero")
             }
-        }
-        if let Aim::Phi(phi, _) = self.aim {
-            let phi = phi.following(interval, self.pause);
-            check(phi.window > 0, "window", "must be above zero")?;
-            check(!phi.first_interval.is_zero(), "first_interval", "must be above zero")?;
-            check(
-                phi.interval_max.is_none_or(|max| max >= interval),
-                "interval_max",
-                "must be at least the interval",
-            )?;
-            check(phi.phi_max.is_none_or(|max| max > 0.0), "phi_max", "must be above zero")?;
+        };
+        check(holds, "aim", &aim, reason)?;
+        if let Aim::Phi(phi, _) = aim {
+            let PhiConfig { window, first_interval, interval_max, phi_max, .. } =
+                phi.following(interval, self.pause);
+            check(window > 0, "window", &window, "must be above zero")?;
+            check(!first_interval.is_zero(), "first_interval", &first_interval, "must be above zero")?;
+            let holds = interval_max.is_none_or(|max| max >= interval);
+            check(holds, "interval_max", &interval_max, "must be at least the interval")?;
+            check(phi_max.is_none_or(|max| max > 0.0), "phi_max", &phi_max, "must be above zero")?;
         }
         check(
             self.trusts_punctual_peer(),
             "aim",
+            &aim,
             "suspects a punctual peer before each heartbeat; raise the threshold, or `first_interval` if it is set",
         )?;
-        check(self.first_wait >= interval, "first_wait", "must be at least the interval")?;
-        check(self.detection_max > interval, "detection_max", "must be above the interval")?;
-        check(!self.local_pause.is_zero(), "local_pause", "must be above zero")?;
-        check((1..=1_000_000).contains(&self.peers_max), "peers_max", "must be from 1 to 1,000,000")
+        check(first_wait >= interval, "first_wait", &first_wait, "must be at least the interval")?;
+        check(detection_max > interval, "detection_max", &detection_max, "must be above the interval")?;
+        check(!local_pause.is_zero(), "local_pause", &local_pause, "must be above zero")?;
+        check((1..=1_000_000).contains(&peers_max), "peers_max", &peers_max, "must be from 1 to 1,000,000")
     }
 
     /// The detector of one peer, and the level to ask it for.
@@ -276,6 +293,18 @@ impl Config {
 
     fn beats_per_hour(&self) -> f64 {
         3_600.0 * SECOND / self.interval.as_nanos() as f64
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.check_rules(|field, value, reason| {
+            let allowed =
+                reason.strip_prefix("must be ").unwrap_or("a threshold that trusts a punctual peer");
+            let invalid = InvalidConfig::new(field, value, allowed);
+            let is_phi = matches!(field, "window" | "first_interval" | "interval_max" | "phi_max");
+            if is_phi { invalid.within("aim") } else { invalid }
+        })
     }
 }
 

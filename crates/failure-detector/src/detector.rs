@@ -30,7 +30,8 @@ impl Beat {
 /// numbers, but must not panic on other input.
 ///
 /// ```
-/// use quorate_failure_detector::{Beat, Detector, Fixed, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Detector, Fixed};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Fixed::new();
 /// assert_eq!(detector.deadline(3.0), None);
@@ -64,7 +65,8 @@ pub trait Detector {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{Aim, Beat, BootId, Config, Detector, Monitor, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Detector};
+/// use quorate_failure_detector::{Aim, BootId, Config, Monitor, Time};
 ///
 /// /// Times out after a multiple of the longest interval.
 /// #[derive(Clone, Debug)]

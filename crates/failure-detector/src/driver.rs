@@ -1,26 +1,27 @@
+mod host;
+mod shared;
+mod telemetry;
+
 use std::collections::BTreeMap;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{BootId, Core, Liveness, NodeId, Time};
-use quorate_transport::{
-    Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Registration, Transport,
-};
-use tokio::sync::{Notify, broadcast, watch};
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use quorate_core::{Liveness, NodeId, Time};
+use quorate_driver::handle::{self, Stop, Unhealthy, Watch};
+use quorate_driver::network::Network;
+use quorate_driver::{Builder, Driver, Handle};
+use quorate_transport::{NodeIdentity, ProtocolId, Transport};
+use tokio::sync::{broadcast, watch};
 
-use crate::clock::Clock;
-use crate::detector::nanos;
-use crate::observed::{Gates, Observed};
+use self::host::{Link, Scheduler, SchedulerHost};
+pub(crate) use self::shared::Shared;
+use crate::observed::Observed;
 #[cfg(feature = "trace")]
 use crate::trace::Trace;
-use crate::{Config, Error, Event, Heartbeat, Input, Output, Quality, Status, Watcher};
+use crate::{Config, Error, Event, Heartbeat, Quality, Status, Watcher};
 
 /// The transport protocol ID of heartbeats. See [`Heartbeat::to_bytes`] for the format.
 pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
@@ -36,8 +37,9 @@ pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
 /// Dropping the handle stops the heartbeats, so peers will suspect this node. They see a new detector on the same
 /// transport as a restart.
 ///
-/// The task also stops if a [`Custom`](crate::Custom) detector panics or the runtime shuts down. A stopped detector
-/// suspects no peer, ends its [`Events`] streams and returns `false` from [`is_running`](Self::is_running).
+/// It also stops on [`Handle::shutdown`], if a [`Custom`](crate::Custom) detector panics, or if the runtime shuts down.
+/// A stopped detector suspects no peer, ends its [`Events`] streams and returns `false` from
+/// [`is_running`](Self::is_running).
 ///
 /// # Example
 ///
@@ -65,26 +67,17 @@ pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
 #[doc(alias("health check"))]
 pub struct FailureDetector {
     shared: Arc<Shared>,
-    task: JoinHandle<()>,
-    _registration: Registration,
+    driver: Driver<SchedulerHost>,
+    link: Link,
+    status: watch::Receiver<DetectorStatus>,
 }
 
-pub(crate) struct Shared {
-    state: Mutex<State>,
-    /// Wakes the task when a deadline moves before its wake-up time.
-    sooner: Notify,
-    clock: Clock,
-    /// Per-peer rate limits on traffic notifications.
-    pub(crate) gates: Gates,
-}
-
-struct State {
-    watcher: Watcher,
-    statuses: BTreeMap<NodeId, watch::Sender<Status>>,
-    /// `None` once the task has ended.
-    events: Option<broadcast::Sender<Event>>,
-    /// When the task wakes by itself.
-    wakes: Time,
+/// The watched peers of a [`FailureDetector`], from [`Handle::status`].
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct DetectorStatus {
+    /// The status of each watched peer.
+    pub peers: BTreeMap<NodeId, Status>,
 }
 
 impl FailureDetector {
@@ -102,26 +95,20 @@ impl FailureDetector {
         config
             .validate()
             .inspect_err(|error| tracing::error!("detector not started: {error} (got {config:?})"))?;
-        let interval = config.interval;
+        let (local, interval) = (transport.local().node, config.interval);
         // The boot ID outlives the detector, so each detector needs its own range of sequence numbers.
         let run = RUNS.fetch_add(1, Ordering::Relaxed);
-        let watcher = Watcher::new(transport.local().node, config, Time::ZERO)?.numbered_in_run(run);
-        let shared = Arc::new(Shared {
-            state: Mutex::new(State {
-                watcher,
-                statuses: BTreeMap::new(),
-                events: Some(broadcast::Sender::new(EVENTS_KEPT)),
-                wakes: Time::ZERO,
-            }),
-            sooner: Notify::new(),
-            clock: Clock::start(),
-            gates: Gates::new(nanos(interval) / NOTES_PER_INTERVAL),
+        let watcher = Watcher::new(local, config, Time::ZERO)?.numbered_in_run(run);
+        let builder = Builder::new().name(local).messages_max(1);
+        let (shared, status) = Shared::new(local, watcher, interval, builder.inbox().clone());
+        let receiver = shared.clone();
+        let network = Network::receive(transport, HEARTBEAT_PROTOCOL, move |from, message| {
+            receiver.hear(from, &message.body)
         });
-        let registration = transport
-            .register(HEARTBEAT_PROTOCOL, Arc::new(Ear(shared.clone())))
-            .map_err(|error| Error::Transport(error.to_string()))?;
-        let task = tokio::spawn(beat(Running(shared.clone()), transport, interval));
-        Ok(Self { shared, task, _registration: registration })
+        let link = Link::new(network.map_err(|error| Error::Transport(error.to_string()))?, interval);
+        let host = SchedulerHost { shared: shared.clone(), link: link.clone() };
+        let driver = builder.start(Scheduler::new(shared.clone()), host, ());
+        Ok(Self { shared, driver, link, status })
     }
 
     /// Starts monitoring `node` and sending it heartbeats. Has no effect if it is already watched.
@@ -130,27 +117,13 @@ impl FailureDetector {
     ///
     /// [`Error::Oneself`], [`Error::TooManyPeers`] or [`Error::Stopped`].
     pub fn watch(&self, node: NodeId) -> Result<(), Error> {
-        let now = self.shared.now();
-        let mut state = self.shared.lock();
-        if state.events.is_none() {
-            return Err(Error::Stopped);
-        }
-        let watched = state.watcher.watch(now, node);
-        drop(state);
-        if watched.is_ok() {
-            self.shared.gates.open(node);
-        }
-        self.shared.sooner.notify_one();
-        watched
+        self.shared.watch(node)
     }
 
     /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was watched.
     #[doc(alias("unwatch"))]
     pub fn forget(&self, node: NodeId) -> bool {
-        self.shared.gates.close(node);
-        let mut state = self.shared.lock();
-        state.statuses.remove(&node);
-        state.watcher.forget(node)
+        self.shared.forget(node)
     }
 
     /// Reports a pause during which the local clocks also stopped, so that peers are not suspected for it.
@@ -159,18 +132,12 @@ impl FailureDetector {
     /// detected automatically. `by` is capped at one year.
     #[doc(alias("VM pause"))]
     pub fn stood_still(&self, by: Duration) {
-        let by = by.min(SLEEP_MAX);
-        let mut state = self.shared.lock();
-        let now = self.shared.clock.now_awake();
-        state.watcher.stood_still(now, by);
-        self.shared.clock.miss(nanos(by));
-        drop(state);
-        self.shared.sooner.notify_one();
+        self.shared.stood_still(by.min(PAUSE_MAX));
     }
 
     /// Whether the detector's task is still running.
     pub fn is_running(&self) -> bool {
-        self.shared.lock().events.is_some()
+        self.shared.lock().is_running()
     }
 
     /// The peer's status, or `None` if it is not watched.
@@ -186,16 +153,12 @@ impl FailureDetector {
     /// Subscribes to a peer's latest status. Returns `None` if it is not watched.
     #[doc(alias("subscribe"))]
     pub fn follow(&self, node: NodeId) -> Option<watch::Receiver<Status>> {
-        let mut state = self.shared.lock();
-        let status = state.watcher.status(node)?;
-        Some(state.statuses.entry(node).or_insert_with(|| watch::Sender::new(status)).subscribe())
+        self.shared.lock().follow(node)
     }
 
     /// Subscribes to future status changes of all peers.
     pub fn events(&self) -> Events {
-        let events = self.shared.lock().events.clone();
-        // A stopped detector returns a stream that has already ended.
-        Events(events.unwrap_or_else(|| broadcast::Sender::new(1)).subscribe())
+        Events(self.shared.lock().subscribe())
     }
 
     /// The peer's observed detection time and false positives, or `None` if it is not watched.
@@ -239,9 +202,7 @@ impl FailureDetector {
     ///
     /// [`Error::Malformed`] if the bytes are not a heartbeat.
     pub fn hear(&self, from: NodeIdentity, heartbeat: &[u8]) -> Result<(), Error> {
-        let heartbeat = Heartbeat::from_bytes(heartbeat).ok_or(Error::Malformed)?;
-        self.shared.hear(from, heartbeat);
-        Ok(())
+        self.shared.hear(from, heartbeat)
     }
 }
 
@@ -270,15 +231,49 @@ impl FailureDetector {
     }
 }
 
+/// The detector is healthy while it runs on an open transport. Suspected peers do not affect its health.
+///
+/// The inherent `status` and `watch` take a peer, so write `Handle::status(&detector)` for those below.
+impl Handle for FailureDetector {
+    type Status = DetectorStatus;
+    type Event = Event;
+
+    fn status(&self) -> DetectorStatus {
+        self.status.borrow().clone()
+    }
+
+    fn watch(&self) -> Watch<DetectorStatus> {
+        self.status.clone().into()
+    }
+
+    fn events(&self) -> handle::Events<Event> {
+        self.shared.lock().subscribe().into()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.driver.health()?;
+        self.link.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.driver.shutdown().await.into_stop()
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.driver.stopped().await.into_stop()
+    }
+}
+
 impl Liveness for FailureDetector {
     fn is_suspected(&self, node: NodeId) -> bool {
         self.status(node) == Some(Status::Suspected)
     }
 }
 
+/// Does not wait for the driver, so that a new detector can start on the same transport at once.
 impl Drop for FailureDetector {
     fn drop(&mut self) {
-        self.task.abort();
+        self.link.close();
         self.shared.stop();
     }
 }
@@ -311,144 +306,10 @@ impl Events {
     }
 }
 
-impl Shared {
-    pub(crate) fn now(&self) -> Time {
-        self.clock.now()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Drops all peers and closes subscriptions. An `Observed` can keep the remaining state alive indefinitely.
-    fn stop(&self) {
-        self.gates.close_all();
-        let mut state = self.lock();
-        state.watcher.forget_all();
-        state.statuses.clear();
-        state.events = None;
-        drop(state);
-        self.sooner.notify_one();
-    }
-
-    fn hear(&self, from: NodeIdentity, heartbeat: Heartbeat) {
-        self.take(self.clock.now_awake(), Input::Heartbeat { from: from.node, boot: from.boot, heartbeat });
-    }
-
-    /// A message of the peer's arrived at this moment.
-    pub(crate) fn overhear(&self, from: NodeId, boot: Option<BootId>, at: Time) {
-        if self.gates.hear(from, at) {
-            self.take(self.now(), Input::Traffic { from, boot, at });
-        }
-    }
-
-    /// A message was sent to the peer, at this moment.
-    pub(crate) fn sent(&self, to: NodeId, at: Time) {
-        if self.gates.send(to, at) {
-            self.take(self.now(), Input::Sent { to, at });
-        }
-    }
-
-    /// Stops the detector if a custom one panics, because the transport may swallow the panic.
-    fn take(&self, now: Time, input: Input) {
-        let taken = catch_unwind(AssertUnwindSafe(|| self.handle(now, input)));
-        taken.unwrap_or_else(|panic| {
-            self.stop();
-            resume_unwind(panic)
-        });
-    }
-
-    fn handle(&self, now: Time, input: Input) {
-        let mut state = self.lock();
-        state.watcher.handle(now, input);
-        // Heartbeats are only sent when time passes, so there are events alone.
-        self.tell(&mut state, |_, _| {});
-        if state.watcher.deadline().is_some_and(|deadline| deadline < state.wakes) {
-            self.sooner.notify_one();
-        }
-    }
-
-    fn tell(&self, state: &mut State, mut send: impl FnMut(NodeId, Heartbeat)) {
-        while let Some(output) = state.watcher.poll() {
-            match output {
-                Output::Send { to, heartbeat } => send(to, heartbeat),
-                Output::Event(event) => {
-                    let (node, status) = match event {
-                        Event::Suspected { node, .. } => (node, Status::Suspected),
-                        Event::Trusted { node, .. } => (node, Status::Trusted),
-                        Event::Missed { .. } => continue,
-                    };
-                    if let Some(follower) = state.statuses.get(&node) {
-                        follower.send_replace(status);
-                    }
-                    if let Some(events) = &state.events {
-                        // There may be no subscribers.
-                        let _ = events.send(event);
-                    }
-                }
-            }
-        }
-    }
-}
-
-/// Stops the detector when the task ends for any reason.
-struct Running(Arc<Shared>);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
-}
-
-/// The one task: sends what is due and sleeps until the next deadline.
-async fn beat(running: Running, transport: Arc<dyn Transport>, interval: Duration) {
-    let shared = &running.0;
-    let mut sends = Vec::new();
-    loop {
-        let wakes = {
-            let now = shared.clock.now_awake();
-            let mut state = shared.lock();
-            if state.events.is_none() {
-                return;
-            }
-            state.watcher.handle(now, Input::Deadline);
-            shared.tell(&mut state, |to, heartbeat| sends.push((to, heartbeat)));
-            state.wakes = state.watcher.deadline().unwrap_or(Time::MAX);
-            state.wakes
-        };
-        for (to, heartbeat) in sends.drain(..) {
-            let message =
-                Message::new(HEARTBEAT_PROTOCOL, encode(heartbeat)).on_lane(Lane::Control).within(interval);
-            // A heartbeat that can't be sent is a lost one, and the next comes soon.
-            let _ = transport.try_send(to, message);
-        }
-        let wakes = Instant::now() + wakes.since(shared.now()).min(SLEEP_MAX);
-        tokio::select! {
-            () = tokio::time::sleep_until(wakes) => {}
-            () = shared.sooner.notified() => {}
-        }
-    }
-}
-
-struct Ear(Arc<Shared>);
-
-#[async_trait]
-impl Handler for Ear {
-    fn on_message(&self, from: NodeIdentity, message: Incoming) {
-        if let Some(heartbeat) = Heartbeat::from_bytes(&message.body) {
-            self.0.hear(from, heartbeat);
-        }
-    }
-}
-
 fn encode(heartbeat: Heartbeat) -> Bytes {
     Bytes::copy_from_slice(&heartbeat.to_bytes())
 }
 
-const EVENTS_KEPT: usize = 1_024;
-/// How often a peer's messages are told to the watcher. It bounds how far back the last sign of life may lie from what is known.
-const NOTES_PER_INTERVAL: u64 = 16;
-/// Detectors that were started in this process; wraps, as the numbers do.
+/// The number of detectors started in this process. It wraps, as the run in a sequence number does.
 static RUNS: AtomicU16 = AtomicU16::new(0);
-/// Tokio's timer refuses moments that are centuries away.
-const SLEEP_MAX: Duration = Duration::from_secs(365 * 86_400);
+const PAUSE_MAX: Duration = Duration::from_secs(365 * 86_400);

@@ -31,11 +31,8 @@ pub enum Error {
     /// The transport already has a handler for the heartbeat protocol, or was shut down.
     #[error("failure detector not started: {0}; it needs an open transport with no other heartbeat handler")]
     Transport(String),
-    /// The detector's task ended because a custom detector panicked or the runtime shut down. Drop the handle and start
-    /// a new one.
-    #[error(
-        "the failure detector has stopped after a panic or runtime shutdown; drop it and start a new one"
-    )]
+    /// The detector or its runtime was shut down, or a custom detector panicked. Drop the handle and start a new one.
+    #[error("the failure detector has stopped after a shutdown or panic; drop it and start a new one")]
     Stopped,
     /// A piggybacked heartbeat has the wrong length or an unknown version.
     #[error(
@@ -50,3 +47,5 @@ impl Error {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

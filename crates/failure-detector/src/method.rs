@@ -8,6 +8,7 @@ use crate::{Adaptive, Beat, Bertier, Chen, Custom, Detector, Fixed, Longest, Mod
 /// The built-in detection algorithms, for configuration and comparison.
 #[doc(alias("algorithm"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "kebab-case"))]
 pub enum Method {
     /// [`Adaptive`]: targets a false positive rate.
     Adaptive,

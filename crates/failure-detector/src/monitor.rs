@@ -15,7 +15,8 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_failure_detector::{BootId, Config, Heard, Monitor, Time};
+/// use quorate_failure_detector::protocol::Heard;
+/// use quorate_failure_detector::{BootId, Config, Monitor, Time};
 ///
 /// let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
 /// let mut peer = Monitor::new(&config, Time::ZERO)?;

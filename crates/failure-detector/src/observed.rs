@@ -68,7 +68,7 @@ impl Transport for Observed {
         let began = self.shared.now();
         let (answer, came) = self.dated(self.inner.call(to, message)).await;
         if matches!(answer, Ok(_) | Err(CallError::Remote(_))) {
-            self.shared.overhear(to, None, came);
+            self.shared.received(to, None, came);
             // A success proves that the request arrived after `began`. A rejected request may not have been counted.
             if answer.is_ok() {
                 self.shared.sent(to, began);
@@ -83,7 +83,7 @@ impl Transport for Observed {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         let shared = self.shared.clone();
-        self.inner.register(protocol, Arc::new(Overhearing { handler, shared }))
+        self.inner.register(protocol, Arc::new(ObservedHandler { handler, shared }))
     }
 
     fn events(&self) -> PeerEvents {
@@ -148,14 +148,14 @@ impl fmt::Debug for Observed {
     }
 }
 
-struct Overhearing {
+struct ObservedHandler {
     handler: Arc<dyn Handler>,
     shared: Arc<Shared>,
 }
 
-impl Handler for Overhearing {
+impl Handler for ObservedHandler {
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
-        self.shared.overhear(from.node, Some(from.boot), self.shared.now());
+        self.shared.received(from.node, Some(from.boot), self.shared.now());
         self.handler.on_message(from, message);
     }
 
@@ -169,7 +169,7 @@ impl Handler for Overhearing {
         'a: 'b,
         Self: 'b,
     {
-        self.shared.overhear(from.node, Some(from.boot), self.shared.now());
+        self.shared.received(from.node, Some(from.boot), self.shared.now());
         self.handler.on_call(from, call)
     }
 }

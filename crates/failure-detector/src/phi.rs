@@ -17,7 +17,8 @@ use crate::tail;
 /// clock and a threshold.
 ///
 /// ```
-/// use quorate_failure_detector::{Beat, Detector, Phi, PhiConfig, Time};
+/// use quorate_failure_detector::algorithm::{Beat, Detector, Phi, PhiConfig};
+/// use quorate_failure_detector::Time;
 ///
 /// let mut detector = Phi::new(PhiConfig::akka());
 /// for seq in 1..=10 {
@@ -51,6 +52,11 @@ pub struct Phi {
 /// The defaults tolerate no pause: with punctual heartbeats, φ reaches 8 when one is about 6 ms late. Set `pause` and
 /// `deviation_min` for your network, or start from [`akka`](Self::akka).
 #[derive(Clone, Copy, PartialEq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct PhiConfig {
     /// The distribution of intervals. Default: [`Model::Normal`].
     pub model: Model,
@@ -61,20 +67,24 @@ pub struct PhiConfig {
     /// The minimum standard deviation. Default: 1 ms. An idle LAN deviates by microseconds, so without a minimum any
     /// scheduler delay would cause suspicion. Unused by [`Model::Exponential`].
     #[doc(alias("min_std_deviation"))]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub deviation_min: Duration,
     /// The acceptable heartbeat pause, such as for garbage collection. Default: zero. It is added to the mean and
     /// delays each detection by its full length. For rare, long pauses it works better than a larger deviation. Unused
     /// by [`Model::Exponential`].
     #[doc(alias("acceptable_heartbeat_pause"))]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub pause: Duration,
     /// The initial interval estimate, above zero. Default: 1 s. Set it to the heartbeat interval. It seeds the window
     /// with two samples at ±25%, or one exact sample for [`Model::Exponential`].
     #[doc(alias("first_heartbeat_estimate"))]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub first_interval: Duration,
     /// The number of real samples after which the initial estimate is dropped, at least 1. Default: 8. `usize::MAX`
     /// keeps it until it leaves the window.
     pub first_until: usize,
     /// Excludes longer intervals from the window. Default: `None`.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration::option"))]
     pub interval_max: Option<Duration>,
     /// Excludes intervals in which φ reached this value. Default: `None`, so that the detector learns from false
     /// positives.
@@ -83,6 +93,7 @@ pub struct PhiConfig {
 
 /// The distribution that [`Phi`] assumes for heartbeat intervals.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Model {
     /// Normal, with the exact tail of [`tail`](crate::tail).
     Normal,
@@ -240,7 +251,8 @@ impl PhiConfig {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use quorate_failure_detector::{Aim, BootId, Config, Monitor, PhiConfig, Time};
+    /// use quorate_failure_detector::algorithm::PhiConfig;
+    /// use quorate_failure_detector::{Aim, BootId, Config, Monitor, Time};
     ///
     /// let interval = Duration::from_secs(10);
     /// let aim = Aim::Phi(PhiConfig::akka(), 8.0);

@@ -2,7 +2,7 @@
 //!
 //! ```
 //! use quorate_failure_detector::trace::{Kind, Trace, calibrate};
-//! use quorate_failure_detector::Method;
+//! use quorate_failure_detector::algorithm::Method;
 //! let trace = Kind::Wan.generate(7, 20_000);
 //! let (first, second) = trace.halves();
 //! let level = calibrate(Method::Chen, &first, 100.0);

@@ -26,7 +26,8 @@ use crate::{Config, Error, Event, Heard, Heartbeat, Input, Monitor, Output, Qual
 /// # Example
 ///
 /// ```
-/// use quorate_failure_detector::{Config, Core, Input, NodeId, Status, Time, Watcher};
+/// use quorate_failure_detector::protocol::{Core, Input};
+/// use quorate_failure_detector::{Config, NodeId, Status, Time, Watcher};
 ///
 /// let peer = NodeId::new(2);
 /// let mut watcher = Watcher::new(NodeId::new(1), Config::default(), Time::ZERO)?;

@@ -7,9 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, Liveness, NodeId, Time};
+use quorate_driver::handle::Stop;
 use quorate_failure_detector::{
-    Aim, Beat, Config, Detector, Error, Event, FailureDetector, Fixed, HEARTBEAT_PROTOCOL, Heartbeat, Status,
-    Trust,
+    Aim, Beat, Config, Detector, Error, Event, FailureDetector, Fixed, HEARTBEAT_PROTOCOL, Handle, Heartbeat,
+    Status, Trust,
 };
 use quorate_transport::{
     Body, CallError, Handler, Incoming, Lane, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
@@ -436,6 +437,7 @@ async fn a_panic_in_somebody_s_detector_ends_the_driver_and_does_not_go_unnotice
     assert_eq!(tokio::time::timeout(soon, events.next()).await, Ok(None));
     assert!(status.wait_for(|status| *status == Status::Suspected).await.is_err());
     assert!(!one.is_running());
+    assert!(matches!(one.stopped().await, Stop::Panic(message) if message.starts_with("a bug")));
     assert_eq!((one.watch(TWO), one.status(TWO)), (Err(Error::Stopped), None));
     assert_eq!(tokio::time::timeout(soon, one.events().next()).await, Ok(None));
     drop(one);
@@ -478,6 +480,7 @@ async fn a_panic_at_a_heartbeat_ends_the_driver_though_the_transport_swallows_it
     assert_eq!(events.next().await, Some(Event::Trusted { node: TWO, why: Trust::First }));
     assert_eq!(tokio::time::timeout(Duration::from_secs(10), events.next()).await, Ok(None));
     assert!(!one.is_running() && !one.is_suspected(TWO));
+    assert!(matches!(one.stopped().await, Stop::Panic(message) if message.starts_with("a bug")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -528,4 +531,38 @@ async fn a_detector_that_is_started_again_on_its_transport_is_trusted_at_once() 
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!((one.status(TWO), two.status(ONE)), (Some(Status::Trusted), Some(Status::Trusted)));
     assert_eq!(one.quality(TWO).map(|quality| quality.mistakes), Some(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_follows_the_watched_peers() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let (one, _transport) = start(&network, ONE);
+    let mut changes = Handle::watch(&one);
+    let mut next = async || Vec::from_iter(changes.next().await.expect("it runs").peers);
+    assert_eq!(next().await, []);
+    one.watch(TWO).expect("there is room");
+    assert_eq!(next().await, [(TWO, Status::Awaited)]);
+    assert_eq!(next().await, [(TWO, Status::Suspected)]);
+    assert_eq!(one.health(), Ok(()));
+    one.forget(TWO);
+    assert_eq!(next().await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_frees_the_protocol_while_the_handle_lives() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let (one, transport) = start(&network, ONE);
+    assert!(matches!(one.shutdown().await, Stop::Shutdown));
+    assert_eq!(one.watch(TWO), Err(Error::Stopped));
+    start_on(transport);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_fails_the_health_check() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let (one, _transport) = start(&network, ONE);
+    one.watch(TWO).expect("there is room");
+    network.crash(ONE);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(one.health().is_err_and(|why| why.is_stopped()));
 }
