@@ -7,7 +7,8 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use quorate_net::{Accepted, Acceptor, ClusterId, Connector, Endpoint, NodeId, Stream};
+use quorate_net::connection::{Accepted, Acceptor, Connector, Stream};
+use quorate_net::{ClusterId, Endpoint, NodeId};
 use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, Transport};
 use tokio::io::duplex;
 use tokio::sync::mpsc;

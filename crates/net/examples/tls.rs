@@ -6,7 +6,8 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_net::{ClusterId, ClusterNames, Endpoint, NodeId, NodeNames, Tcp, Tls, TlsConfig, TlsMaterial};
+use quorate_net::tls::{ClusterNames, NodeNames, Tls, TlsConfig, TlsMaterial};
+use quorate_net::{ClusterId, Endpoint, NodeId, Tcp};
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, ProtocolId, Status, Transport,
 };

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use quorate_core::{CheckConfig, InvalidConfig};
 use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
 
 use crate::StartError;
@@ -21,6 +22,11 @@ use crate::StartError;
 /// assert!(config.check().is_ok());
 /// ```
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct EndpointConfig {
     /// Maximum body size in bytes, sent or received: 1 MiB to 1 GiB. Default: 4 MiB.
@@ -78,6 +84,7 @@ pub struct EndpointConfig {
     pub bulk_streams_max: usize,
     /// Idle timeout of a bulk stream. It must cover the receiver's time to store the last data and respond. Default: 60
     /// s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub bulk_idle_max: Duration,
     /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's slot. Further
     /// handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default: 1,024.
@@ -87,17 +94,22 @@ pub struct EndpointConfig {
     /// Timeout for connecting, and again for the handshake. Allow several round trips to the farthest peer. Default: 3
     /// s.
     #[doc(alias = "connect_timeout")]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub handshake_timeout: Duration,
     /// Initial reconnect backoff, before jitter. Default: 50 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_min: Duration,
     /// Maximum reconnect backoff, at least [`backoff_min`](Self::backoff_min). A returning peer may wait this long
     /// unless it connects first. Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
     /// Retry delay after a rejected handshake, before jitter. It also applies when the peer is at its connection limit.
     /// Default: 10 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refused_retry: Duration,
     /// Idle time before a keepalive ping. Default: 2 s.
     #[doc(alias = "keepalive")]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub ping_interval: Duration,
     /// Keepalive timeout: a connection without peer activity for this long is closed, and its calls fail. Default: 6 s.
     ///
@@ -105,6 +117,7 @@ pub struct EndpointConfig {
     /// because only the dialling side sends keepalives. Received data and progress of a blocked write both count as
     /// activity. A peer that sends but reads no responses for four times this long is also disconnected.
     #[doc(alias = "idle_timeout")]
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub silence_max: Duration,
     /// Maximum age of an [authenticated](crate::Stream::proven) connection. Renewal checks the certificates again.
     /// Default: 1 hour.
@@ -114,6 +127,7 @@ pub struct EndpointConfig {
     /// [`connection_age_grace`](Self::connection_age_grace) fail with `Indeterminate`, and bulk streams with `Lost`.
     ///
     /// It must be at least four times the grace period. Use the same value on all nodes.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub connection_age_max: Duration,
     /// Time limit for each phase of a connection renewal. Default: 10 s.
     ///
@@ -123,9 +137,11 @@ pub struct EndpointConfig {
     /// 4. Wait for the peer to read them.
     ///
     /// The accepting side closes a connection that outlives the maximum age by four grace periods.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub connection_age_grace: Duration,
     /// Time limit for [`shutdown`](crate::Endpoint::shutdown). Individual connections get a fraction of it to close.
     /// Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub shutdown_max: Duration,
     /// Seed for jitter, for reproducible tests. The default, `None`, uses operating system randomness.
     pub seed: Option<u64>,
@@ -171,6 +187,11 @@ impl EndpointConfig {
     /// [`StartError::Config`] with the first invalid field. Its value is logged as an error.
     #[doc(alias = "validate")]
     pub fn check(&self) -> Result<(), StartError> {
+        self.check_rules()
+            .map_err(|broken| broken.report("endpoint", |field, range| StartError::Config { field, range }))
+    }
+
+    fn check_rules(&self) -> Result<(), BrokenRule> {
         let calls_in = 1..=self.calls_in_max;
         let rules: &[Rule<'_>] = &[
             (
@@ -247,18 +268,44 @@ impl EndpointConfig {
             ("silence_max", &self.silence_max, A_DAY, self.silence_max <= DURATION_MAX),
             ("shutdown_max", &self.shutdown_max, A_DAY, self.shutdown_max <= DURATION_MAX),
         ];
-        check("endpoint", rules).map_err(|(field, range)| StartError::Config { field, range })
+        check(rules)
+    }
+}
+
+impl CheckConfig for EndpointConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.check_rules()?)
     }
 }
 
 /// A field's name, value and range, and whether the value is in the range.
 pub(crate) type Rule<'a> = (&'static str, &'a dyn Debug, &'static str, bool);
 
-/// Returns the field and range of the first broken rule. Its value is logged, because the error types cannot hold it.
-pub(crate) fn check(config: &str, rules: &[Rule<'_>]) -> Result<(), (&'static str, &'static str)> {
+pub(crate) struct BrokenRule {
+    field: &'static str,
+    value: String,
+    range: &'static str,
+}
+
+/// Finds the first rule that does not hold.
+pub(crate) fn check(rules: &[Rule<'_>]) -> Result<(), BrokenRule> {
     let Some(&(field, value, range, _)) = rules.iter().find(|(.., holds)| !holds) else { return Ok(()) };
-    tracing::error!("invalid {config} config: {field} is {value:?}, but must be {range}");
-    Err((field, range))
+    Err(BrokenRule { field, value: format!("{value:?}"), range })
+}
+
+impl BrokenRule {
+    /// Builds an error from the field and range. The value is logged, because the error types cannot hold it.
+    pub(crate) fn report<E>(self, config: &str, error: fn(&'static str, &'static str) -> E) -> E {
+        let Self { field, value, range } = self;
+        tracing::error!("invalid {config} config: {field} is {value}, but must be {range}");
+        error(field, range)
+    }
+}
+
+impl From<BrokenRule> for InvalidConfig {
+    fn from(BrokenRule { field, value, range }: BrokenRule) -> Self {
+        Self::new(field, format_args!("{value}"), range)
+    }
 }
 
 /// Keeps deadline arithmetic from overflowing.

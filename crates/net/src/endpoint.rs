@@ -1,5 +1,6 @@
 mod builder;
 mod bulk;
+mod handle;
 mod peers;
 
 use std::collections::BTreeMap;
@@ -13,9 +14,10 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Rng};
+use quorate_driver::handle::Stop;
 use quorate_transport::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEventSender, PeerEvents, ProtocolId, Reason,
-    RegisterError, Registration, SendError, Transport,
+    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
+    Registration, SendError, Transport,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -28,6 +30,7 @@ use crate::handshake::{Class, Hello, within};
 use crate::inbound::Services;
 use crate::link::Link;
 use crate::peer::{Location, Peer};
+use crate::status::Reporter;
 use crate::{Connector, EndpointConfig, Stream};
 
 /// A [`Transport`] over TCP, TLS, QUIC or any other byte stream.
@@ -36,7 +39,7 @@ use crate::{Connector, EndpointConfig, Stream};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use quorate_net::{ClusterId, Endpoint, NodeId};
-/// use quorate_transport::{PeerEvent, Transport};
+/// use quorate_transport::PeerEvent;
 ///
 /// let cluster = ClusterId::new(1);
 /// let one = Endpoint::builder(cluster, NodeId::new(1)).bind("127.0.0.1:0").await?;
@@ -86,7 +89,7 @@ pub struct Endpoint {
     closing: watch::Sender<bool>,
     /// How many tasks are alive: the listener, and one for each link.
     alive: watch::Sender<usize>,
-    tasks: Mutex<Vec<AbortHandle>>,
+    tasks: Arc<Mutex<Vec<AbortHandle>>>,
     runtime: Handle,
 }
 
@@ -94,7 +97,7 @@ pub(crate) struct Shared {
     pub(crate) local: NodeIdentity,
     pub(crate) config: EndpointConfig,
     pub(crate) services: Services,
-    pub(crate) events: PeerEventSender,
+    pub(crate) reporter: Arc<Reporter>,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) boots: Boots,
     /// When this boot started, in nanoseconds since 1970.
@@ -186,17 +189,31 @@ impl Endpoint {
     ///
     /// If the future is dropped, draining continues without a time limit until the endpoint is dropped. Call deadlines
     /// still apply. `drain` can be called again; among concurrent calls, the earliest limit applies.
+    /// [`Handle::stopped`](crate::Handle::stopped) waits for a call that completes.
     #[doc(alias = "graceful shutdown")]
     pub async fn drain(&self, by: Duration) {
+        self.start_drain(by).await;
+    }
+
+    /// Subscribes to peer connectivity, as [`Transport::events`] does.
+    // Inherent, so that the call is not ambiguous when both `Transport` and `Handle` are in scope.
+    pub fn events(&self) -> PeerEvents {
+        self.shared.reporter.transport_events()
+    }
+
+    /// Refuses new work at once, and returns the rest of the drain.
+    fn start_drain(&self, by: Duration) -> impl Future<Output = ()> + Send + use<> {
         self.closing.send_replace(true);
         for peer in self.shared.peers() {
             peer.links().for_each(|link| link.close());
         }
-        let mut alive = self.alive.subscribe();
-        let ended = alive.wait_for(|alive| *alive == 0);
-        let _ = tokio::time::timeout(by, ended).await;
-        self.cut();
-        self.shared.connector.shutdown().await;
+        let (shared, tasks, mut alive) = (self.shared.clone(), self.tasks.clone(), self.alive.subscribe());
+        async move {
+            let _ = tokio::time::timeout(by, alive.wait_for(|alive| *alive == 0)).await;
+            abort(&shared, &tasks);
+            shared.connector.shutdown().await;
+            shared.reporter.stopped(Stop::Shutdown);
+        }
     }
 
     #[inline]
@@ -210,7 +227,7 @@ impl Endpoint {
         if *self.closing.borrow() { Reason::Closed } else { Reason::UnknownPeer }
     }
 
-    /// Runs a task that [`cut`](Self::cut) aborts, and whose end [`shutdown`](Self::shutdown) waits for.
+    /// Runs a task that [`abort`] ends, and whose end [`shutdown`](Self::shutdown) waits for.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let alive = Alive::new(self.alive.clone());
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -221,17 +238,18 @@ impl Endpoint {
         });
         tasks.push(task.abort_handle());
     }
+}
 
-    fn cut(&self) {
-        for task in self.tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
-            task.abort();
-        }
-        for peer in self.shared.peers() {
-            peer.links().for_each(|link| link.end());
-        }
-        self.shared.services.registry.close();
-        self.shared.services.bulk.close();
+/// Ends the tasks and connections, and releases the handlers.
+fn abort(shared: &Shared, tasks: &Mutex<Vec<AbortHandle>>) {
+    for task in tasks.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
+        task.abort();
     }
+    for peer in shared.peers() {
+        peer.links().for_each(|link| link.end());
+    }
+    shared.services.registry.close();
+    shared.services.bulk.close();
 }
 
 /// Counts a task as alive for as long as its future exists, however that ends.
@@ -285,7 +303,7 @@ impl Transport for Endpoint {
     }
 
     fn events(&self) -> PeerEvents {
-        self.shared.events.listen()
+        Self::events(self)
     }
 
     fn body_max(&self) -> usize {
@@ -338,7 +356,8 @@ impl Transport for Endpoint {
 impl Drop for Endpoint {
     fn drop(&mut self) {
         self.closing.send_replace(true);
-        self.cut();
+        abort(&self.shared, &self.tasks);
+        self.shared.reporter.stopped(Stop::Shutdown);
     }
 }
 
@@ -347,6 +366,3 @@ impl fmt::Debug for Endpoint {
         write!(f, "Endpoint({} at {})", self.shared.local, self.address)
     }
 }
-
-/// How many peer events a slow listener may be behind.
-const EVENTS_KEPT: usize = 256;

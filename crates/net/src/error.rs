@@ -60,3 +60,13 @@ impl StartError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(StartError, crate::BulkError);
+#[cfg(feature = "dns")]
+quorate_core::impl_has_outcome!(crate::DnsError);
+#[cfg(feature = "quic")]
+quorate_core::impl_has_outcome!(crate::QuicError);
+#[cfg(feature = "tls")]
+quorate_core::impl_has_outcome!(crate::TlsError);
+#[cfg(unix)]
+quorate_core::impl_has_outcome!(crate::UnixError);

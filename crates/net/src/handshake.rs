@@ -111,7 +111,7 @@ impl Objection {
     }
 }
 
-/// The handshake message. `FORMAT.md` gives the layout.
+/// The handshake message. The [wire format](crate::manual::format) gives the layout.
 ///
 /// The accepting side always replies, so both sides evaluate the same two hellos and reach the same verdict.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -21,6 +21,7 @@ use crate::guests::Invitation;
 use crate::handshake::Class;
 use crate::inbound::Inbound;
 use crate::seldom::Seldom;
+use crate::status::Reporter;
 use crate::{Accepted, Acceptor};
 
 pub(crate) struct Listener {
@@ -75,7 +76,8 @@ impl Listener {
         mut invited: mpsc::Receiver<(NodeId, Invitation)>,
     ) {
         let mut closing = self.closing.clone();
-        let mut failing = Failing::default();
+        let mut failing =
+            Failing { resume: None, warnings: Seldom::default(), reporter: self.shared.reporter.clone() };
         loop {
             tokio::select! {
                 biased;
@@ -88,11 +90,12 @@ impl Listener {
                 Some(_) = self.connections.join_next() => {}
                 accepted = failing.accept(&acceptor) => match accepted {
                     Ok(accepted) => {
-                        failing.resume = None;
+                        failing.recover();
                         self.welcome(|arriving| arriving.accept(accepted));
                     }
                     Err(error) => failing.note(&error),
                 },
+                () = failing.quiet() => failing.recover(),
                 Some((node, invitation)) = invited.recv() => {
                     self.welcome(|arriving| arriving.reverse(node, invitation));
                 }
@@ -195,10 +198,10 @@ impl Listener {
 }
 
 /// Backoff after accept errors, which usually mean that file descriptors are exhausted.
-#[derive(Default)]
 struct Failing {
     resume: Option<Instant>,
     warnings: Seldom,
+    reporter: Arc<Reporter>,
 }
 
 impl Failing {
@@ -209,8 +212,25 @@ impl Failing {
         acceptor.accept().await
     }
 
+    /// Waits until the errors have ceased. An unready node may get no connection that would prove it.
+    async fn quiet(&self) {
+        match self.resume {
+            Some(resume) => sleep_until(resume + ACCEPT_QUIET).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn recover(&mut self) {
+        if self.resume.take().is_some() {
+            self.reporter.set_listener_error(None);
+        }
+    }
+
     fn note(&mut self, error: &io::Error) {
-        self.resume = Some(Instant::now() + ACCEPT_PAUSE);
+        // One error may concern only one connection.
+        if self.resume.replace(Instant::now() + ACCEPT_PAUSE).is_some() {
+            self.reporter.set_listener_error(Some(error.to_string()));
+        }
         if self.warnings.is_due() {
             tracing::warn!(%error, "cannot accept connections, retrying; check the open file limit");
         }
@@ -224,3 +244,5 @@ async fn closed(closing: &mut watch::Receiver<bool>) {
 
 /// How long to wait after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How long accepting must go without an error before the listener counts as recovered.
+const ACCEPT_QUIET: Duration = Duration::from_secs(1);

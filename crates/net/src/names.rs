@@ -28,7 +28,8 @@ use crate::{Connector, Stream, waiter};
 /// Make it the outermost connector, around TLS. Numeric addresses such as `10.0.0.7:7000` bypass the resolver.
 ///
 /// ```
-/// use quorate_net::{Names, SystemResolver, Tcp};
+/// use quorate_net::resolve::{Names, SystemResolver};
+/// use quorate_net::Tcp;
 ///
 /// let connector = Names::new(Tcp, SystemResolver);
 /// ```

@@ -16,7 +16,7 @@ use quinn::{
     ConnectionError, Incoming, ServerConfig, TransportConfig, TransportErrorCode, ValidationTokenConfig,
     VarInt,
 };
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{CheckConfig, InvalidConfig, NodeId, Outcome};
 use quorate_transport::{Mistrust, Refusal};
 use rustls::AlertDescription;
 use rustls::pki_types::CertificateDer;
@@ -24,7 +24,7 @@ use thiserror::Error;
 
 use self::sockets::Sockets;
 use self::writer::Writer;
-use crate::config::{Rule, check};
+use crate::config::{BrokenRule, Rule, check};
 use crate::names::lookup;
 use crate::race::race;
 use crate::tls::refusal_of_alert;
@@ -39,7 +39,9 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// CPU per byte.
 ///
 /// ```no_run
-/// use quorate_net::{ClusterId, ClusterNames, Quic, QuicConfig, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::quic::{Quic, QuicConfig};
+/// use quorate_net::tls::{ClusterNames, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::ClusterId;
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
 /// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
@@ -61,11 +63,18 @@ pub struct Quic;
 
 /// QUIC limits and timeouts.
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct QuicConfig {
     /// Idle time before a keepalive packet, above zero. This also refreshes NAT mappings. Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub keep_alive: Duration,
     /// Idle timeout, above [`keep_alive`](Self::keep_alive) and at most one hour. Default: 6 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub idle_max: Duration,
     /// Flow-control window per connection in bytes: 64 KiB to 1 GiB. Default: 4 MiB.
     ///
@@ -137,7 +146,9 @@ impl Quic {
         tls: &Tls,
         config: QuicConfig,
     ) -> Result<(QuicConnector, QuicAcceptor), QuicError> {
-        config.check()?;
+        config
+            .check_rules()
+            .map_err(|broken| broken.report("QUIC", |field, range| QuicError::Config { field, range }))?;
         let failed = |source| QuicError::Bind { address: address.to_owned(), source };
         let resolved = lookup(address).await.map_err(failed)?;
         let nowhere = || failed(io::ErrorKind::NotFound.into());
@@ -159,15 +170,21 @@ impl Quic {
     }
 }
 
+impl CheckConfig for QuicConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.check_rules()?)
+    }
+}
+
 impl QuicConfig {
-    fn check(&self) -> Result<(), QuicError> {
+    fn check_rules(&self) -> Result<(), BrokenRule> {
         let rules: &[Rule<'_>] = &[
             ("keep_alive", &self.keep_alive, "above zero", !self.keep_alive.is_zero()),
             ("idle_max", &self.idle_max, "above keep_alive", self.idle_max > self.keep_alive),
             ("idle_max", &self.idle_max, "at most an hour", self.idle_max <= Duration::from_secs(3600)),
             ("window", &self.window, "64 KiB to 1 GiB", (64 << 10..=1 << 30).contains(&self.window)),
         ];
-        check("QUIC", rules).map_err(|(field, range)| QuicError::Config { field, range })
+        check(rules)
     }
 
     fn transport(&self) -> TransportConfig {

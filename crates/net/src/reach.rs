@@ -1,14 +1,16 @@
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::NodeId;
-use quorate_transport::{NodeIdentity, PeerEvent, PeerEventSender, Reason};
+use quorate_transport::{NodeIdentity, PeerEvent, Reason};
+
+use crate::status::Reporter;
 
 /// Emits one peer's events until it is removed.
 ///
 /// Connections that are still draining after removal emit nothing, because the node may have been added again.
 pub(crate) struct Reach {
     node: NodeId,
-    events: PeerEventSender,
+    reporter: Arc<Reporter>,
     state: Mutex<State>,
 }
 
@@ -19,8 +21,8 @@ struct State {
 }
 
 impl Reach {
-    pub(crate) fn new(node: NodeId, events: PeerEventSender) -> Self {
-        Self { node, events, state: Mutex::default() }
+    pub(crate) fn new(node: NodeId, reporter: Arc<Reporter>) -> Self {
+        Self { node, reporter, state: Mutex::default() }
     }
 
     pub(crate) fn tell(&self, event: PeerEvent) {
@@ -33,12 +35,12 @@ impl Reach {
             PeerEvent::Down { .. } => state.up = None,
             _ => {}
         }
-        self.events.tell(event);
+        self.reporter.emit(event);
     }
 
     pub(crate) fn forget_refusal(&self) {
         if !self.lock().is_removed {
-            self.events.forget_refusal(self.node);
+            self.reporter.forget_refusal(self.node);
         }
     }
 
@@ -46,9 +48,9 @@ impl Reach {
     pub(crate) fn remove(&self, why: Reason) {
         let mut state = self.lock();
         state.is_removed = true;
-        self.events.forget_refusal(self.node);
+        self.reporter.forget_refusal(self.node);
         if let Some(peer) = state.up.take() {
-            self.events.tell(PeerEvent::Down { peer, why });
+            self.reporter.emit(PeerEvent::Down { peer, why });
         }
     }
 

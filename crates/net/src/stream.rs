@@ -26,7 +26,8 @@ use crate::frame::Integrity;
 /// methods.
 ///
 /// ```
-/// use quorate_net::{Connector, NodeId, Stream, Tcp};
+/// use quorate_net::connection::{Connector, Stream};
+/// use quorate_net::{NodeId, Tcp};
 ///
 /// struct LoggedTcp;
 ///
@@ -104,7 +105,7 @@ pub trait Connector: Send + Sync + 'static {
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::io;
-/// use quorate_net::{Accepted, Acceptor, Stream};
+/// use quorate_net::connection::{Accepted, Acceptor, Stream};
 /// use tokio::sync::{Mutex, mpsc};
 ///
 /// /// Accepts in-memory pipes from a channel.

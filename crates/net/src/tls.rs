@@ -39,7 +39,8 @@ use crate::Stream;
 /// [`acceptor`](Self::acceptor). Clones share the certificates.
 ///
 /// ```no_run
-/// use quorate_net::{ClusterId, ClusterNames, Endpoint, StartError, Tcp, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::tls::{ClusterNames, Tls, TlsConfig, TlsMaterial};
+/// use quorate_net::{ClusterId, Endpoint, StartError, Tcp};
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
 /// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
@@ -84,6 +85,11 @@ pub(crate) struct Current {
 
 /// [`Tls`] settings that cannot be reloaded.
 #[derive(Clone, Copy, Default, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct TlsConfig {
     /// The cryptography provider. Default: [`TlsProvider::Ring`].
@@ -94,6 +100,7 @@ pub struct TlsConfig {
 
 /// The cryptography provider for TLS.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum TlsProvider {
     /// `ring`, which needs only a C compiler to build. It has no post-quantum key exchange.
@@ -108,6 +115,7 @@ pub enum TlsProvider {
 /// The TLS client authentication policy.
 #[doc(alias = "ClientAuth")]
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum ClientProof {
     /// Clients must present a trusted certificate for the node ID that they claim.
     #[default]

@@ -6,13 +6,14 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{CheckConfig, InvalidConfig, NodeId, Outcome};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::address::{invalid, trim};
+use crate::config::{BrokenRule, check};
 use crate::{Accepted, Acceptor, Connector, Stream};
 
 /// Unix domain socket connections. Addresses are file system paths.
@@ -23,7 +24,8 @@ use crate::{Accepted, Acceptor, Connector, Stream};
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_net::{ClusterId, Endpoint, NodeId, Unix, UnixConfig};
+/// use quorate_net::connection::{Unix, UnixConfig};
+/// use quorate_net::{ClusterId, Endpoint, NodeId};
 ///
 /// let dir = tempfile::tempdir()?;
 /// let acceptor = Unix::bind(dir.path().join("node-1.sock"), UnixConfig::default())?;
@@ -37,6 +39,11 @@ pub struct Unix;
 
 /// Settings of a listening Unix socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct UnixConfig {
     /// The socket's permissions, 0 to `0o777`. Linux requires write permission to connect; some systems check only the
@@ -108,16 +115,18 @@ impl UnixError {
     }
 }
 
+impl CheckConfig for UnixConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.check_rules()?)
+    }
+}
+
 impl UnixConfig {
-    fn check(self) -> Result<(), UnixError> {
-        crate::config::check(
-            "Unix socket",
-            &[
-                ("mode", &format_args!("{:#o}", self.mode), "0 to 0o777", self.mode <= 0o777),
-                ("backlog", &self.backlog, "1 to 65,535", self.backlog > 0),
-            ],
-        )
-        .map_err(|(field, range)| UnixError::Config { field, range })
+    fn check_rules(self) -> Result<(), BrokenRule> {
+        check(&[
+            ("mode", &format_args!("{:#o}", self.mode), "0 to 0o777", self.mode <= 0o777),
+            ("backlog", &self.backlog, "1 to 65,535", self.backlog > 0),
+        ])
     }
 }
 
@@ -139,7 +148,9 @@ impl Unix {
     ///
     /// If called outside a Tokio runtime.
     pub fn bind(path: impl AsRef<Path>, config: UnixConfig) -> Result<UnixAcceptor, UnixError> {
-        config.check()?;
+        config.check_rules().map_err(|broken| {
+            broken.report("Unix socket", |field, range| UnixError::Config { field, range })
+        })?;
         let path = path.as_ref().to_owned();
         // The system would choose a name that no file has.
         if path.as_os_str().is_empty() {

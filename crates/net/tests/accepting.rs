@@ -10,7 +10,7 @@ use crate::roads::{
 };
 use async_trait::async_trait;
 use quorate_core::{BootId, NodeId, Outcome};
-use quorate_net::{Accepted, Acceptor, Endpoint};
+use quorate_net::{Accepted, Acceptor, Endpoint, Handle};
 use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Reason, Refusal, Transport};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -47,6 +47,9 @@ async fn a_replaced_boot_does_not_displace_its_successor() {
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
     assert!(matches!(soon(told.next()).await, Some(PeerEvent::Down { .. })));
     assert_eq!(refusal(&mut told).await, Refusal::OldBoot);
+    assert!(before.health().is_err_and(|why| !why.is_stopped()) && after.health().is_ok());
+    assert_eq!(before.status().refused, [(TWO, Refusal::OldBoot)].into());
+    assert_eq!((before.status().connected, after.status().connected), ([].into(), [TWO].into()));
     // Told once, and tried again slowly.
     let dialled = lines.dialled().len();
     let began = Instant::now();

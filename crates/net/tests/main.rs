@@ -13,6 +13,7 @@ mod certificates;
 mod conformance;
 mod dns;
 mod endpoint;
+mod handle;
 mod hostile;
 mod lanes;
 mod leaving;

@@ -5,15 +5,17 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use quorate_core::{BootId, ClusterId, NodeId, Rng};
-use quorate_transport::{NodeIdentity, PeerEventSender, Registry};
+use quorate_transport::{NodeIdentity, Registry};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-use super::{EVENTS_KEPT, Endpoint, Shared};
+use super::handle::ListenerGuard;
+use super::{Endpoint, Shared};
 use crate::boots::Boots;
 use crate::bulk::BulkRegistry;
 use crate::inbound::{CallLimits, Services};
 use crate::listen::Listener;
+use crate::status::Reporter;
 use crate::{Accepted, Acceptor, Connector, EndpointConfig, Names, StartError, SystemResolver, Tcp, address};
 
 /// Configures and starts an [`Endpoint`]. Created by [`Endpoint::builder`].
@@ -164,7 +166,7 @@ impl Builder {
                 warnings: Arc::default(),
             },
             config,
-            events: PeerEventSender::new(EVENTS_KEPT),
+            reporter: Reporter::new(),
             connector: Arc::new(connector),
             boots: Boots::new(boots_max),
             started: now(),
@@ -174,10 +176,14 @@ impl Builder {
             rng: Mutex::new(Rng::from_seed(seed)),
         });
         let (closing, closed) = watch::channel(false);
+        let guard = ListenerGuard { reporter: shared.reporter.clone(), closing: closed.clone() };
         let listening = Listener::new(shared.clone(), closed).run(acceptor, invited);
-        let (alive, tasks) = (watch::Sender::new(0), Mutex::default());
+        let (alive, tasks) = (watch::Sender::new(0), Arc::default());
         let endpoint = Endpoint { shared, address, advertised, closing, alive, tasks, runtime };
-        endpoint.spawn(listening);
+        endpoint.spawn(async move {
+            let _guard = guard;
+            listening.await;
+        });
         for (node, address) in peers {
             endpoint.set_peer(node, address);
         }

@@ -20,7 +20,8 @@ impl Endpoint {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use std::sync::Arc;
     /// use bytes::Bytes;
-    /// use quorate_net::{BulkHandler, BulkOffer, BulkOpen, ClusterId, Endpoint, NodeId};
+    /// use quorate_net::bulk::{BulkHandler, BulkOffer, BulkOpen};
+    /// use quorate_net::{ClusterId, Endpoint, NodeId};
     /// use quorate_transport::{ProtocolId, Status};
     ///
     /// struct Snapshots;

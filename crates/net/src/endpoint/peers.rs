@@ -161,7 +161,7 @@ impl Endpoint {
 
     fn add_peer(&self, locked: &MutexGuard<'_, Guests>, node: NodeId, location: Location) -> Arc<Peer> {
         let config = &self.shared.config;
-        let peer = Arc::new(Peer::new(location, Reach::new(node, self.shared.events.clone()), config));
+        let peer = Arc::new(Peer::new(location, Reach::new(node, self.shared.reporter.clone()), config));
         self.shared.change_peers(locked, |peers| peers.insert(node, peer.clone()));
         for class in [Class::Main, Class::Bulk] {
             let route = Route { node, class, peer: peer.clone(), shared: self.shared.clone() };

@@ -12,7 +12,7 @@ use super::lookup;
 ///
 /// ```
 /// use std::{collections::BTreeMap, io, net::SocketAddr};
-/// use quorate_net::{Answer, Resolve};
+/// use quorate_net::resolve::{Answer, Resolve};
 ///
 /// struct Hosts(BTreeMap<String, SocketAddr>);
 ///
@@ -123,7 +123,7 @@ impl Answer {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_net::{Resolve, SystemResolver};
+/// use quorate_net::resolve::{Resolve, SystemResolver};
 ///
 /// // A numeric address needs no lookup. A name such as "db1:7000" goes to the operating system.
 /// let answer = SystemResolver.resolve("192.0.2.1:7000").await?;

@@ -18,7 +18,8 @@ use super::{TlsError, TlsPart};
 /// Clones share the key. `Debug` does not print it.
 ///
 /// ```
-/// use quorate_net::{ClusterId, ClusterNames, Tls, TlsConfig, TlsError, TlsMaterial};
+/// use quorate_net::tls::{ClusterNames, Tls, TlsConfig, TlsError, TlsMaterial};
+/// use quorate_net::ClusterId;
 /// # use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 /// # let mut authority = CertificateParams::default();
 /// # authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

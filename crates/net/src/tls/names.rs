@@ -11,7 +11,8 @@ use super::TlsError;
 /// Use [`ClusterNames`] or a closure:
 ///
 /// ```
-/// use quorate_net::{NodeId, NodeNames};
+/// use quorate_net::tls::NodeNames;
+/// use quorate_net::NodeId;
 ///
 /// let names = |node: NodeId| format!("db-{node}.eu.example.org");
 /// assert_eq!(names.name(NodeId::new(7)), "db-7.eu.example.org");
@@ -23,7 +24,8 @@ use super::TlsError;
 /// bundle as the roots. Each root is trusted for all names, so do not add the bundles of other trust domains.
 ///
 /// ```
-/// use quorate_net::{NodeId, NodeNames};
+/// use quorate_net::tls::NodeNames;
+/// use quorate_net::NodeId;
 ///
 /// let names = |node: NodeId| format!("spiffe://example.org/ns/shop/db/{node}");
 /// assert_eq!(names.name(NodeId::new(7)), "spiffe://example.org/ns/shop/db/7");
@@ -46,7 +48,8 @@ impl<F: Fn(NodeId) -> String + Send + Sync + 'static> NodeNames for F {
 /// cluster, even if clusters share a CA.
 ///
 /// ```
-/// use quorate_net::{ClusterId, ClusterNames, NodeId, NodeNames};
+/// use quorate_net::tls::{ClusterNames, NodeNames};
+/// use quorate_net::{ClusterId, NodeId};
 ///
 /// let names = ClusterNames(ClusterId::new(0xc1));
 /// assert_eq!(names.name(NodeId::new(7)), "node-7.00000000000000c1.quorate");
