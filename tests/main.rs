@@ -1,5 +1,6 @@
 //! The cross-crate tests, linked as one binary. A new test file needs a `mod` line here.
 
+mod handles;
 mod pictures;
 #[path = "sim/raft.rs"]
 mod raft_simulation;

@@ -1,0 +1,60 @@
+//! What each config must do.
+
+use quorate_core::CheckConfig;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+/// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
+fn check<C: CheckConfig + Serialize + DeserializeOwned>(required: Value, field: &str, rejected: Value) {
+    let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
+    let with = |field: &str, value: Value| {
+        let mut fields = required.clone();
+        fields[field] = value;
+        load(&fields)
+    };
+    let config = load(&required).expect("missing fields have defaults");
+    assert_eq!(config.check(), Ok(()));
+
+    let saved = json!(config);
+    assert_eq!(json!(load(&saved).expect("a saved config loads")), saved);
+    assert!(!saved.to_string().contains("\"nanos\""), "durations are text: {saved}");
+
+    let error = with("misspelt", json!(1)).err().expect("an unknown field is an error");
+    assert!(error.to_string().contains("misspelt"), "{error}");
+
+    let error =
+        with(field, rejected.clone()).expect("loading does not check").check().expect_err("out of range");
+    assert_eq!(error.field(), field);
+    assert_eq!(error.value(), rejected.as_str().map_or_else(|| rejected.to_string(), str::to_owned));
+    assert!(!error.allowed().is_empty());
+}
+
+#[test]
+fn membership() {
+    let required = json!({ "seeds": ["a:1"], "metadata": "zone=eu-1", "gossip_interval": "250ms" });
+    check::<quorate_membership::Config>(required, "probe_timeout", json!("2s"));
+}
+
+#[test]
+fn failure_detector() {
+    for aim in [
+        json!({ "mistakes_per_hour": 1.0 }),
+        json!({ "detect_within": "3s" }),
+        json!({ "level": ["two-window", 0.5] }),
+        json!({ "phi": [{ "model": "logistic", "pause": "3s" }, 8.0] }),
+    ] {
+        check::<quorate_failure_detector::Config>(json!({ "aim": aim }), "first_wait", json!("250ms"));
+    }
+}
+
+#[test]
+fn net() {
+    check::<quorate_net::EndpointConfig>(
+        json!({ "calls_in_of": { "48": 8 } }),
+        "silence_max",
+        json!("250ms"),
+    );
+    #[cfg(unix)]
+    check::<quorate_net::connection::UnixConfig>(json!({}), "backlog", json!(0));
+}

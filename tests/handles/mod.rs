@@ -1,0 +1,6 @@
+//! Checks each background handle and each config against the shared contract.
+
+mod configs;
+mod contract;
+mod recorder;
+mod runtime;
