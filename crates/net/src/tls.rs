@@ -55,7 +55,7 @@ use crate::Stream;
 ///
 /// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
 /// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
-/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs
+/// [`Refusal::Untrusted`]. A certificate with an extended key usage needs
 /// `clientAuth` to dial and `serverAuth` to accept.
 ///
 /// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each

@@ -2,7 +2,7 @@
 
 use quorate_core::NodeId;
 use quorate_net::{ClusterNames, Tls, TlsConfig, TlsMaterial};
-use quorate_transport::{Mistrust, PeerEvent, Refusal, Transport};
+use quorate_transport::{Mistrust, PeerEvent, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
