@@ -1,18 +1,14 @@
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::select;
 use futures_util::{StreamExt, stream};
-use hickory_resolver::config::{NameServerConfigGroup, ResolveHosts, ResolverConfig};
-use hickory_resolver::lookup::Lookup;
-use hickory_resolver::name_server::TokioConnectionProvider;
-use hickory_resolver::proto::ProtoErrorKind;
-use hickory_resolver::proto::op::ResponseCode;
-use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{RData, RecordType};
-use hickory_resolver::{Name, ResolveError, ResolverBuilder, TokioResolver};
-use tokio::time::{Instant, sleep};
+use quorate_net::DnsResolver;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::discovery::jittered;
 use crate::instance::split_address;
@@ -30,6 +26,8 @@ use crate::{Error, Instance};
 /// An instance's ID is its address. TTLs are held between one second and one hour. A timeout, a server failure or a
 /// name without records keeps the last good addresses. Only the SRV target `.` empties a list.
 ///
+/// Queries have the timeouts of `quorate_net::DnsResolver`.
+///
 /// ```no_run
 /// use quorate_discovery::{Discovery, Dns};
 /// # fn main() -> Result<(), quorate_discovery::Error> {
@@ -38,15 +36,26 @@ use crate::{Error, Instance};
 /// ```
 #[doc(alias = "SRV")]
 #[derive(Clone, Debug)]
-pub struct Dns(TokioResolver);
+pub struct Dns(DnsResolver);
 
-/// The last good addresses of each host and record type.
-type Addresses = BTreeMap<(Name, RecordType), Vec<IpAddr>>;
+/// An SRV record, or its equivalent for `host:port`.
+struct Target {
+    host: String,
+    port: u16,
+    priority: u16,
+    weight: u16,
+}
+
+/// The last good addresses of each host and family. `true` is IPv6.
+type Addresses = BTreeMap<(String, bool), Vec<IpAddr>>;
+
+/// A family, and its addresses with their TTL.
+type Answer = (bool, io::Result<(Vec<IpAddr>, Duration)>);
 
 /// What one refresh has learned besides addresses.
 struct Round {
     expires: Instant,
-    error: Option<ResolveError>,
+    error: Option<io::Error>,
 }
 
 impl Dns {
@@ -56,7 +65,7 @@ impl Dns {
     ///
     /// [`Error::Unavailable`] if the system's configuration cannot be read.
     pub fn system() -> Result<Self, Error> {
-        Ok(Self::build(TokioResolver::builder_tokio().map_err(Error::unavailable)?))
+        Ok(Self::new(&DnsResolver::system().map_err(Error::unavailable)?))
     }
 
     /// Queries `servers` over UDP, and over TCP for large answers. It uses no search domains or hosts file.
@@ -68,47 +77,56 @@ impl Dns {
         if servers.is_empty() {
             return Err(Error::invalid("servers", "", "must name at least one server"));
         }
-        let mut group = NameServerConfigGroup::new();
-        for server in servers {
-            group.merge(NameServerConfigGroup::from_ips_clear(&[server.ip()], server.port(), true));
-        }
-        let config = ResolverConfig::from_parts(None, Vec::new(), group);
-        let mut builder = TokioResolver::builder_with_config(config, TokioConnectionProvider::default());
-        builder.options_mut().use_hosts_file = ResolveHosts::Never;
-        Ok(Self::build(builder))
+        Ok(Self::new(&DnsResolver::with_servers(servers)))
     }
 
-    fn build(mut builder: ResolverBuilder<TokioConnectionProvider>) -> Self {
-        let options = builder.options_mut();
+    fn new(resolver: &DnsResolver) -> Self {
         // Each watch is its own cache, and must reach the server when it refreshes.
-        options.cache_size = 0;
-        options.timeout = Duration::from_secs(2);
-        options.attempts = 1;
-        Self(builder.build())
+        Self(resolver.uncached())
+    }
+
+    async fn targets(&self, name: &str, port: Option<u16>, round: &mut Round) -> io::Result<Vec<Target>> {
+        if let Some(port) = port {
+            return Ok(vec![Target { host: name.to_owned(), port, priority: 0, weight: 1 }]);
+        }
+        let (records, ttl) = self.0.query_srv(name).await?;
+        round.note(ttl);
+        let targets = records.iter().map(|record| Target {
+            host: record.host(),
+            port: record.port,
+            priority: record.priority,
+            weight: record.weight,
+        });
+        Ok(targets.collect())
+    }
+
+    async fn both_families(&self, host: &str) -> [Answer; 2] {
+        let query = async |is_ipv6| (is_ipv6, self.0.query_addresses(host, is_ipv6).await);
+        let (ipv4, ipv6) = (pin!(query(false)), pin!(query(true)));
+        let (first, other) = select(ipv4, ipv6).await.into_inner();
+        let limit = if first.1.is_ok() { OTHER_FAMILY_MAX } else { Duration::MAX };
+        let second = timeout(limit, other).await.unwrap_or_else(|elapsed| (!first.0, Err(elapsed.into())));
+        [first, second]
     }
 
     /// Updates the addresses of `targets`, and forgets other hosts.
-    async fn refresh(&self, targets: &[SRV], known: &mut Addresses, round: &mut Round) {
-        let hosts: BTreeSet<Name> = targets.iter().map(|target| target.target().clone()).collect();
+    async fn refresh(&self, targets: &[Target], known: &mut Addresses, round: &mut Round) {
+        let hosts: BTreeSet<String> = targets.iter().map(|target| target.host.clone()).collect();
         known.retain(|(host, _), _| hosts.contains(host));
         let mut answers = stream::iter(hosts)
-            .map(|host| async move {
-                let ask = async |family| (family, self.0.lookup(host.clone(), family).await);
-                let answers = tokio::join!(ask(RecordType::A), ask(RecordType::AAAA));
-                (host, <[_; 2]>::from(answers))
-            })
+            .map(|host| async move { (self.both_families(&host).await, host) })
             .buffer_unordered(HOSTS_IN_FLIGHT_MAX);
-        while let Some((host, answers)) = answers.next().await {
+        while let Some((answers, host)) = answers.next().await {
             let exists = answers.iter().any(|(_, answer)| answer.is_ok());
             for (family, answer) in answers {
                 let key = (host.clone(), family);
                 match answer {
-                    Ok(lookup) => {
-                        round.note(&lookup);
-                        known.insert(key, lookup.iter().filter_map(RData::ip_addr).collect());
+                    Ok((addresses, ttl)) => {
+                        round.note(ttl);
+                        known.insert(key, addresses);
                     }
                     // Some servers never answer for a family that the host does not have.
-                    Err(error) if exists && (is_absent(&error) || !known.contains_key(&key)) => {
+                    Err(error) if exists && (DnsResolver::is_absent(&error) || !known.contains_key(&key)) => {
                         known.remove(&key);
                     }
                     Err(error) => round.error = Some(error),
@@ -126,15 +144,7 @@ impl Provider for Dns {
         let mut backoff = jittered(2 * TTL_MIN, RETRY_MAX);
         loop {
             let mut round = Round { expires: Instant::now() + TTL_MAX, error: None };
-            let targets = match port {
-                Some(port) => Ok(vec![SRV::new(0, 1, port, name.clone())]),
-                None => self.0.lookup(name.clone(), RecordType::SRV).await.map(|lookup| {
-                    round.note(&lookup);
-                    let records = lookup.iter().filter_map(RData::as_srv);
-                    records.filter(|record| !record.target().is_root()).cloned().collect()
-                }),
-            };
-            match targets {
+            match self.targets(name, port, &mut round).await {
                 Ok(targets) => {
                     self.refresh(&targets, &mut known, &mut round).await;
                     if targets.is_empty() || !known.is_empty() {
@@ -162,13 +172,13 @@ impl Provider for Dns {
 }
 
 impl Round {
-    fn note(&mut self, lookup: &Lookup) {
-        self.expires = self.expires.min(lookup.valid_until().into());
+    fn note(&mut self, ttl: Duration) {
+        self.expires = self.expires.min(Instant::now() + ttl);
     }
 }
 
 /// The name to look up, and the port unless it names SRV records.
-fn parse(service: &str) -> Result<(Name, Option<u16>), Error> {
+fn parse(service: &str) -> Result<(&str, Option<u16>), Error> {
     let invalid = || Error::invalid("service", service, "must be a DNS name:port or _service._proto.name");
     let (name, port) = match service.contains(':') {
         true => split_address("service", service).map(|(host, port)| (host, Some(port)))?,
@@ -178,31 +188,20 @@ fn parse(service: &str) -> Result<(Name, Option<u16>), Error> {
     if service.parse::<SocketAddr>().is_ok() {
         return Err(Error::invalid("service", service, "is an IP address; list it in the `Static` provider"));
     }
-    Ok((Name::from_ascii(name).map_err(|_| invalid())?, port))
+    if DnsResolver::is_name(name) { Ok((name, port)) } else { Err(invalid()) }
 }
 
-/// Whether the server said that there are no such records, as opposed to failing.
-fn is_absent(error: &ResolveError) -> bool {
-    matches!(
-        error.proto().map(|error| error.kind()),
-        Some(ProtoErrorKind::NoRecordsFound {
-            response_code: ResponseCode::NoError | ResponseCode::NXDomain,
-            ..
-        })
-    )
-}
-
-fn instances(targets: &[SRV], known: &Addresses) -> Vec<Instance> {
+fn instances(targets: &[Target], known: &Addresses) -> Vec<Instance> {
     // To a balancer, weight 0 means no requests. In RFC 2782 it means very few.
-    let scale = if targets.iter().any(|target| target.weight() == 0) { 100 } else { 1 };
+    let scale = if targets.iter().any(|target| target.weight == 0) { 100 } else { 1 };
     let mut instances = Vec::new();
     for target in targets {
-        let weight = (u32::from(target.weight()) * scale).max(1);
-        for family in [RecordType::A, RecordType::AAAA] {
-            for ip in known.get(&(target.target().clone(), family)).into_iter().flatten() {
-                let address = SocketAddr::new(*ip, target.port()).to_string();
+        let weight = (u32::from(target.weight) * scale).max(1);
+        for family in [false, true] {
+            for ip in known.get(&(target.host.clone(), family)).into_iter().flatten() {
+                let address = SocketAddr::new(*ip, target.port).to_string();
                 instances.push(
-                    Instance::new(&address, &address).with_weight(weight).with_priority(target.priority()),
+                    Instance::new(&address, &address).with_weight(weight).with_priority(target.priority),
                 );
             }
         }
@@ -215,4 +214,6 @@ fn instances(targets: &[SRV], known: &Addresses) -> Vec<Instance> {
 const TTL_MIN: Duration = Duration::from_secs(1);
 const TTL_MAX: Duration = Duration::from_secs(3600);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// How long the answer for one address family waits for the other.
+const OTHER_FAMILY_MAX: Duration = Duration::from_secs(4);
 const HOSTS_IN_FLIGHT_MAX: usize = 16;

@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 mod api;
+#[cfg(feature = "dns")]
+mod dns;
 #[cfg(feature = "gossip")]
 mod gossip;
 #[cfg(feature = "registry")]

@@ -1,4 +1,4 @@
-//! A DNS resolver with SRV and TTL support.
+//! A DNS resolver with SRV and TTL support. It is the only user of hickory: `quorate-discovery` queries through it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,13 +10,15 @@ use hickory_resolver::config::{
     LookupIpStrategy, NameServerConfigGroup, ResolveHosts, ResolverConfig, ResolverOpts,
 };
 use hickory_resolver::lookup::Lookup;
-use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::name_server::TokioConnectionProvider;
-use hickory_resolver::{Name, TokioResolver};
+use hickory_resolver::proto::ProtoErrorKind;
+use hickory_resolver::proto::op::ResponseCode;
+use hickory_resolver::system_conf::read_system_conf;
+use hickory_resolver::{Name, ResolveError, TokioResolver};
 use quorate_core::Outcome;
 use thiserror::Error;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{Answer, Resolve, Target, address};
 
@@ -42,9 +44,28 @@ use crate::{Answer, Resolve, Target, address};
 #[derive(Clone, Debug)]
 pub struct DnsResolver {
     /// One resolver per IP version. The IPv4 one also handles SRV queries.
-    fourth: TokioResolver,
-    sixth: TokioResolver,
+    ipv4: TokioResolver,
+    ipv6: TokioResolver,
 }
+
+/// An SRV record.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Srv {
+    pub priority: u16,
+    pub weight: u16,
+    pub port: u16,
+    target: Name,
+}
+
+impl Srv {
+    pub fn host(&self) -> String {
+        self.target.to_lowercase().to_ascii()
+    }
+}
+
+/// Records, and the time for which they stay valid.
+type Records<T> = io::Result<(Vec<T>, Duration)>;
 
 /// The system DNS configuration could not be read.
 #[derive(Debug, Error)]
@@ -68,15 +89,8 @@ impl DnsResolver {
     ///
     /// [`DnsError`] if the configuration cannot be read.
     pub fn system() -> Result<Self, DnsError> {
-        let resolver = |family| {
-            let mut builder = TokioResolver::builder_tokio().map_err(|error| DnsError(error.into()))?;
-            tune(builder.options_mut(), family);
-            Ok(builder.build())
-        };
-        Ok(Self {
-            fourth: resolver(LookupIpStrategy::Ipv4Only)?,
-            sixth: resolver(LookupIpStrategy::Ipv6Only)?,
-        })
+        let (config, options) = read_system_conf().map_err(|error| DnsError(error.into()))?;
+        Ok(Self::new(&config, cached(options)))
     }
 
     /// Creates a resolver that queries `servers` over UDP, with TCP for large answers. It uses no search domains or
@@ -87,62 +101,116 @@ impl DnsResolver {
             let one = NameServerConfigGroup::from_ips_clear(&[server.ip()], server.port(), true);
             group.merge(one);
         }
-        let config = ResolverConfig::from_parts(None, Vec::new(), group);
-        let resolver = |family| {
-            let provider = TokioConnectionProvider::default();
-            let mut builder = TokioResolver::builder_with_config(config.clone(), provider);
-            tune(builder.options_mut(), family);
-            builder.options_mut().use_hosts_file = ResolveHosts::Never;
-            builder.build()
-        };
-        Self { fourth: resolver(LookupIpStrategy::Ipv4Only), sixth: resolver(LookupIpStrategy::Ipv6Only) }
+        let mut options = ResolverOpts::default();
+        options.use_hosts_file = ResolveHosts::Never;
+        Self::new(&ResolverConfig::from_parts(None, Vec::new(), group), cached(options))
+    }
+
+    fn new(config: &ResolverConfig, options: ResolverOpts) -> Self {
+        let [ipv4, ipv6] = [LookupIpStrategy::Ipv4Only, LookupIpStrategy::Ipv6Only].map(|family| {
+            let mut options = options.clone();
+            options.ip_strategy = family;
+            let builder =
+                TokioResolver::builder_with_config(config.clone(), TokioConnectionProvider::default());
+            builder.with_options(options).build()
+        });
+        Self { ipv4, ipv6 }
+    }
+
+    async fn address_records(&self, host: Name, is_ipv6: bool) -> Records<IpAddr> {
+        let found = bounded(if is_ipv6 { &self.ipv6 } else { &self.ipv4 }.lookup_ip(host)).await?;
+        Ok((found.iter().collect(), remaining(found.as_lookup())))
     }
 
     /// Returns the addresses found by `until`. The families are queried separately because some servers ignore one.
-    async fn addresses(self, host: Name, until: Instant) -> io::Result<(Vec<IpAddr>, Duration)> {
-        let mut questions = JoinSet::new();
-        for resolver in [self.sixth, self.fourth] {
-            let host = host.clone();
-            questions.spawn(async move { resolver.lookup_ip(host).await.map_err(io::Error::other) });
+    async fn addresses(self, host: Name, until: Instant) -> Records<IpAddr> {
+        let mut queries = JoinSet::new();
+        for is_ipv6 in [true, false] {
+            let (resolver, host) = (self.clone(), host.clone());
+            queries.spawn(async move { resolver.address_records(host, is_ipv6).await });
         }
-        let found = gathered(questions, until).await?;
-        let ttl = found.iter().map(|found| remaining(found.as_lookup())).min().unwrap_or_default();
-        Ok((in_turn(found.iter().flat_map(LookupIp::iter)), ttl))
+        let (families, ttls): (Vec<_>, Vec<_>) = gathered(queries, until).await?.into_iter().unzip();
+        Ok((interleaved(families.into_iter().flatten()), ttls.into_iter().min().unwrap_or_default()))
     }
 
-    async fn service(&self, name: Name, until: Instant) -> io::Result<Answer> {
-        let asked = timeout_at(until, self.fourth.srv_lookup(name.clone())).await.map_err(|_| timed_out())?;
-        let found = asked.map_err(io::Error::other)?;
-        let ttl = remaining(found.as_lookup());
-        if found.iter().all(|record| record.target().is_root()) {
+    async fn service(&self, name: &str, until: Instant) -> io::Result<Answer> {
+        let (records, ttl) = self.query_srv(name).await?;
+        if records.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
                 format!("{name} has no SRV target; check its DNS records"),
             ));
         }
-        let mut questions = JoinSet::new();
-        for record in found.iter().filter(|record| !record.target().is_root()).take(TARGETS_MAX) {
-            let (priority, weight, port) = (record.priority(), record.weight(), record.port());
-            let asked = self.clone().addresses(record.target().clone(), until);
-            questions.spawn(async move {
-                let (addresses, ttl) = asked.await?;
+        let mut queries = JoinSet::new();
+        for Srv { priority, weight, port, target } in records.into_iter().take(TARGETS_MAX) {
+            let query = self.clone().addresses(target, until);
+            queries.spawn(async move {
+                let (addresses, ttl) = query.await?;
                 let addresses = addresses.into_iter().map(|address| SocketAddr::new(address, port)).collect();
                 Ok::<_, io::Error>((Target { priority, weight, addresses }, ttl))
             });
         }
-        let (targets, lifetimes): (Vec<_>, Vec<_>) = gathered(questions, until).await?.into_iter().unzip();
-        Ok(Answer { targets, ttl: lifetimes.into_iter().chain([ttl]).min() })
+        let (targets, ttls): (Vec<_>, Vec<_>) = gathered(queries, until).await?.into_iter().unzip();
+        Ok(Answer { targets, ttl: ttls.into_iter().chain([ttl]).min() })
     }
+}
+
+/// Single queries, for `quorate-discovery`. They are not part of the public API.
+#[doc(hidden)]
+impl DnsResolver {
+    /// The same resolver without a cache and without a limit on TTLs.
+    #[must_use]
+    pub fn uncached(&self) -> Self {
+        let mut options = self.ipv4.options().clone();
+        options.cache_size = 0;
+        options.positive_max_ttl = None;
+        Self::new(self.ipv4.config(), options)
+    }
+
+    /// The A or AAAA records of a host.
+    pub async fn query_addresses(&self, host: &str, is_ipv6: bool) -> Records<IpAddr> {
+        self.address_records(name(host)?, is_ipv6).await
+    }
+
+    /// The SRV records of a service, without those for the target `.`.
+    pub async fn query_srv(&self, service: &str) -> Records<Srv> {
+        let found = bounded(self.ipv4.srv_lookup(name(service)?)).await?;
+        let records = found.iter().filter(|record| !record.target().is_root()).map(|record| Srv {
+            priority: record.priority(),
+            weight: record.weight(),
+            port: record.port(),
+            target: record.target().clone(),
+        });
+        Ok((records.collect(), remaining(found.as_lookup())))
+    }
+
+    /// Whether a query can be made for `text`.
+    pub fn is_name(text: &str) -> bool {
+        name(text).is_ok()
+    }
+
+    /// Whether a query failed because the server said that there are no such records.
+    pub fn is_absent(error: &io::Error) -> bool {
+        let error = error.get_ref().and_then(|error| error.downcast_ref::<ResolveError>()?.proto());
+        matches!(
+            error.map(|error| error.kind()),
+            Some(ProtoErrorKind::NoRecordsFound {
+                response_code: ResponseCode::NoError | ResponseCode::NXDomain,
+                ..
+            })
+        )
+    }
+}
+
+async fn bounded<T>(query: impl Future<Output = Result<T, ResolveError>>) -> io::Result<T> {
+    timeout(ANSWER_MAX, query).await.map_err(|_| timed_out())?.map_err(io::Error::other)
 }
 
 /// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future
 /// cancels the queries.
-async fn gathered<T: 'static>(
-    mut questions: JoinSet<io::Result<T>>,
-    mut until: Instant,
-) -> io::Result<Vec<T>> {
+async fn gathered<T: 'static>(mut queries: JoinSet<io::Result<T>>, mut until: Instant) -> io::Result<Vec<T>> {
     let (mut found, mut failed) = (Vec::new(), None);
-    while let Ok(Some(answered)) = timeout_at(until, questions.join_next()).await {
+    while let Ok(Some(answered)) = timeout_at(until, queries.join_next()).await {
         match answered.map_err(io::Error::other).and_then(|answered| answered) {
             Ok(answer) => {
                 found.push(answer);
@@ -166,7 +234,7 @@ impl Resolve for DnsResolver {
     async fn resolve(&self, address: &str) -> io::Result<Answer> {
         let until = Instant::now() + ANSWER_MAX;
         if let Some(service) = service_in(address) {
-            return self.service(name(service)?, until).await;
+            return self.service(service, until).await;
         }
         let (host, port) = address::split(address)?;
         // With the `ndots:5` of Kubernetes, hickory would first look an IP address up in each search domain.
@@ -194,16 +262,15 @@ fn name(text: &str) -> io::Result<Name> {
         .map_err(|error| address::invalid(format!("{text:?} is not a DNS name: {error}")))
 }
 
-fn tune(options: &mut ResolverOpts, family: LookupIpStrategy) {
+fn cached(mut options: ResolverOpts) -> ResolverOpts {
     options.cache_size = 1024;
-    options.ip_strategy = family;
-    // Failures are forgotten soon: a peer that has just got its name is to be dialled.
+    // A peer whose name has just been created must be reachable soon.
     options.negative_max_ttl = Some(Duration::from_secs(1));
-    // No record binds the cluster to an address for long, whatever lifetime it claims.
     options.positive_max_ttl = Some(POSITIVE_MAX);
+    options
 }
 
-/// For how long an answer still holds.
+/// The rest of an answer's TTL.
 #[expect(
     clippy::disallowed_methods,
     reason = "hickory dates its answers by the system's clock, not by Tokio's"
@@ -213,12 +280,12 @@ fn remaining(lookup: &Lookup) -> Duration {
 }
 
 /// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one attempt.
-fn in_turn(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
+fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let mut seen = BTreeSet::new();
-    let (sixth, fourth): (Vec<_>, Vec<_>) =
+    let (ipv6, ipv4): (Vec<_>, Vec<_>) =
         addresses.filter(|address| seen.insert(*address)).partition(IpAddr::is_ipv6);
-    let longer = sixth.len().max(fourth.len());
-    (0..longer).flat_map(|at| [sixth.get(at), fourth.get(at)]).flatten().copied().collect()
+    let longer = ipv6.len().max(ipv4.len());
+    (0..longer).flat_map(|at| [ipv6.get(at), ipv4.get(at)]).flatten().copied().collect()
 }
 
 const TARGETS_MAX: usize = 32;
