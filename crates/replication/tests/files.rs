@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_replication::multi_leader::{self, Site};
+use quorate_replication::storage::RedbOptions;
 use quorate_replication::{
-    ClusterId, Config, Key, KeyspaceId, Member, NodeId, Redb, RedbOptions, Start, StopReason, Storage, Store,
-    View, Write,
+    ClusterId, Config, Key, KeyspaceId, Member, NodeId, Redb, Start, StopReason, Storage, Store, View, Write,
 };
 use quorate_transport::{MemoryNetwork, MemoryTransport};
 use tokio::time::timeout;

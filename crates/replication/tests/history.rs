@@ -294,7 +294,7 @@ fn at_level_one_both_sides_of_a_partition_go_on() {
 fn is_drawn(name: &str, title: &str, history: &History, shown: &[OperationId], blocked: OperationId) {
     let shown: Vec<_> = shown.iter().map(|id| (*id, &history.operations()[*id])).collect();
     let drawn = picture::svg(title, &shown, &[], Some(blocked));
-    let file = format!("{}/docs/{name}.svg", env!("CARGO_MANIFEST_DIR"));
+    let file = format!("{}/../quorum/docs/{name}.svg", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("QUORATE_DRAW").is_some() {
         std::fs::write(&file, &drawn).expect("the file can be written");
     }

@@ -1,6 +1,7 @@
 //! Each operator task is one call.
 
-use quorate_replication::{MemberChange, Outcome, Phase, ProcedureError, Zone};
+use quorate_replication::quorum::procedure::{MemberChange, Phase, ProcedureError};
+use quorate_replication::{Outcome, Zone};
 use quorate_transport::MemoryConfig;
 
 use super::*;

@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use quorate_clocks::{TimeSource, WallSource};
-use quorate_replication::{BackupInfo, HintLog, HintsInMemory, Key, Sloppy, Tenant, restore};
+use quorate_replication::storage::backup::BackupInfo;
+use quorate_replication::{HintLog, HintsInMemory, Key, Sloppy, Tenant, restore};
 
 use super::*;
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, StoreId};
 use quorate_replication::multi_leader::{Config, Error, Site};
-use quorate_replication::{
-    BackupInfo, SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore,
-};
+use quorate_replication::storage::backup::BackupInfo;
+use quorate_replication::{SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore};
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 

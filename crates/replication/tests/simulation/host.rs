@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
+use quorate_replication::quorum::procedure::{Procedure, ProcedureId};
 use quorate_replication::{
-    Due, Error, Input, Key, Message, Node as Replica, Operation, OperationId, Output, Procedure, ProcedureId,
-    Shelf, Success, View, WriteId, wire,
+    Due, Error, Input, Key, Message, Node as Replica, Operation, OperationId, Output, Shelf, Success, View,
+    WriteId, wire,
 };
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use quorate_replication::quorum::procedure::{Completed, Procedure, ProcedureError};
 use quorate_replication::{
-    BootId, Completed, Config, ConfigError, Core, Event, Input, Key, Keyspace, Member, Node, NodeId,
-    OperationId, Output, Procedure, ProcedureError, Recovered, Rng, Time, View,
+    BootId, Config, ConfigError, Core, Event, Input, Key, Keyspace, Member, Node, NodeId, OperationId,
+    Output, Recovered, Rng, Time, View,
 };
 use quorate_sim::Violation;
 

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_replication::single_leader::{Acknowledge, Config, Error, Event, Freshness, Promotion};
-use quorate_replication::{
-    BackupInfo, SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore,
-};
+use quorate_replication::storage::backup::BackupInfo;
+use quorate_replication::{SimulatedStorage, StartError, StateName, Storage, StorageError, Write, restore};
 
 use super::disks::{copy, empty};
 use super::group::{Group, invalid_field, map, settle};

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_replication::{Completed, Member, MemberChange, Procedure, View};
+use quorate_replication::quorum::procedure::{Completed, MemberChange, Procedure};
+use quorate_replication::{Member, View};
 use quorate_sim::Violation;
 
 use super::super::disk::Disk;

@@ -1,0 +1,357 @@
+//! The metadata entries, and their migration from storage format 1.
+//!
+//! Format 2 always has all four entries, each with a checksum. Format 1 has no identity entry, and its counters have a
+//! length that those of format 2 do not. So neither a corrupt value nor a corrupt name makes one pass for the other.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_clocks::VersionVector;
+use quorate_core::{BootId, NodeId, StoreId};
+use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::wire::Reader;
+use quorate_storage::internal::{owner, restored};
+use quorate_storage::{Key, StateName, Storage, StorageError, Write};
+
+use super::config::Config;
+use super::conflicts::Conflicts;
+use super::epochs::Epochs;
+use super::evict::Evicted;
+use super::index::protected;
+use super::io::{
+    LINKS, Recovered, STATE_COUNTS, STATE_EVICTED, STATE_IDENTITY, STATE_KNOWLEDGE, STATE_OWNER,
+};
+use super::knowledge::Knowledge;
+use super::pull::Upstream;
+use super::record::{put_vector, read_vector};
+use super::roster::Roster;
+use super::scope::Scope;
+
+/// Changes the conflict policy that a stopped site's storage is bound to. Blocks on I/O.
+///
+/// A site with records does not start if [`Config::conflicts`] changes to or from [`Conflicts::LastWriter`], which
+/// discards siblings. Let all sites catch up, stop them, and call this on the storage of each.
+///
+/// # Errors
+///
+/// Fails if the storage cannot be read or written, is corrupt, or belongs to another replication style.
+pub fn change_conflicts(storage: &mut dyn Storage, conflicts: Conflicts) -> Result<(), StorageError> {
+    let recovered = Recovered::read(storage)?;
+    if recovered.state(STATE_IDENTITY).is_none() {
+        return Ok(());
+    }
+    let mut identity = read(&recovered, STATE_IDENTITY, Identity::read).map_err(|error| {
+        StorageError::Damaged { what: "the site's identity".to_owned(), reason: error.reason.to_owned() }
+    })?;
+    identity.keeps_siblings = conflicts.keeps_siblings();
+    storage.write(&[identity.write()])?;
+    storage.sync()
+}
+
+/// A site's counters, written with each batch.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Counts {
+    /// Local writes, over all epochs.
+    pub(crate) writes: u64,
+    /// Record changes, local or replicated.
+    pub(crate) changes: u64,
+    /// The last change whose tombstone was evicted.
+    pub(crate) forgotten: u64,
+    /// Tombstones.
+    pub(crate) removed: u64,
+    /// The greatest timestamp written or received.
+    pub(crate) latest: u64,
+    /// The greatest plausible timestamp of an evicted tombstone.
+    pub(crate) buried: u64,
+    /// Records, including tombstones; `u64::MAX` during migration.
+    pub(crate) keys: u64,
+}
+
+/// What the storage is bound to.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Identity {
+    node: NodeId,
+    keeps_siblings: bool,
+    /// [`Counts::writes`] when the current epoch began.
+    pub(crate) writes_before: u64,
+    pub(crate) epochs: Epochs,
+    pub(crate) roster: Roster,
+    /// During migration, the first key whose record is in format 1.
+    pub(crate) format_1_from: Option<Bytes>,
+}
+
+/// The state in which a site starts.
+pub(crate) struct Metadata {
+    pub(crate) counts: Counts,
+    pub(crate) identity: Identity,
+    pub(crate) knowledge: Knowledge,
+    pub(crate) evicted: Evicted,
+    pub(crate) upstreams: BTreeMap<NodeId, Upstream>,
+    /// Whether a corrupt checkpoint was discarded.
+    pub(crate) lost_checkpoint: bool,
+    /// The first batch, which stores all of this in format 2.
+    pub(crate) writes: Vec<Write>,
+}
+
+impl Metadata {
+    /// Checks the stored state against the configuration and begins a new epoch.
+    pub(crate) fn open(config: &Config, recovered: &Recovered, boot: BootId) -> Result<Self, ConfigError> {
+        let source = restored::source(&recovered.states).map_err(|_| UNFINISHED)?;
+        let is_format_1 = recovered.state(STATE_IDENTITY).is_none();
+        let mut metadata = if is_format_1 {
+            Self::read_format_1(config, recovered, source.unwrap_or(recovered.store))?
+        } else {
+            Self::new(
+                read(recovered, STATE_COUNTS, Counts::read)?,
+                read(recovered, STATE_IDENTITY, Identity::read)?,
+                read(recovered, STATE_KNOWLEDGE, |reader| Knowledge::from_bytes(&reader.rest()))?,
+                read(recovered, STATE_EVICTED, Evicted::read)?,
+            )
+        };
+        metadata.read_links(config, recovered, boot, is_format_1)?;
+        let Self { counts, identity, knowledge, evicted, writes, .. } = &mut metadata;
+        if identity.node != config.node {
+            return Err(owner::wrong_node(config.node, Some(identity.node)));
+        }
+        if identity.keeps_siblings != config.conflicts.keeps_siblings() && counts.changes > 0 {
+            return Err(OTHER_POLICY);
+        }
+        identity.keeps_siblings = config.conflicts.keeps_siblings();
+        if counts.writes > identity.writes_before {
+            let own = VersionVector::from_counts([(identity.epochs.current, counts.writes)]);
+            knowledge.learn(&Scope::everything(), &own.map_err(|_| CORRUPT)?);
+        }
+        identity.writes_before = counts.writes;
+        identity.epochs.begin(recovered.store, boot, counts.changes);
+        if let Some(rename) = restored::Rename::of(&recovered.states) {
+            identity.roster.rename(rename, config.links.keys().copied().chain([config.node]));
+        }
+        identity.roster.add(recovered.store, config.node);
+        writes.extend([counts.write(), identity.write(), knowledge.write(), evicted.write()]);
+        writes.extend(source.map(|_| restored::handled()));
+        Ok(metadata)
+    }
+
+    fn new(counts: Counts, identity: Identity, knowledge: Knowledge, evicted: Evicted) -> Self {
+        let (upstreams, writes) = (BTreeMap::new(), Vec::new());
+        Self { counts, identity, knowledge, evicted, upstreams, lost_checkpoint: false, writes }
+    }
+
+    /// Empty storage is format 1 too. `store` was the origin of its writes.
+    fn read_format_1(config: &Config, recovered: &Recovered, store: StoreId) -> Result<Self, ConfigError> {
+        owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)?;
+        let mut counts = Counts::default();
+        if let Some(stored) = recovered.state(STATE_COUNTS) {
+            let with_keys = [stored, &u64::MAX.to_le_bytes()[..]].concat();
+            counts = parse(with_keys.into(), Counts::read)?;
+        }
+        let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
+        let knowledge = knowledge.map_err(|_| CORRUPT)?.unwrap_or_default();
+        let mut evicted = Evicted::default();
+        if counts.forgotten > 0 {
+            evicted.all = knowledge.of_any_key();
+            evicted.all.raise(store, counts.writes).map_err(|_| CORRUPT)?;
+        }
+        let mut identity = Identity {
+            node: config.node,
+            keeps_siblings: config.conflicts.keeps_siblings(),
+            writes_before: 0,
+            epochs: Epochs { current: store, past: Vec::new() },
+            roster: Roster::default(),
+            format_1_from: (counts.keys > 0).then(Bytes::new),
+        };
+        identity.roster.add(store, config.node);
+        Ok(Self::new(counts, identity, knowledge, evicted))
+    }
+
+    fn read_links(
+        &mut self,
+        config: &Config,
+        recovered: &Recovered,
+        boot: BootId,
+        is_format_1: bool,
+    ) -> Result<(), ConfigError> {
+        self.upstreams = config.links.keys().map(|node| (*node, Upstream::new(boot))).collect();
+        for (key, stored) in &recovered.links {
+            let node = key.as_ref().try_into().ok().map(|node| NodeId::new(u64::from_be_bytes(node)));
+            let value =
+                if is_format_1 { Some(stored.clone()) } else { Location::record(LINKS, key).verify(stored) };
+            let link = value.and_then(|value| parse(value, |reader| Upstream::read(reader, boot)).ok());
+            let Some((node, link)) = node.zip(link) else {
+                // The link starts from the beginning.
+                self.writes.push(Write::Record { key: Key::new(LINKS, key.clone()), record: None });
+                self.lost_checkpoint = true;
+                continue;
+            };
+            if node == config.node {
+                // Format 1 does not name its node, but no site has a link to itself.
+                return Err(owner::wrong_node(node, None));
+            }
+            if is_format_1 {
+                link.place.iter().for_each(|place| _ = self.identity.roster.add(place.store, node));
+                self.writes.push(protected(LINKS, key.clone(), stored));
+            }
+            self.upstreams.entry(node).and_modify(|upstream| *upstream = link);
+        }
+        Ok(())
+    }
+}
+
+impl Counts {
+    pub(crate) fn write(&self) -> Write {
+        let Self { writes, changes, forgotten, removed, latest, buried, keys } = *self;
+        let counts = [writes, changes, forgotten, removed, latest, buried, keys].map(u64::to_le_bytes);
+        state(STATE_COUNTS, counts.as_flattened())
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let mut next = || reader.u64();
+        Ok(Self {
+            writes: next()?,
+            changes: next()?,
+            forgotten: next()?,
+            removed: next()?,
+            latest: next()?,
+            buried: next()?,
+            keys: next()?,
+        })
+    }
+}
+
+impl Identity {
+    pub(crate) fn write(&self) -> Write {
+        let mut out = BytesMut::new();
+        out.put_u64_le(self.node.get());
+        out.put_u8(self.keeps_siblings.into());
+        out.put_u64_le(self.writes_before);
+        out.put_u128_le(self.epochs.current.get());
+        out.put_u32_le(self.epochs.past.len() as u32);
+        for (epoch, last) in &self.epochs.past {
+            out.put_u128_le(epoch.get());
+            out.put_u64_le(*last);
+        }
+        out.put_u32_le(self.roster.members().len() as u32);
+        for (store, node) in self.roster.members() {
+            out.put_u64_le(store);
+            out.put_u64_le(node);
+        }
+        out.put_u8(self.format_1_from.is_some().into());
+        out.put_slice(self.format_1_from.as_deref().unwrap_or_default());
+        state(STATE_IDENTITY, &out)
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let (node, keeps_siblings) = (NodeId::new(reader.u64()?), reader.flag("conflict policy")?);
+        let writes_before = reader.u64()?;
+        let mut epochs = Epochs { current: StoreId::new(reader.u128()?), past: Vec::new() };
+        for _ in 0..reader.count(24)? {
+            epochs.past.push((StoreId::new(reader.u128()?), reader.u64()?));
+        }
+        let mut roster = Roster::default();
+        for _ in 0..reader.count(16)? {
+            roster.insert(reader.u64()?, reader.u64()?);
+        }
+        let format_1_from = reader.flag("migration")?.then(|| reader.rest());
+        Ok(Self { node, keeps_siblings, writes_before, epochs, roster, format_1_from })
+    }
+}
+
+impl Knowledge {
+    pub(crate) fn write(&self) -> Write {
+        state(STATE_KNOWLEDGE, &self.to_bytes())
+    }
+}
+
+impl Evicted {
+    pub(crate) fn write(&self) -> Write {
+        let mut out = BytesMut::new();
+        put_vector(&mut out, &self.all);
+        put_vector(&mut out, &self.unlisted);
+        state(STATE_EVICTED, &out)
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        Ok(Self { all: read_vector(reader)?, unlisted: read_vector(reader)?, is_dirty: false })
+    }
+}
+
+fn state(name: StateName, value: &[u8]) -> Write {
+    Write::State { name, value: Location::from(name).protect(value) }
+}
+
+fn read<T>(
+    recovered: &Recovered,
+    name: StateName,
+    decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
+) -> Result<T, ConfigError> {
+    let value = recovered.state(name).and_then(|stored| Location::from(name).verify(stored));
+    parse(value.ok_or(CORRUPT)?, decode)
+}
+
+fn parse<T>(
+    value: Bytes,
+    decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
+) -> Result<T, ConfigError> {
+    let mut reader = Reader::new(value);
+    decode(&mut reader).and_then(|value| reader.finish().map(|()| value)).map_err(|_| CORRUPT)
+}
+
+const CORRUPT: ConfigError = ConfigError {
+    field: "recovered",
+    reason: "stored metadata is corrupt or from a newer version; restore a backup or start with empty storage",
+};
+const UNFINISHED: ConfigError = ConfigError {
+    field: "recovered",
+    reason: "the restore did not finish; restore the backup again into empty storage",
+};
+const OTHER_POLICY: ConfigError = ConfigError {
+    field: "conflicts",
+    reason: "differs from the policy of the stored records; restore the setting or call `change_conflicts`",
+};
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// The metadata after two starts.
+    fn started() -> Recovered {
+        let mut recovered = Recovered { store: StoreId::new(7), ..Recovered::default() };
+        for boot in [1, 2] {
+            let writes = Metadata::open(&Config::new(1), &recovered, BootId::new(boot)).unwrap().writes;
+            let state = |write| match write {
+                Write::State { name, value } => (name, value),
+                Write::Record { .. } => panic!("there are no links"),
+            };
+            recovered.states = writes.into_iter().map(state).collect();
+        }
+        recovered
+    }
+
+    #[test]
+    fn the_layout_is_frozen() {
+        let states = started().states;
+        let stored: Vec<u8> = states.iter().flat_map(|(_, value)| value.to_vec()).collect();
+        let names: Vec<u16> = states.iter().map(|(name, _)| name.0).collect();
+        assert_eq!(names, [0x200, 0x202, 0x201, 0x203]);
+        assert_eq!((stored.len(), xxhash_rust::xxh3::xxh3_64(&stored)), (192, 15_794_020_372_548_750_270));
+    }
+
+    proptest! {
+        #[test]
+        fn changed_entries_decode_or_are_refused(
+            entry in 0..4usize, at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in 0..9usize,
+        ) {
+            let mut recovered = started();
+            let (name, stored) = &mut recovered.states[entry];
+            let mut value = Location::from(*name).verify(stored).unwrap().to_vec();
+            value.push(0);
+            *at.get_mut(&mut value) = byte;
+            value.truncate(value.len().saturating_sub(cut));
+            *stored = Location::from(*name).protect(&value);
+            let _ = Metadata::open(&Config::new(1), &recovered, BootId::new(3));
+        }
+    }
+}

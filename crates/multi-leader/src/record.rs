@@ -1,0 +1,124 @@
+//! A key's versions, and how two sites' records merge.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_clocks::{Dot, HybridStamp, VersionVector};
+use quorate_core::StoreId;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
+
+use super::conflicts::Conflicts;
+
+/// A write that no other write has replaced.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Version {
+    /// The write's ID: its origin and sequence number. A site derives a new origin from its store ID at each start.
+    pub dot: Dot,
+    /// The origin's hybrid timestamp. Under last-writer-wins, the top six bits count how often the key's timestamp
+    /// had to overtake one from a wrong clock.
+    pub stamp: HybridStamp,
+    /// The value; `None` if the key was removed.
+    pub value: Option<Bytes>,
+}
+
+/// A key's current versions and causal context.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Record {
+    /// For each site, the sequence number up to which its writes to this key are reflected.
+    pub context: VersionVector,
+    /// The versions, sorted by dot. There are several after concurrent writes.
+    pub versions: Vec<Version>,
+}
+
+impl Record {
+    /// Whether the record holds no value because the key was deleted.
+    pub fn is_removed(&self) -> bool {
+        self.versions.iter().all(|version| version.value.is_none())
+    }
+
+    /// Merges another site's record and returns the versions that lost a conflict. The merge is commutative,
+    /// associative and idempotent.
+    ///
+    /// `known` covers further writes that this site has applied. A version in `known` but not in this record was
+    /// deleted and its tombstone evicted.
+    ///
+    /// # Errors
+    ///
+    /// Fails, changing nothing, if the merged context has more sites than a version vector holds.
+    pub fn join(
+        &mut self,
+        other: &Self,
+        known: &VersionVector,
+        conflicts: Conflicts,
+    ) -> Result<Vec<Version>, quorate_clocks::Error> {
+        let mut context = self.context.clone();
+        context.merge(&other.context)?;
+        let (mut kept, mut new) = (Vec::new(), Vec::new());
+        for version in &other.versions {
+            if self.context.contains(version.dot) {
+                continue;
+            }
+            if known.contains(version.dot) {
+                // It was removed, by a write that is forgotten with the key. Whoever has the version must hear of this
+                // record, so it says that it knows of more.
+                context.merge(known)?;
+            } else {
+                new.push(version.clone());
+            }
+        }
+        for version in std::mem::take(&mut self.versions) {
+            let is_there = other.versions.iter().any(|theirs| theirs.dot == version.dot);
+            if is_there || !other.context.contains(version.dot) {
+                kept.push(version);
+            }
+        }
+        kept.append(&mut new);
+        kept.sort_by_key(|version| version.dot);
+        (self.context, self.versions) = (context, kept);
+        Ok(conflicts.settle(&mut self.versions))
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        let context = self.context.to_bytes();
+        out.put_u32_le(context.len() as u32);
+        out.put_slice(&context);
+        out.put_u16_le(self.versions.len() as u16);
+        for version in &self.versions {
+            out.put_u128_le(version.dot.actor().get());
+            out.put_u64_le(version.dot.counter());
+            out.put_u64_le(version.stamp.as_u64());
+            out.put_u32_le(version.value.as_ref().map_or(u32::MAX, |value| value.len() as u32));
+            out.put_slice(version.value.as_deref().unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let context = read_vector(reader)?;
+        let count = usize::from(reader.u16()?);
+        let count = reader.room_for(count, 36)?;
+        let mut versions: Vec<Version> = Vec::with_capacity(count);
+        for _ in 0..count {
+            let (actor, counter) = (StoreId::new(reader.u128()?), reader.u64()?);
+            let dot = Dot::new(actor, counter).ok_or(WireError::Field("dot"))?;
+            let stamp = HybridStamp::from_u64(reader.u64()?);
+            let length = reader.optional_length()?;
+            let value = reader.optional_bytes(length)?;
+            if versions.last().is_some_and(|last| last.dot >= dot) || !context.contains(dot) {
+                return Err(WireError::Field("order of versions"));
+            }
+            versions.push(Version { dot, stamp, value });
+        }
+        Ok(Self { context, versions })
+    }
+}
+
+/// A version vector behind its length.
+pub(crate) fn read_vector(reader: &mut Reader) -> Result<VersionVector, WireError> {
+    let length = reader.length()?;
+    VersionVector::from_bytes(&reader.bytes(length)?).map_err(|_| WireError::Field("version vector"))
+}
+
+pub(crate) fn put_vector(out: &mut BytesMut, vector: &VersionVector) {
+    let bytes = vector.to_bytes();
+    out.put_u32_le(bytes.len() as u32);
+    out.put_slice(&bytes);
+}

@@ -1,0 +1,78 @@
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+/// A replication filter: the key prefixes that a link sends, at most 1,024.
+///
+/// A key excluded from one link can still arrive by another. A path of links carries the intersection of their scopes.
+///
+/// ```
+/// use quorate_multi_leader::{Config, Scope};
+///
+/// let europe = Scope::prefixes(["eu/"]);
+/// assert!(europe.contains(b"eu/alice") && !europe.contains(b"us/bob"));
+/// let config = Config::new(1).filtered_link(2, europe);
+/// ```
+#[doc(alias("filter", "partial replication"))]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Scope(Vec<Bytes>);
+
+impl Scope {
+    /// Matches keys with any of these prefixes. An empty list matches nothing.
+    pub fn prefixes(prefixes: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
+        let mut prefixes: Vec<Bytes> = prefixes.into_iter().map(Into::into).collect();
+        prefixes.sort();
+        // What another one holds anyway says nothing.
+        prefixes.dedup_by(|next, kept| next.starts_with(kept));
+        Self(prefixes)
+    }
+
+    /// Matches all keys.
+    pub fn everything() -> Self {
+        Self(vec![Bytes::new()])
+    }
+
+    /// Matches no key, for a receive-only link.
+    pub const fn nothing() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Whether the scope matches `key`.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Whether the scope matches all keys that `other` matches.
+    pub fn includes(&self, other: &Self) -> bool {
+        other.0.iter().all(|prefix| self.contains(prefix))
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.put_u16_le(self.0.len() as u16);
+        for prefix in &self.0 {
+            out.put_u16_le(prefix.len() as u16);
+            out.put_slice(prefix);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let count = usize::from(reader.u16()?);
+        let count = reader.room_for(count, 2)?;
+        let mut prefixes = Vec::with_capacity(count);
+        for _ in 0..count {
+            let length = usize::from(reader.u16()?);
+            prefixes.push(reader.bytes(length)?);
+        }
+        let scope = Self::prefixes(prefixes.iter().cloned());
+        // A scope has one form only.
+        if scope.0 == prefixes { Ok(scope) } else { Err(WireError::Field("scope")) }
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.0.len() <= PREFIXES_MAX
+            && self.0.iter().all(|prefix| prefix.len() <= quorate_storage::Key::BYTES_MAX)
+    }
+}
+
+/// How many prefixes a scope may have.
+const PREFIXES_MAX: usize = 1024;

@@ -1,0 +1,77 @@
+//! Background operations: tombstone purges and record repairs.
+
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use quorate_storage::Key;
+
+use super::Coordinator;
+use super::pending::{Origin, Pending};
+use crate::context::Ctx;
+use crate::{Action, Ask, CallId, Change, Level, Manner};
+
+/// An operation that the node starts itself.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Background {
+    /// Confirms that all replicas hold the same tombstone, then purges it.
+    Purge,
+    /// Has all acceptors accept a consensus register's chosen value under a new ballot.
+    Settle,
+    /// Fetches a damaged record from the other replicas.
+    Rebuild,
+}
+
+impl Coordinator {
+    /// Starts a background operation. Returns `false` if too many are in flight.
+    pub(crate) fn run_background(&mut self, cx: &mut Ctx, key: Key, task: Background) -> bool {
+        let Some(manner) = cx.manner_of(key.keyspace) else { return true };
+        if self.background >= IN_FLIGHT_MAX || self.len() >= cx.config.operations_max {
+            return false;
+        }
+        let owners = cx.owners(&key);
+        let action = match task {
+            Background::Purge => Action::Read { level: Level::ALL },
+            // Read all others, because a quorum may have been this node and any one of them.
+            Background::Rebuild => {
+                let others = owners.current.len().saturating_sub(1).max(1);
+                Action::Read { level: Level::AtLeast(others as u8) }
+            }
+            Background::Settle => Action::Change(Change::Read),
+        };
+        let deadline = cx.now + TIMEOUT.min(cx.config.operation_max);
+        self.background += 1;
+        let mut pending =
+            Pending::new(cx, Origin::Background(task), (key, manner, owners), action, deadline, None);
+        if task == Background::Purge {
+            pending.attempt = CallId::PURGE_ATTEMPT;
+        }
+        match task {
+            Background::Purge | Background::Rebuild => self.start_read(cx, pending),
+            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
+            Background::Settle => {
+                pending.level = Level::ALL;
+                self.start_change(cx, pending);
+            }
+        }
+        true
+    }
+}
+
+/// Tells the replicas to purge the tombstone with this digest.
+pub(super) fn purge(cx: &mut Ctx, key: &Key, manner: Manner, digest: u128) {
+    let call = cx.new_call();
+    for member in cx.owners(key).all() {
+        cx.send_bulk_request(member.node, call, key, manner, Ask::Purge { digest });
+    }
+}
+
+/// Purges a tombstone if a read has confirmed that all replicas hold it.
+pub(super) fn purge_if_confirmed(cx: &mut Ctx, pending: &Pending, behind: &[NodeId], digest: u128) {
+    let is_whole = pending.round.tally.is_met() && pending.level == Level::All;
+    if behind.is_empty() && is_whole && digest != 0 && cx.view.next.is_none() {
+        purge(cx, &pending.key, pending.manner, digest);
+    }
+}
+
+const IN_FLIGHT_MAX: usize = 64;
+const TIMEOUT: Duration = Duration::from_secs(5);

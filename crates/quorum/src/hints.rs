@@ -1,0 +1,434 @@
+//! The hinted-handoff queue.
+
+mod log;
+mod memory;
+#[cfg(feature = "driver")]
+pub(crate) mod shared;
+#[cfg(feature = "driver")]
+pub(crate) mod stored;
+#[cfg(feature = "wal")]
+mod wal;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{NodeId, Time};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
+use quorate_storage::{Key, KeyspaceId, StorageError};
+
+pub use self::log::{HintLog, KeptHint};
+pub use self::memory::HintsInMemory;
+#[cfg(feature = "wal")]
+pub use self::wal::HintsOnDisk;
+use crate::config::HintLimits;
+use crate::io::HintId;
+
+/// The hinted-handoff queue, for custom drivers. [`Store`](crate::Store) has one built in.
+///
+/// It stores hints from [`Output::KeepHint`](crate::Output::KeepHint) and schedules them for
+/// [`Input::Replay`](crate::Input::Replay) within [`HintLimits`]. It probes a replica with one hint, then replays at
+/// the configured rate. A rejected hint is retried after five minutes, or dropped if its space is needed.
+///
+/// `now` is the node's monotonic time. `wall` is the wall clock, which measures a hint's age across restarts.
+#[doc(alias("hinted handoff", "hint queue"))]
+pub struct Shelf {
+    log: Box<dyn HintLog>,
+    limits: HintLimits,
+    rows: BTreeMap<NodeId, Row>,
+    /// Hints on their way, and where they stand.
+    flying: BTreeMap<HintId, (NodeId, u64)>,
+    last: u64,
+    /// Where the next row begins: above all hints that ever were, so that no late answer is taken for another one's.
+    next: u64,
+    /// The log has failed: nothing is kept any more.
+    has_failed: bool,
+    /// The last sync found the disk full. More appends would use up the space that removals need.
+    is_full: bool,
+    expired: u64,
+    delivered: u64,
+}
+
+/// The hints for one owner, oldest first.
+#[derive(Debug, Default)]
+struct Row {
+    /// The index of the first.
+    first: u64,
+    hints: VecDeque<Kept>,
+    /// The index of the first that was never brought back.
+    fresh: u64,
+    /// Those that were, in vain, and when they may be again.
+    again: BTreeSet<(Time, u64)>,
+    /// How many are not done.
+    left: usize,
+    /// Up to where the log was told to remove them.
+    trimmed: u64,
+    /// What they take in the log, with those that are done behind others that are not.
+    bytes: u64,
+    flying: usize,
+    /// Whether the owner has answered the last one that came back.
+    is_reached: bool,
+    at: Time,
+    pause: Duration,
+}
+
+#[derive(Debug)]
+struct Kept {
+    /// By the wall clock.
+    at: Time,
+    bytes: u64,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Waiting,
+    Flying,
+    Refused,
+    Done,
+}
+
+/// The result of replaying a hint.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Delivery {
+    /// The target stored the record. If it no longer replicates the key, a current replica did.
+    Done,
+    /// The target rejected this hint and would do so again: the keyspace is unknown or the record is too large.
+    Refused,
+    /// The target did not answer, or cannot accept hints now.
+    Unanswered,
+}
+
+/// A hint that is due for replay, with the fields of [`Input::Replay`](crate::Input::Replay).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Due {
+    /// The ID to pass to [`Shelf::replayed`].
+    pub id: HintId,
+    /// The target replica.
+    pub owner: NodeId,
+    /// The key.
+    pub key: Key,
+    /// The record.
+    pub record: Bytes,
+}
+
+impl Shelf {
+    /// Creates a queue with the hints recovered from `log`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read.
+    pub fn new(mut log: Box<dyn HintLog>, limits: HintLimits) -> Result<Self, StorageError> {
+        let mut rows: BTreeMap<NodeId, Row> = BTreeMap::new();
+        for KeptHint { owner, index, bytes } in log.recover()? {
+            let row = rows.entry(owner).or_default();
+            if row.hints.is_empty() {
+                (row.first, row.fresh, row.trimmed) = (index, index, index);
+            }
+            // One that can't be read is dropped when its turn comes.
+            let before = row.hints.back().map_or(Time::ZERO, |hint| hint.at);
+            let at = Hint::decode(&bytes).map_or(before, |hint| hint.at);
+            row.push(at, bytes.len() as u64);
+        }
+        let next = rows.values().map(Row::end).max().unwrap_or(0);
+        Ok(Self {
+            log,
+            limits,
+            rows,
+            flying: BTreeMap::new(),
+            last: 0,
+            next,
+            has_failed: false,
+            is_full: false,
+            expired: 0,
+            delivered: 0,
+        })
+    }
+
+    /// The number of undelivered hints.
+    pub fn len(&self) -> usize {
+        self.rows.values().map(|row| row.left).sum()
+    }
+
+    /// The number of hints that expired undelivered since startup.
+    pub fn expired(&self) -> u64 {
+        self.expired
+    }
+
+    /// The number of hints that were delivered since startup.
+    pub fn delivered(&self) -> u64 {
+        self.delivered
+    }
+
+    /// Whether the queue is empty.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Whether the log's calls may block.
+    pub fn blocks(&self) -> bool {
+        self.log.blocks()
+    }
+
+    /// Stores a hint, which is durable after [`sync`](Self::sync). Returns `false` if there is no space or the log
+    /// failed earlier.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log fails. The hint is not stored.
+    pub fn keep(
+        &mut self,
+        wall: Time,
+        owner: NodeId,
+        key: &Key,
+        record: &Bytes,
+    ) -> Result<bool, StorageError> {
+        let bytes = Hint { at: wall, key: key.clone(), record: record.clone() }.encode();
+        let room = self.limits.bytes_max.checked_sub(bytes.len() as u64);
+        let Some(room) = room.filter(|_| !self.has_failed) else { return Ok(false) };
+        if self.is_full {
+            match self.sync() {
+                Err(StorageError::Full) => return Ok(false),
+                synced => synced?,
+            }
+        }
+        if let Some(row) = self.rows.get_mut(&owner) {
+            let made = row.make_room(room, &mut *self.log, owner);
+            if !made.inspect_err(|_| self.has_failed = true)? {
+                return Ok(false);
+            }
+        }
+        let index = self.rows.get(&owner).map_or(self.next, Row::end);
+        match self.log.append(owner, index, &bytes) {
+            Ok(()) => {}
+            Err(StorageError::Full) => return Ok(false),
+            Err(error) => {
+                self.has_failed = true;
+                return Err(error);
+            }
+        }
+        self.next = self.next.max(index + 1);
+        let row = self.rows.entry(owner).or_default();
+        if row.hints.is_empty() {
+            (row.first, row.fresh, row.trimmed) = (index, index, index);
+        }
+        row.push(wall, bytes.len() as u64);
+        Ok(true)
+    }
+
+    /// Makes earlier changes durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log fails. Treat hints since the last sync as not stored. After any error other than a full disk,
+    /// the queue accepts no more hints.
+    pub fn sync(&mut self) -> Result<(), StorageError> {
+        // A full disk may have room again.
+        let synced = self.log.sync();
+        self.is_full = matches!(synced, Err(StorageError::Full));
+        synced.inspect_err(|_| self.has_failed |= !self.is_full)
+    }
+
+    /// Drops expired hints and returns those to replay now. Call it about every 100 ms. Hints that are not due add no
+    /// cost.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log fails.
+    pub fn due(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
+        if self.has_failed {
+            return Ok(Vec::new());
+        }
+        self.look(now, wall).inspect_err(|_| self.has_failed = true)
+    }
+
+    fn look(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
+        let mut due = Vec::new();
+        for (owner, row) in &mut self.rows {
+            // Too old: what they say may have been deleted since, and the deletion removed.
+            while row.hints.front().is_some_and(|hint| hint.at + self.limits.life <= wall) {
+                let left = row.left;
+                row.done(row.first);
+                self.expired += (left - row.left) as u64;
+                row.drop_done();
+            }
+            let window = if row.is_reached { WINDOW } else { 1 };
+            while row.flying < window && row.at <= now + EACH {
+                let Some(index) = row.next(now) else { break };
+                let bytes = self.log.read(*owner, index)?;
+                let Some(Hint { key, record, .. }) = bytes.and_then(|bytes| Hint::decode(&bytes).ok()) else {
+                    row.done(index);
+                    continue;
+                };
+                let Some(hint) = row.hint(index) else { continue };
+                hint.state = State::Flying;
+                let pause = hint.bytes * 1_000_000_000 / self.limits.bytes_per_second;
+                row.flying += 1;
+                row.at = row.at.max(now) + Duration::from_nanos(pause);
+                self.last += 1;
+                let id = HintId(self.last);
+                self.flying.insert(id, (*owner, index));
+                due.push(Due { id, owner: *owner, key, record });
+            }
+            row.drop_done();
+            row.trim(&mut *self.log, *owner)?;
+        }
+        self.rows.retain(|_, row| !row.hints.is_empty());
+        Ok(due)
+    }
+
+    /// Records the result of a replay.
+    pub fn replayed(&mut self, now: Time, id: HintId, delivery: Delivery) {
+        let Some((owner, index)) = self.flying.remove(&id) else { return };
+        let Some(row) = self.rows.get_mut(&owner) else { return };
+        row.flying = row.flying.saturating_sub(1);
+        row.is_reached = delivery != Delivery::Unanswered;
+        if row.is_reached {
+            row.pause = Duration::ZERO;
+        } else {
+            // Hints that fail together count as one failure.
+            let factor = if row.flying == 0 { 2 } else { 1 };
+            row.pause = (row.pause * factor).clamp(PAUSE_LEAST, PAUSE_MOST);
+            row.at = row.at.max(now + row.pause);
+        }
+        let Some(hint) = row.hint(index).filter(|hint| hint.state == State::Flying) else { return };
+        match delivery {
+            Delivery::Done => {
+                row.done(index);
+                self.delivered += 1;
+            }
+            Delivery::Refused => {
+                hint.state = State::Refused;
+                row.again.insert((now + REFUSED_PAUSE, index));
+            }
+            Delivery::Unanswered => {
+                hint.state = State::Waiting;
+                row.again.insert((now, index));
+            }
+        }
+    }
+}
+
+impl Row {
+    /// The index of the next hint.
+    fn end(&self) -> u64 {
+        self.first + self.hints.len() as u64
+    }
+
+    fn hint(&mut self, index: u64) -> Option<&mut Kept> {
+        self.hints.get_mut(index.checked_sub(self.first)? as usize)
+    }
+
+    fn push(&mut self, at: Time, bytes: u64) {
+        // Those before are no younger, whatever the wall clock showed then.
+        for earlier in self.hints.iter_mut().rev().take_while(|earlier| earlier.at > at) {
+            earlier.at = at;
+        }
+        self.hints.push_back(Kept { at, bytes, state: State::Waiting });
+        self.bytes += bytes;
+        self.left += 1;
+    }
+
+    /// Which one to bring back: one after another, so that none which never arrives stands in the way of the others.
+    fn next(&mut self, now: Time) -> Option<u64> {
+        if self.fresh < self.end() {
+            self.fresh += 1;
+            return Some(self.fresh - 1);
+        }
+        while self.again.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, index) = self.again.pop_first()?;
+            if self.hint(index).is_some_and(|hint| hint.state != State::Done) {
+                return Some(index);
+            }
+        }
+        None
+    }
+
+    fn done(&mut self, index: u64) {
+        if let Some(hint) = self.hint(index).filter(|hint| hint.state != State::Done) {
+            hint.state = State::Done;
+            self.left -= 1;
+        }
+    }
+
+    /// Lets go of those at the front that are done.
+    fn drop_done(&mut self) {
+        while let Some(hint) = self.hints.front().filter(|hint| hint.state == State::Done) {
+            self.bytes -= hint.bytes;
+            self.first += 1;
+            self.hints.pop_front();
+        }
+        self.fresh = self.fresh.max(self.first);
+    }
+
+    fn trim(&mut self, log: &mut dyn HintLog, owner: NodeId) -> Result<(), StorageError> {
+        if self.trimmed == self.first {
+            return Ok(());
+        }
+        self.trimmed = self.first;
+        log.remove_before(owner, self.first)
+    }
+
+    /// Whether no more than so many bytes are held, once refused ones at the front have gone.
+    fn make_room(&mut self, bytes: u64, log: &mut dyn HintLog, owner: NodeId) -> Result<bool, StorageError> {
+        self.drop_done();
+        while self.bytes > bytes && self.hints.front().is_some_and(|hint| hint.state == State::Refused) {
+            self.done(self.first);
+            self.drop_done();
+        }
+        self.trim(log, owner)?;
+        Ok(self.bytes <= bytes)
+    }
+}
+impl fmt::Debug for Shelf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shelf").field("hints", &self.len()).field("owners", &self.rows.len()).finish()
+    }
+}
+
+/// What is kept: when it was, by the wall clock; key and record.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Hint {
+    at: Time,
+    key: Key,
+    record: Bytes,
+}
+
+impl Hint {
+    fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(17 + self.key.bytes.len() + self.record.len());
+        out.put_u8(VERSION);
+        out.put_u64_le(self.at.as_nanos());
+        out.put_u32_le(self.key.keyspace.get());
+        out.put_u32_le(self.key.bytes.len() as u32);
+        out.put_slice(&self.key.bytes);
+        out.put_slice(&self.record);
+        out.freeze()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes.clone());
+        match reader.u8()? {
+            VERSION => {}
+            other => return Err(WireError::Version(other)),
+        }
+        let at = Time::from_nanos(reader.u64()?);
+        let keyspace = KeyspaceId::new(reader.u32()?);
+        let length = reader.length()?;
+        let key = Key::new(keyspace, reader.bytes(length)?);
+        Ok(Self { at, key, record: reader.rest() })
+    }
+}
+
+const VERSION: u8 = 1;
+/// How many hints for one owner may be on their way.
+const WINDOW: usize = 64;
+/// About how often [`Shelf::due`] is asked.
+const EACH: Duration = Duration::from_millis(100);
+/// How long to wait after an owner could not be reached: at first, and at most.
+const PAUSE_LEAST: Duration = Duration::from_millis(500);
+const PAUSE_MOST: Duration = Duration::from_secs(30);
+/// How long a hint that was refused is put aside: its owner may learn of a keyspace, or get other limits.
+const REFUSED_PAUSE: Duration = Duration::from_secs(300);

@@ -1,0 +1,178 @@
+//! Shares the application's hint log with backups.
+//!
+//! A restore puts hints into the storage, whichever log they came from. They are replayed from there, ahead of the
+//! log's own. Moving them to the log would let the hints of a wrong backup outlive the storage that it was restored to.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_storage::backup::BackupError;
+use quorate_storage::internal::HintSource;
+use quorate_storage::internal::shared::SharedStorage;
+use quorate_storage::{StorageError, Write};
+
+use super::stored::{self, HintsInStorage};
+use super::{HintLog, HintsInMemory, KeptHint};
+
+/// The hints in the storage, followed by those in a log, behind a lock.
+pub(crate) struct SharedHints(Arc<Mutex<Inner>>);
+
+/// Refers to [`SharedHints`] without keeping them open.
+#[derive(Clone)]
+pub(crate) struct WeakHints(Weak<Mutex<Inner>>);
+
+struct Inner {
+    log: Box<dyn HintLog>,
+    /// `None` if the application uses the keyspace.
+    stored: Option<HintsInStorage>,
+    /// The targets that had hints in the storage at startup.
+    prefixes: BTreeMap<NodeId, Prefix>,
+    /// The indexes of each target's hints.
+    indexes: BTreeMap<NodeId, Range<u64>>,
+}
+
+/// A target's hints in the storage. They take the indexes from `first` on, and shift those of the log by `count`.
+#[derive(Clone, Copy, Default)]
+struct Prefix {
+    first: u64,
+    count: u64,
+    /// The index that the first one has in the storage.
+    stored_first: u64,
+}
+
+/// Returns a node's hint log, and a reference for backups unless all its hints are in the storage. Pass `storage` only
+/// if the application leaves the hints' keyspace free.
+pub(crate) fn open(
+    log: Option<Box<dyn HintLog>>,
+    storage: Option<SharedStorage>,
+) -> (Box<dyn HintLog>, Option<WeakHints>) {
+    let (log, stored) = match (log, storage.map(HintsInStorage::new)) {
+        (None, Some(stored)) => return (Box::new(stored), None),
+        (log, stored) => (log.unwrap_or_else(|| Box::new(HintsInMemory::new())), stored),
+    };
+    let inner =
+        Arc::new(Mutex::new(Inner { log, stored, prefixes: BTreeMap::new(), indexes: BTreeMap::new() }));
+    let weak = WeakHints(Arc::downgrade(&inner));
+    (Box::new(SharedHints(inner)), Some(weak))
+}
+
+impl SharedHints {
+    /// The indexes of the hints that are queued now.
+    fn indexes(&self) -> BTreeMap<NodeId, Range<u64>> {
+        self.lock().indexes.clone()
+    }
+
+    /// Whether hints can be kept in the storage, and so in a backup.
+    fn has_keyspace(&self) -> bool {
+        self.lock().stored.is_some()
+    }
+
+    /// Returns the write that puts a hint into restored storage, unless the hint has been removed.
+    fn export(&self, owner: NodeId, index: u64) -> Result<Option<Write>, StorageError> {
+        let inner = self.lock();
+        let is_queued = inner.indexes.get(&owner).is_some_and(|indexes| indexes.contains(&index));
+        let hint = if is_queued { inner.read(owner, index)? } else { None };
+        Ok(hint.map(|hint| stored::write(owner, index, &hint)))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl HintSource for WeakHints {
+    /// Skips unreadable hints, because the records are worth keeping without them.
+    fn export(
+        &self,
+        write: &mut dyn FnMut(&[Write]) -> Result<(), BackupError>,
+    ) -> Result<bool, BackupError> {
+        let hints = || self.0.upgrade().map(SharedHints).ok_or(BackupError::NotRunning);
+        let (queued, mut has_all) = (hints()?.indexes(), true);
+        if !hints()?.has_keyspace() {
+            return Ok(queued.is_empty());
+        }
+        for (owner, indexes) in queued {
+            for index in indexes {
+                let exported = hints()?.export(owner, index);
+                has_all &= exported.is_ok();
+                write(exported.unwrap_or_default().as_slice())?;
+            }
+        }
+        Ok(has_all)
+    }
+}
+
+impl Inner {
+    fn prefix(&self, owner: NodeId) -> Prefix {
+        self.prefixes.get(&owner).copied().unwrap_or_default()
+    }
+
+    fn note(&mut self, owner: NodeId, index: u64) {
+        self.indexes.entry(owner).or_insert(index..index).end = index + 1;
+    }
+
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        let Prefix { first, count, stored_first } = self.prefix(owner);
+        match &self.stored {
+            _ if index < first => Ok(None),
+            Some(stored) if index < first + count => stored.read(owner, stored_first + (index - first)),
+            _ => self.log.read(owner, index - count),
+        }
+    }
+}
+
+impl HintLog for SharedHints {
+    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
+        let inner = &mut *self.lock();
+        let mut logged = inner.log.recover()?;
+        let mut hints = inner.stored.as_mut().map_or(Ok(Vec::new()), HintLog::recover)?;
+        for hint in &mut hints {
+            let prefix = inner.prefixes.entry(hint.owner).or_insert_with(|| Prefix {
+                first: logged.iter().find(|next| next.owner == hint.owner).map_or(0, |next| next.index),
+                count: 0,
+                stored_first: hint.index,
+            });
+            hint.index = prefix.first + prefix.count;
+            prefix.count += 1;
+        }
+        logged.iter_mut().for_each(|hint| hint.index += inner.prefix(hint.owner).count);
+        hints.append(&mut logged);
+        hints.iter().for_each(|hint| inner.note(hint.owner, hint.index));
+        Ok(hints)
+    }
+
+    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
+        let inner = &mut *self.lock();
+        // The queue never goes back to an index that it has used.
+        inner.log.append(owner, index - inner.prefix(owner).count, hint)?;
+        inner.note(owner, index);
+        Ok(())
+    }
+
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        self.lock().read(owner, index)
+    }
+
+    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
+        let inner = &mut *self.lock();
+        if let Some(left) = inner.indexes.remove(&owner).filter(|indexes| index < indexes.end) {
+            inner.indexes.insert(owner, index.max(left.start)..left.end);
+        }
+        let Prefix { first, count, stored_first } = inner.prefix(owner);
+        if let Some(stored) = &mut inner.stored {
+            stored.remove_before(owner, stored_first + index.saturating_sub(first).min(count))?;
+        }
+        if index > first + count { inner.log.remove_before(owner, index - count) } else { Ok(()) }
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.lock().log.sync()
+    }
+
+    fn blocks(&self) -> bool {
+        self.lock().log.blocks()
+    }
+}

@@ -1,0 +1,99 @@
+//! The default hint log, in a reserved keyspace of the node's storage.
+//!
+//! The key is the target's node ID and the hint's index, both big-endian.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_storage::internal::LOG_TARGET;
+use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::shared::SharedStorage;
+use quorate_storage::{Key, KeyspaceId, Storage, StorageError, Write};
+
+use super::{HintLog, KeptHint};
+
+pub(crate) const HINTS: KeyspaceId = KeyspaceId::new(0xffff_ff48);
+
+pub(crate) struct HintsInStorage {
+    storage: SharedStorage,
+    /// The first index and the end of each target's hints.
+    indexes: BTreeMap<NodeId, (u64, u64)>,
+}
+
+impl HintsInStorage {
+    pub(crate) fn new(storage: SharedStorage) -> Self {
+        Self { storage, indexes: BTreeMap::new() }
+    }
+
+    fn note(&mut self, owner: NodeId, index: u64) {
+        self.indexes.entry(owner).or_insert((index, index)).1 = index + 1;
+    }
+}
+
+impl HintLog for HintsInStorage {
+    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
+        let mut hints = Vec::new();
+        for (name, stored) in self.storage.scan(HINTS, &[], usize::MAX)?.records {
+            let key = Key::new(HINTS, name);
+            let Some((bytes, name)) = verify(&key, &stored).zip(key.bytes[..].try_into().ok()) else {
+                self.storage.write(&[Write::Record { key, record: None }])?;
+                continue;
+            };
+            let name = u128::from_be_bytes(name);
+            let (owner, index) = (NodeId::new((name >> 64) as u64), name as u64);
+            // Indexes must be consecutive, so a corrupt hint leaves an empty one.
+            let missing = self.indexes.get(&owner).map_or(index, |(_, end)| *end)..index;
+            hints.extend(missing.map(|index| KeptHint { owner, index, bytes: Bytes::new() }));
+            hints.push(KeptHint { owner, index, bytes });
+            self.note(owner, index);
+        }
+        Ok(hints)
+    }
+
+    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
+        self.storage.write(&[write(owner, index, hint)])?;
+        self.note(owner, index);
+        Ok(())
+    }
+
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        let key = key(owner, index);
+        Ok(self.storage.get(&key)?.and_then(|stored| verify(&key, &stored)))
+    }
+
+    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
+        let Some((first, end)) = self.indexes.remove(&owner) else { return Ok(()) };
+        if index < end {
+            self.indexes.insert(owner, (index.max(first), end));
+        }
+        let removal = |index| Write::Record { key: key(owner, index), record: None };
+        self.storage.write(&(first..index.min(end)).map(removal).collect::<Vec<_>>())
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.storage.sync()
+    }
+
+    fn blocks(&self) -> bool {
+        self.storage.blocks()
+    }
+}
+
+/// The write that stores a hint.
+pub(super) fn write(owner: NodeId, index: u64, hint: &Bytes) -> Write {
+    let key = key(owner, index);
+    Write::Record { record: Some(Location::from(&key).protect(hint)), key }
+}
+
+fn key(owner: NodeId, index: u64) -> Key {
+    Key::new(HINTS, [owner.get().to_be_bytes(), index.to_be_bytes()].concat())
+}
+
+fn verify(key: &Key, stored: &Bytes) -> Option<Bytes> {
+    let hint = Location::from(key).verify(stored);
+    if hint.is_none() {
+        tracing::error!(target: LOG_TARGET, "a stored hint is corrupt and was dropped; check the disk");
+    }
+    hint
+}

@@ -1,0 +1,118 @@
+use std::fmt;
+use std::path::Path;
+
+use bytes::Bytes;
+use quorate_core::{ClusterId, NodeId, Outcome};
+use quorate_storage::StorageError;
+use quorate_wal::{Directory, Disk, Error, Log, StreamId};
+
+use super::{HintLog, KeptHint};
+
+/// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
+///
+/// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its storage.
+/// A node does not start on hints that were stored under another `ClusterId`.
+///
+/// ```
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let hints = quorate_quorum::hints::HintsOnDisk::open(data.join("hints"))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct HintsOnDisk<D: Disk = Directory>(Log<D>);
+
+impl HintsOnDisk {
+    /// Opens or creates a hint log in a dedicated directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be opened.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        Ok(Self(Log::open(path).map_err(|error| failed("opening", &error, Outcome::NotDone))?))
+    }
+}
+
+impl<D: Disk> HintsOnDisk<D> {
+    /// Uses an open log, which must hold nothing but hints.
+    pub const fn new(log: Log<D>) -> Self {
+        Self(log)
+    }
+
+    fn stored_cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        let stored =
+            self.0.read_sealed(CLUSTER).map_err(|error| failed("reading", &error, Outcome::NotDone))?;
+        Ok(stored.and_then(|id| id[..].try_into().ok()).map(u64::from_le_bytes).map(ClusterId::new))
+    }
+}
+
+impl<D: Disk> HintLog for HintsOnDisk<D>
+where
+    Log<D>: Send + 'static,
+{
+    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
+        let mut hints = Vec::new();
+        for stream in self.0.streams().collect::<Vec<_>>() {
+            let range = self.0.range(stream);
+            let found = self.0.read(stream, range.start, range.end, usize::MAX);
+            let found = found.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
+            let hint = |(index, bytes)| KeptHint { owner: NodeId::new(stream.get()), index, bytes };
+            hints.extend(found.into_iter().map(hint));
+        }
+        Ok(hints)
+    }
+
+    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
+        let stream = StreamId::new(owner.get());
+        self.0.append(stream, index, hint).map_err(|error| failed("writing", &error, Outcome::NotDone))
+    }
+
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        let found = self.0.read(StreamId::new(owner.get()), index, index + 1, usize::MAX);
+        let mut found = found.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
+        Ok(found.pop().map(|(_, bytes)| bytes))
+    }
+
+    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
+        let stream = StreamId::new(owner.get());
+        // A stream without hints would go on with the next number; the shelf begins anew.
+        let removed = if index >= self.0.range(stream).end {
+            self.0.remove_stream(stream)
+        } else {
+            self.0.remove_prefix(stream, index)
+        };
+        removed.map_err(|error| failed("writing", &error, Outcome::NotDone))
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.0.commit().map_err(|error| failed("syncing", &error, Outcome::Unknown))
+    }
+
+    fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        let has_hints = self.0.streams().any(|stream| !self.0.range(stream).is_empty());
+        if has_hints { self.stored_cluster() } else { Ok(None) }
+    }
+
+    fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
+        if self.stored_cluster()? == Some(cluster) {
+            return Ok(());
+        }
+        let written = self.0.write_sealed(CLUSTER, &cluster.get().to_le_bytes());
+        written.map_err(|error| failed("writing", &error, Outcome::Unknown))
+    }
+}
+
+impl<D: Disk> fmt::Debug for HintsOnDisk<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "HintsOnDisk({})", self.0.store_id())
+    }
+}
+
+fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError {
+    match error {
+        Error::Full { .. } | Error::StageFull { .. } => StorageError::Full,
+        _ => StorageError::Failed { doing, reason: error.to_string(), outcome },
+    }
+}
+
+/// The sealed file with the cluster ID (8 bytes).
+const CLUSTER: &str = "cluster";

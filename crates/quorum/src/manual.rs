@@ -1,0 +1,21 @@
+//! Consistency, operations, design and testing.
+
+#[doc = include_str!("../docs/consistency.md")]
+///
+/// <style>.docblock img { display: none }</style>
+///
+#[doc = include_str!("../docs/level_one.svg")]
+///
+#[doc = include_str!("../docs/quorum_reads.svg")]
+pub mod consistency {}
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
+
+#[cfg_attr(any(not(doctest), all(feature = "driver", feature = "redb")), doc = include_str!("../docs/operations.md"))]
+pub mod operations {}
+
+/// [undetected]: crate::manual::operations#what-cannot-be-detected
+///
+#[doc = include_str!("../docs/testing.md")]
+pub mod testing {}

@@ -1,0 +1,306 @@
+//! The leaderless state machine. It owns the components and routes inputs and results between them.
+
+mod control;
+mod dispatch;
+mod reconfigure;
+pub(crate) mod recovery;
+
+use std::hash::{Hash, Hasher};
+
+use quorate_core::{Core, Fingerprint, NodeId, StoreId, Time};
+
+use super::context::Ctx;
+use super::context::metadata::Leftovers;
+use super::coordinator::Coordinator;
+use super::hinted_handoff::HintedHandoff;
+use super::membership::Membership;
+use super::peers::Peers;
+use super::procedure::Procedures;
+use super::replica::{Job, Replica};
+use super::scan::Scans;
+use super::state_transfer::{StateTransfer, TransferSource};
+use super::storage_scan::{Maintenance, StorageScan};
+use crate::{AnswerTimes, Epoch, Input, Output, Progress, View};
+
+/// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
+///
+/// The node stores the keys that it replicates and coordinates operations on any key. In addition to the [`Core`]
+/// contract, a driver must:
+///
+/// - execute [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in order, and stop the node if one fails;
+/// - send [`Input::Persisted`] only after the write is durable;
+/// - send [`Input::Wall`] at startup and about once a second.
+#[doc(alias("sans-IO", "coordinator"))]
+#[derive(Clone, Debug)]
+pub struct Node {
+    cx: Ctx,
+    peers: Peers,
+    membership: Membership,
+    coordinator: Coordinator,
+    replica: Replica,
+    handoff: HintedHandoff,
+    transfer: StateTransfer,
+    transfer_source: TransferSource,
+    storage_scan: StorageScan,
+    maintenance: Maintenance,
+    scans: Scans,
+    procedures: Procedures,
+    /// The nodes that were forsaken before the first handshakes ended.
+    forsaken_early: Vec<NodeId>,
+    /// Whether an input was handled since the last batch was sealed.
+    dirty: bool,
+    /// When the timers last ran.
+    woken: Time,
+}
+
+/// A snapshot of a node's state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Status {
+    /// The node ID.
+    pub node: NodeId,
+    /// The store ID.
+    pub store: StoreId,
+    /// The current view epoch and roster hash.
+    pub epoch: Epoch,
+    /// Whether the node has caught up; `false` while it waits for its initial state transfer.
+    #[doc(alias = "caught up")]
+    pub is_full: bool,
+    /// The latest view epoch for which state transfer finished.
+    pub filled: u64,
+    /// The number of operations in flight.
+    pub operations: usize,
+    /// Nodes from which state transfer is unfinished, or whose vote on a view is overdue. If one of them is lost, see
+    /// [`Input::Forsake`].
+    pub lacks: Vec<NodeId>,
+    /// The number of requests waiting for a storage read or sync.
+    pub requests: usize,
+    /// The number of tombstones awaiting purge, among keys whose first replica is this node.
+    pub tombstones: usize,
+}
+
+impl Node {
+    /// Returns the node's current status.
+    pub fn status(&self) -> Status {
+        Status {
+            node: self.cx.config.node,
+            store: self.cx.store,
+            epoch: self.cx.epoch,
+            is_full: self.cx.standing.is_full,
+            filled: self.cx.standing.filled,
+            operations: self.coordinator.len(),
+            lacks: self.lacks(false),
+            requests: self.replica.waiting() + self.cx.outbox.deferred_len(),
+            tombstones: self.maintenance.tombstones.len(),
+        }
+    }
+
+    /// Returns the progress of repair and state transfer.
+    pub fn progress(&self) -> Progress {
+        Progress {
+            repairs_queued: self.maintenance.anti_entropy.push.len(),
+            damaged: self.maintenance.repair.len(),
+            is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
+            mismatches: self.peers.mismatches(),
+            procedures: self.procedures.progress(),
+            ..self.cx.counts.clone()
+        }
+    }
+
+    /// Recent replica response times measured by this node.
+    pub fn answer_times(&self) -> &AnswerTimes {
+        self.coordinator.answer_times()
+    }
+
+    /// The current membership view.
+    pub fn view(&self) -> &View {
+        &self.cx.view
+    }
+
+    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date.
+    pub fn is_ready(&self) -> bool {
+        self.cx.standing.is_full && !self.peers.is_starting()
+    }
+
+    fn lacks(&self, merges: bool) -> Vec<NodeId> {
+        let mut lacks = self.transfer.unfinished_sources(&self.cx, merges);
+        lacks.extend(self.membership.agreement.silent(&self.cx));
+        lacks.sort_unstable();
+        lacks.dedup();
+        lacks
+    }
+
+    fn run_timers(&mut self) {
+        if self.peers.wake_start(&mut self.cx) {
+            self.release_held();
+        }
+        self.coordinator.wake(&mut self.cx);
+        self.flush();
+        self.wake_transfer();
+        self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
+        self.complete_views();
+        self.handoff.wake(&mut self.cx, &mut self.peers);
+        let step = self.storage_scan.wake(&mut self.cx, &mut self.replica, &mut self.maintenance);
+        self.after_scan(step);
+        if self.maintenance.tombstones.wake(&mut self.cx, &mut self.coordinator) {
+            self.restart_scan();
+        }
+        self.maintenance.repair.wake(&mut self.cx, &mut self.coordinator);
+        self.maintenance.anti_entropy.wake(&mut self.cx);
+        while let Some((to, key)) = self.maintenance.anti_entropy.push.next(self.cx.now) {
+            self.submit(key, Job::Push { to });
+        }
+        self.flush();
+        self.peers.wake_marks(&mut self.cx);
+        self.peers.switch_encoding(&mut self.cx);
+        self.scans.wake(&mut self.cx);
+    }
+
+    /// Looks for records with wrong timestamps when the wall clock has been corrected.
+    fn correct_clock(&mut self) {
+        if self.cx.clock.set_back(self.cx.now) {
+            self.restart_scan();
+        }
+    }
+}
+
+#[cfg(feature = "driver")]
+impl Node {
+    /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the returned ID.
+    pub(crate) fn list(
+        &mut self,
+        from: quorate_storage::Key,
+        limit: usize,
+        level: crate::Level,
+        deadline: Time,
+    ) -> u64 {
+        self.scans.start(&mut self.cx, from, limit, level, deadline)
+    }
+
+    pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<super::scan::Keys, crate::Error>)> {
+        self.scans.take_finished()
+    }
+
+    /// The result of submitting a view `waited` ago, once there is one.
+    pub(crate) fn view_outcome(
+        &self,
+        view: &View,
+        waited: std::time::Duration,
+    ) -> Option<Result<(), crate::Error>> {
+        self.membership.outcome(&self.cx, &self.peers, view, waited)
+    }
+
+    pub(crate) fn unstored_hints(&self) -> usize {
+        self.handoff.unstored()
+    }
+
+    /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
+    pub(crate) fn addresses(&mut self) -> &mut super::peers::Addresses {
+        &mut self.peers.addresses
+    }
+
+    /// Sets whether the cluster may write self-describing values. Call it before the first input.
+    pub(crate) fn allow_self_describing(&mut self, is_allowed: bool) {
+        self.peers.encoding.is_allowed = Some(is_allowed);
+    }
+
+    /// Whether to write self-describing values, once that is known.
+    pub(crate) fn writes_self_describing(&self) -> Option<bool> {
+        self.peers.writes_self_describing(&self.cx)
+    }
+
+    /// Announces and stores the marks without delay, because the node is about to stop.
+    pub(crate) fn flush_marks(&mut self) {
+        self.peers.flush_marks(&mut self.cx);
+    }
+}
+
+impl Core for Node {
+    type Input = Input;
+    type Output = Output;
+
+    fn handle(&mut self, now: Time, input: Input) {
+        let cx = &mut self.cx;
+        cx.now = cx.now.max(now);
+        self.dirty = true;
+        // Inputs of the same instant share one run of the timers.
+        let is_due = matches!(input, Input::Deadline) || cx.now > self.woken;
+        match input {
+            Input::Message { from, .. } if from == cx.config.node => {
+                cx.refuse(from, "a message from this node to itself");
+            }
+            Input::Message { from, message } => self.receive(from, message),
+            Input::Deadline => {}
+            Input::Wall(wall) => {
+                cx.clock.tell(cx.now, wall);
+                cx.ordinals.tell(wall);
+                self.correct_clock();
+            }
+            Input::Operate { id, operation } => self.coordinator.operate(cx, &mut self.peers, id, operation),
+            Input::Loaded { key, record } => {
+                let (replica, cx, mut observers) = self.split_replica();
+                replica.loaded(cx, &mut observers, key, record);
+            }
+            Input::Scanned { id, scanned } => self.scanned(id, scanned),
+            Input::Persisted(id) => {
+                cx.outbox.persisted(id);
+                self.replica.evict_durable(cx);
+            }
+            Input::HintKept { id, kept } => self.handoff.stored(cx, id, kept),
+            Input::Replay { id, owner, key, record } => self.handoff.replay(cx, id, owner, &key, record),
+            Input::View(view) => self.submit_view(view),
+            Input::Forsake(node) => self.forsake(node),
+            Input::Suspicion { node, suspected } => {
+                if suspected && cx.view.member(node).is_some() {
+                    cx.suspected.insert(node);
+                } else {
+                    cx.suspected.remove(&node);
+                }
+            }
+        }
+        self.settle();
+        if is_due {
+            self.woken = self.cx.now;
+            self.run_timers();
+            self.settle();
+        }
+        self.cx.reserve_versions();
+    }
+
+    fn poll(&mut self) -> Option<Output> {
+        if std::mem::take(&mut self.dirty) {
+            self.cx.outbox.seal();
+        }
+        self.cx.outbox.pop()
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let deadlines = [
+            self.peers.deadline(),
+            self.membership.deadline(),
+            self.coordinator.deadline(),
+            self.handoff.deadline(),
+            self.transfer.deadline().filter(|_| self.may_pull()),
+            self.storage_scan.deadline(),
+            self.maintenance.anti_entropy.deadline(&self.cx),
+            self.maintenance.tombstones.deadline(),
+            self.maintenance.repair.deadline(),
+            self.scans.deadline(),
+            self.procedures.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn fingerprint(&self) -> u64 {
+        let (cx, mut hasher) = (&self.cx, Fingerprint::default());
+        (cx.store, cx.view.epoch, cx.epoch, cx.standing, &cx.suspected).hash(&mut hasher);
+        (cx.ordinals.last(), &self.replica, &self.coordinator).hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+#[cfg(test)]
+impl Node {
+    pub(super) fn anti_entropy(&self) -> (&super::anti_entropy::AntiEntropy, &Ctx) {
+        (&self.maintenance.anti_entropy, &self.cx)
+    }
+}

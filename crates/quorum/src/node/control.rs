@@ -1,0 +1,105 @@
+//! The operator's inputs, and the messages of membership changes.
+
+use quorate_core::{NodeId, Time};
+
+use super::Node;
+use crate::context::metadata::Leftovers;
+use crate::membership::message::{Control, Report};
+use crate::membership::{caught_up, roster};
+use crate::peers::message::Extension;
+use crate::state_transfer::send_losses;
+use crate::{Completed, Epoch, Message, Procedure, ProcedureError, ProcedureId};
+
+impl Node {
+    /// Starts a procedure. Its result appears in [`finished_procedures`](Self::finished_procedures).
+    ///
+    /// Read the [`deadline`](quorate_core::Core::deadline) again afterwards. A removal ends only once the removed node's
+    /// driver has called [`report_hints`](Self::report_hints).
+    pub fn start_procedure(&mut self, now: Time, procedure: Procedure) -> ProcedureId {
+        self.cx.now = self.cx.now.max(now);
+        self.procedures.start(&mut self.cx, procedure)
+    }
+
+    /// Drops a procedure without a result. A change that the members have agreed on goes on.
+    pub fn cancel_procedure(&mut self, id: ProcedureId) {
+        self.procedures.cancel(id);
+    }
+
+    /// Takes the results of the procedures that have ended.
+    pub fn finished_procedures(&mut self) -> Vec<(ProcedureId, Result<Completed, ProcedureError>)> {
+        self.procedures.take_finished()
+    }
+
+    /// Tells the node the [length of its hint queue](crate::Shelf::len). Call it about as often as [`Shelf::due`](crate::Shelf::due).
+    pub fn report_hints(&mut self, queued: usize) {
+        self.handoff.set_queued(queued);
+    }
+
+    pub(super) fn forsake(&mut self, node: NodeId) {
+        self.procedures.forsake(node);
+        if node == self.cx.config.node || !self.cx.view.is_member(node) {
+            return;
+        }
+        // The handshakes may yet show the loss that the call is about.
+        if self.peers.is_starting() {
+            self.forsaken_early.retain(|other| *other != node);
+            return self.forsaken_early.push(node);
+        }
+        self.cx.accept_loss(node);
+        self.cx.peers().into_iter().for_each(|peer| send_losses(&mut self.cx, &self.peers, peer));
+        self.loss_accepted();
+    }
+
+    fn loss_accepted(&mut self) {
+        self.transfer.loss_accepted();
+        if !self.cx.forsaken_for(self.cx.config.node).is_empty() {
+            self.keep_records();
+        }
+    }
+
+    pub(super) fn control_received(&mut self, from: NodeId, message: &Message, control: Control) {
+        let Self { cx, peers, membership, .. } = self;
+        // A node that has yet to join has a roster of its own, which does not matter to a poll.
+        let roster = if control.is_voting() { message.epoch.roster } else { cx.epoch.roster };
+        let epoch = Epoch { roster, ..message.epoch };
+        match control {
+            Control::View(value) => self.view_received(from, value),
+            Control::Seek(_) | Control::Found(..) => {}
+            Control::Losses(losses) => {
+                if cx.merge_losses(losses) {
+                    self.loss_accepted();
+                }
+            }
+            _ if !cx.accepts_epoch(from, epoch) => {}
+            // Only a member's registered store may vote.
+            _ if control.is_voting() && !roster::recognise(cx, from, message) => {}
+            Control::Propose { ballot, value } => membership.agreement.proposed(cx, from, ballot, value),
+            Control::Vote { ballot, votes } => {
+                membership.agreement.voted(cx, peers, from, ballot, votes);
+                self.complete_views();
+            }
+            Control::Poll { token, repairs } => self.report(from, token, repairs),
+            Control::Report(report) => self.procedures.reported(cx, from, report),
+        }
+    }
+
+    fn report(&mut self, to: NodeId, token: u64, repairs: bool) {
+        let (lacks, hints) = (self.lacks(true), self.handoff.queued());
+        let cx = &mut self.cx;
+        // The caller may be adding a node whose address it lacks.
+        if cx.view.member(to).is_none() && self.peers.addresses.outsiders(cx, to).next().is_some() {
+            self.peers.greet(cx, to);
+        }
+        let is_listed = cx.view.member(cx.config.node).is_some();
+        let report = Report {
+            token,
+            is_caught_up: caught_up(cx) >= cx.view.epoch,
+            is_drained: cx.standing.leftovers == Leftovers::Nothing && hints == Some(0),
+            is_repaired: self.transfer.repair(token, repairs),
+            work: cx.pages + hints.filter(|_| !is_listed).unwrap_or(0) as u64,
+            transferred: cx.counts.transferred,
+            lacks,
+        };
+        cx.send_when_durable(0, to, Extension::Control(Box::new(Control::Report(report))).encode());
+    }
+}

@@ -1,0 +1,258 @@
+//! Routes messages, storage results and deferred actions to the components.
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+use quorate_storage::io::Urgency;
+use quorate_storage::{Key, Scanned};
+
+use super::Node;
+use crate::context::{Ctx, Deferred};
+use crate::coordinator::{Background, Coordinator, Effect};
+use crate::membership::message::Control;
+use crate::membership::roster;
+use crate::message::{Reply, Request};
+use crate::peers::message::Extension;
+use crate::record::{Record, Traits};
+use crate::replica::{Job, Observer, Replica};
+use crate::state_transfer::takes_incomplete;
+use crate::storage_scan::{Maintenance, StorageScan};
+use crate::{Answer, Ask, Body, Message, Refusal, ScanId};
+
+/// The components that follow what happens to the replica's records.
+pub(super) struct Observers<'a> {
+    coordinator: &'a mut Coordinator,
+    storage_scan: &'a mut StorageScan,
+    maintenance: &'a mut Maintenance,
+}
+
+impl Observer for Observers<'_> {
+    fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits) {
+        self.storage_scan.changed(cx, self.maintenance, key, before, after);
+    }
+
+    fn damaged(&mut self, cx: &mut Ctx, key: &Key) {
+        self.maintenance.repair.report(cx, key);
+    }
+
+    fn repaired(&mut self, key: &Key) {
+        self.maintenance.repair.repaired(key);
+    }
+
+    fn contended(&mut self, key: &Key) {
+        self.coordinator.forget_promise(key);
+    }
+
+    fn push(&mut self, cx: &mut Ctx, to: NodeId, key: &Key, record: Option<(&Record, &Bytes)>, batch: u64) {
+        self.maintenance.anti_entropy.push.send(cx, to, key, record, batch);
+    }
+}
+
+impl Node {
+    pub(super) fn split_replica(&mut self) -> (&mut Replica, &mut Ctx, Observers<'_>) {
+        let Self { replica, cx, coordinator, storage_scan, maintenance, .. } = self;
+        (replica, cx, Observers { coordinator, storage_scan, maintenance })
+    }
+
+    pub(super) fn submit(&mut self, key: Key, job: Job) {
+        let (replica, cx, mut observers) = self.split_replica();
+        replica.submit(cx, &mut observers, key, job);
+    }
+
+    /// Routes the coordinator's effects and releases the queued messages.
+    ///
+    /// A release can add a hello or ping that describes the node. To keep those in order, call this before using
+    /// `peers` directly, and before changing the view, roster or standing.
+    pub(super) fn flush(&mut self) {
+        while let Some(effect) = self.coordinator.pop_effect() {
+            match effect {
+                Effect::HandOff(write) => self.handoff.track(&self.cx, write),
+                Effect::Rebuild { key, record } => self.submit(key, Job::Rebuild { record }),
+            }
+        }
+        self.peers.flush(&mut self.cx);
+    }
+
+    /// Handles loopback messages and the actions whose writes are durable, until none is left.
+    pub(super) fn settle(&mut self) {
+        loop {
+            self.flush();
+            let message = if self.peers.is_starting() { None } else { self.cx.outbox.loopback.pop_front() };
+            if let Some(message) = message {
+                match Extension::decode(&message) {
+                    Some(Ok(Extension::Control(it))) => {
+                        self.control_received(self.cx.config.node, &message, *it)
+                    }
+                    _ => self.dispatch(self.cx.config.node, message),
+                }
+            } else if let Some(action) = self.cx.outbox.pop_durable() {
+                self.run_deferred(action);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn run_deferred(&mut self, action: Deferred) {
+        let cx = &mut self.cx;
+        match action {
+            Deferred::Answer { to, call, answer } => self.replica.answer(cx, 0, to, call, answer),
+            Deferred::Ordinals(reserved) => {
+                cx.ordinals.reserved(reserved);
+                self.coordinator.resume_waiting(cx);
+            }
+            Deferred::Clock(reserved) => {
+                cx.clock.reserved(reserved);
+                self.coordinator.resume_waiting(cx);
+            }
+            Deferred::Mark { generation, counter } => self.peers.mark_is_durable(cx, generation, counter),
+            Deferred::Roster(to) => cx.send(to, Body::Roster(cx.roster.clone()), Urgency::Normal),
+            Deferred::Send { to, epoch, body } if epoch == cx.epoch => cx.send(to, *body, Urgency::Bulk),
+            Deferred::Send { .. } => {}
+            Deferred::Transferred { transfer } => self.transfer.record_stored(cx, transfer),
+            Deferred::CaughtUp { epoch } => {
+                if !self.transfer.finish(cx, epoch) {
+                    self.restart_transfer();
+                }
+                self.membership.agreement.schedule_settling(&mut self.cx);
+            }
+        }
+    }
+
+    /// Handles a message from the network, or holds it until the sender is verified.
+    pub(super) fn receive(&mut self, from: NodeId, message: Message) {
+        let (cx, peers) = (&mut self.cx, &mut self.peers);
+        peers.prune(cx);
+        if peers.is_forsaken(from) && !peers.is_older(from) {
+            self.transfer.returned(from);
+        }
+        match Extension::decode(&message) {
+            Some(Ok(Extension::Hello(hello))) => {
+                self.hello_received(from, message.epoch.view, &hello);
+                self.release_held();
+            }
+            Some(Ok(Extension::Unsupported)) => {
+                peers.legacy_detected(cx, from);
+                self.release_held();
+            }
+            Some(Ok(Extension::Ping(ping))) => peers.ping_received(cx, from, message.store, ping),
+            Some(Ok(Extension::Pong(ping))) => peers.pong_received(cx, from, ping),
+            Some(Err(_)) => cx.refuse(from, "malformed protocol extension"),
+            Some(Ok(Extension::Control(control))) if matches!(*control, Control::Seek(_)) => {
+                if let Control::Seek(address) = *control {
+                    peers.addresses.learn(cx, from, &address);
+                }
+                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx));
+                Extension::Control(Box::new(found)).send(cx, from, Urgency::Normal);
+            }
+            extension if !peers.is_verified(cx, from, &message) => match (extension, &message.body) {
+                // The handshake agrees on this view only once both nodes have its plan.
+                (Some(Ok(Extension::Control(control))), _)
+                    if matches!(*control, Control::View(_)) && peers.has_met(from, message.store) =>
+                {
+                    self.control_received(from, &message, *control);
+                }
+                // Nodes with rival views still vote on the next one, for which they need the same roster.
+                (Some(Ok(Extension::Control(control))), _)
+                    if peers.is_rival(cx, from) && control.is_voting() =>
+                {
+                    self.control_received(from, &message, *control);
+                }
+                (None, Body::Roster(roster)) if peers.is_rival(cx, from) => {
+                    self.roster_received(from, roster)
+                }
+                _ => peers.hold(cx, from, message),
+            },
+            Some(Ok(Extension::Control(control))) => self.control_received(from, &message, *control),
+            Some(Ok(Extension::List(list))) => self.scans.requested(cx, from, message.epoch, list),
+            Some(Ok(Extension::Listed(listed))) => self.scans.listed(cx, from, message.epoch, listed),
+            None if roster::recognise(cx, from, &message) => self.dispatch(from, message),
+            None => {}
+        }
+    }
+
+    /// Ends the start if the peers have answered, and handles the held messages that may now pass.
+    pub(super) fn release_held(&mut self) {
+        if self.peers.end_start(&self.cx) {
+            self.replica.change_actor(&mut self.cx);
+        }
+        if !self.peers.is_starting() {
+            std::mem::take(&mut self.forsaken_early).into_iter().for_each(|node| self.forsake(node));
+        }
+        for _ in 0..self.peers.releasable() {
+            if let Some((from, message)) = self.peers.next_held(&self.cx) {
+                self.flush();
+                self.receive(from, message);
+            }
+        }
+    }
+
+    fn dispatch(&mut self, from: NodeId, message: Message) {
+        let (cx, store, epoch) = (&mut self.cx, message.store, message.epoch);
+        match message.body {
+            Body::Request { call, key, manner, ask: Ask::Hint { owner, record } } => {
+                self.handoff.requested(cx, Request { from, epoch, call, key, manner }, owner, record);
+            }
+            Body::Request { call, key, manner, ask } => {
+                let (replica, cx, mut observers) = self.split_replica();
+                replica.requested(cx, &mut observers, Request { from, epoch, call, key, manner }, ask);
+            }
+            Body::Reply { call, answer } => self.answered(Reply { from, store, epoch, call }, answer),
+            Body::View(view) => self.view_received(from, view.into()),
+            Body::Roster(roster) => self.roster_received(from, &roster),
+            Body::Register { generation } => self.registered(from, epoch, generation, store),
+            Body::Standing { filled, asks } => {
+                self.membership.standing_received(cx, from, epoch, filled, asks);
+                self.complete_views();
+            }
+            Body::Pull { .. } => {
+                if epoch == cx.epoch && takes_incomplete(cx, &self.peers, from) {
+                    self.keep_records();
+                }
+                self.transfer_source.requested(&mut self.cx, &mut self.peers, from, message);
+            }
+            Body::Pulled { fill, keyspace, .. } => {
+                for (key, record) in self.transfer.page_received(cx, from, message) {
+                    self.submit(Key::new(keyspace, key), Job::Transferred { transfer: fill, record });
+                }
+            }
+            Body::Compare { .. } => self.maintenance.anti_entropy.receive(cx, from, message),
+        }
+    }
+
+    fn answered(&mut self, reply: Reply, answer: Answer) {
+        if reply.call.boot != self.cx.boot {
+            return;
+        }
+        if answer == Answer::Refused(Refusal::Drift) && reply.from != self.cx.config.node {
+            self.cx.clock.doubt();
+            self.correct_clock();
+        }
+        let Some(answer) = self.coordinator.answered(&mut self.cx, reply, answer) else {
+            return;
+        };
+        // No operation waits for it. Request numbers are unique, so at most one of these components does.
+        let Self { cx, replica, maintenance, .. } = self;
+
+        if let Some(took) = self.handoff.answered(cx, reply, &answer) {
+            self.coordinator.record_write_time(took);
+        }
+        if let Some(key) = maintenance.anti_entropy.push.answered(cx, reply, &answer) {
+            self.coordinator.run_background(cx, key, Background::Settle);
+        }
+        self.transfer_source.answered(cx, &mut self.peers, reply, &answer);
+        let step = self.storage_scan.answered(cx, replica, maintenance, reply, &answer);
+        self.after_scan(step);
+    }
+
+    pub(super) fn scanned(&mut self, id: ScanId, page: Scanned) {
+        let Self { cx, replica, maintenance, .. } = self;
+        if self.storage_scan.is_reading(id) {
+            let step = self.storage_scan.scanned(cx, replica, maintenance, page);
+            self.after_scan(step);
+        } else if self.scans.is_serving(id) {
+            self.scans.scanned(cx, id, page);
+        } else {
+            self.transfer_source.scanned(cx, &mut maintenance.repair, id, page);
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! Starts a node from its stored metadata entries.
+//!
+//! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start rewrites the
+//! others in one batch, which also migrates format 1. Format 1 has no trailers
+//! and no marks entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_core::{BootId, Rng, StoreId, Time};
+use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::clock::StampClock;
+use quorate_storage::internal::owner::wrong_node;
+use quorate_storage::internal::wire::Reader;
+use quorate_storage::internal::{restored, retired};
+use quorate_storage::{Recovered, StateName};
+
+use super::Node;
+use super::reconfigure::Origin;
+use crate::context::losses::Losses;
+use crate::context::metadata::{Leftovers, Standing, Views};
+use crate::context::{Ctx, Outbox};
+use crate::io::{
+    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_LOSSES,
+    STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW, STATE_VOTES,
+};
+use crate::membership::Membership;
+use crate::membership::message::Votes;
+use crate::peers::{Addresses, Marks, Peers, origin};
+use crate::replica::{Counters, Replica};
+use crate::state_transfer::{Checkpoint, StateTransfer};
+use crate::storage_scan::Maintenance;
+use crate::version::Ordinals;
+use crate::view::{Plan, PlannedView};
+use crate::wire::read_roster;
+use crate::{Config, Epoch, Roster, Start, View};
+
+impl Node {
+    /// Creates a node from its recovered state.
+    ///
+    /// `boot` must be new on each start. `seed` drives retry jitter and should differ between nodes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid or contradicts the recovered state, or that state cannot be decoded.
+    pub fn new(
+        config: Config,
+        recovered: Recovered,
+        boot: BootId,
+        seed: u64,
+        now: Time,
+    ) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let source = restored::source(&recovered.states).map_err(|_| ConfigError {
+            field: "recovered",
+            reason: "a restore did not finish; restore the backup again into empty storage",
+        })?;
+        let mut states = States::read(&recovered).map_err(|_| ConfigError {
+            field: "recovered",
+            reason: "stored metadata is corrupt or from a newer version",
+        })?;
+        states.check(&config, source.unwrap_or(recovered.store))?;
+        // A backup of a node that had not caught up bootstraps nothing.
+        let is_incomplete = source.is_some() && !states.standing.is_some_and(|standing| standing.is_full);
+        let start = if is_incomplete { Start::Join } else { config.start };
+        if source.is_some() {
+            states.restore(config.start, restored::Rename::of(&recovered.states));
+        }
+        let (has_run_before, store) = (states.standing.is_some(), recovered.store);
+        let standing = states.standing.unwrap_or(Standing {
+            is_full: false,
+            is_founding: start == Start::Found,
+            filled: 0,
+            generation: u32::from(start == Start::Join),
+            leftovers: if source.is_some() { Leftovers::Unowned } else { Leftovers::Nothing },
+        });
+        let mut roster = states.roster.unwrap_or_default();
+        roster.note(config.node, standing.generation, store);
+        let first = config.view.clone();
+        let cx = Ctx {
+            boot,
+            store,
+            actor: states.counters.actor(store),
+            now,
+            rng: Rng::from_seed(seed),
+            clock: StampClock::new(states.clock, config.drift_max),
+            ordinals: Ordinals::new(store, states.ordinals),
+            view: View { epoch: 0, ..first.clone() },
+            plan: None,
+            pending_view: None,
+            layout: Default::default(),
+            epoch: Epoch { view: 0, roster: roster.hash() },
+            roster,
+            standing,
+            losses: states.losses,
+            suspected: BTreeSet::new(),
+            peer_clocks: BTreeMap::new(),
+            outbox: Outbox::new(boot),
+            counts: Default::default(),
+            pages: 0,
+            config,
+        };
+        let marks = states.marks.unwrap_or_default().start(boot, states.counters.batches(), has_run_before);
+        let mut node = Self::assemble(cx, marks, states.counters, states.checkpoint, states.votes);
+        node.peers.addresses = states.addresses;
+        node.peers.encoding.has_switched = states.has_switched;
+        node.peers.origin = states.origin;
+        if let Some(mut stored) = states.views {
+            stored.layout.retain(|entry| !retired::contains(&recovered.states, entry.keyspace));
+            let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
+            node.adopt(PlannedView { view: stored.current, plan }, Origin::Stored);
+            node.cx.layout.check(&stored.layout)?;
+            stored.pending.into_iter().chain([first]).for_each(|view| node.submit_view(view));
+        } else {
+            node.adopt(first.into(), Origin::New);
+        }
+        node.write_metadata(states.ordinals, states.clock);
+        if source.is_some() {
+            node.cx.outbox.write(restored::handled());
+            [STATE_LOSSES, STATE_ADDRESSES]
+                .into_iter()
+                .for_each(|name| _ = node.cx.outbox.write_state(name, &[0; 4]));
+            node.peers.origin.write(&mut node.cx);
+            if has_run_before || (is_incomplete && node.peers.origin != Default::default()) {
+                node.rejoin(0);
+            }
+        }
+        node.restart_scan();
+        node.cx.reserve_versions();
+        Ok(node)
+    }
+
+    fn assemble(
+        cx: Ctx,
+        marks: Marks,
+        counters: Counters,
+        checkpoint: Option<Checkpoint>,
+        votes: Votes,
+    ) -> Self {
+        Self {
+            peers: Peers::new(&cx, marks),
+            membership: Membership::new(votes),
+            coordinator: Default::default(),
+            replica: Replica::new(&cx, counters),
+            handoff: Default::default(),
+            transfer: StateTransfer::new(&cx, checkpoint),
+            transfer_source: Default::default(),
+            storage_scan: Default::default(),
+            maintenance: Maintenance::new(&cx),
+            scans: Default::default(),
+            procedures: Default::default(),
+            forsaken_early: Vec::new(),
+            dirty: true,
+            woken: Time::ZERO,
+            cx,
+        }
+    }
+
+    fn write_metadata(&mut self, ordinals: u64, clock: u64) {
+        let cx = &mut self.cx;
+        cx.outbox.write_state(STATE_ORDINALS, &ordinals.to_le_bytes());
+        cx.outbox.write_state(STATE_CLOCK, &clock.to_le_bytes());
+        self.transfer.rewrite_checkpoint(cx);
+        cx.write_standing();
+        cx.write_view();
+        cx.write_roster();
+        self.peers.write_marks(cx);
+        self.replica.write_counters(cx);
+    }
+}
+
+/// The decoded entries.
+struct States {
+    standing: Option<Standing>,
+    ordinals: u64,
+    clock: u64,
+    counters: Counters,
+    views: Option<Views>,
+    roster: Option<Roster>,
+    checkpoint: Option<Checkpoint>,
+    marks: Option<Marks>,
+    has_switched: bool,
+    plan: Option<(u64, Plan)>,
+    votes: Votes,
+    losses: Losses,
+    addresses: Addresses,
+    origin: origin::Origin,
+}
+
+impl States {
+    /// Drops what a restored backup cannot vouch for.
+    fn restore(&mut self, start: Start, rename: Option<restored::Rename>) {
+        (self.marks, self.checkpoint) = (None, None);
+        // A restored cluster may be on other machines, and must not contact the original.
+        (self.losses, self.addresses) = Default::default();
+        if let Some((roster, rename)) = self.roster.as_mut().zip(rename) {
+            roster.stores.values_mut().for_each(|(_, store)| *store = rename.store(*store));
+        }
+        if start == Start::Found {
+            // The backups seed a new cluster. A node that had neither caught up nor met a peer is of no cluster.
+            let was_full = self.standing.take().is_some_and(|standing| standing.is_full);
+            if let Some(roster) = self.roster.take().filter(|roster| was_full || roster.stores.len() > 1) {
+                self.origin = origin::Origin::of(&roster);
+            }
+        }
+    }
+
+    /// Rejects a configuration that contradicts the stored state of `store`.
+    fn check(&self, config: &Config, store: StoreId) -> Result<(), ConfigError> {
+        let view = self.views.as_ref().map(|views| &views.current);
+        let is_foreign = match (&self.roster, view, self.standing) {
+            (Some(roster), ..) => {
+                roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
+            }
+            // In format 1, a node that never had a peer has stored no roster.
+            (None, Some(view), Some(standing)) => standing.is_full && !view.is_member(config.node),
+            _ => false,
+        };
+        if is_foreign {
+            let mut stores = self.roster.iter().flat_map(|roster| &roster.stores);
+            return Err(wrong_node(
+                config.node,
+                stores.find(|(_, known)| known.1 == store).map(|(node, _)| *node),
+            ));
+        }
+        let Some(view) = view else { return Ok(()) };
+        let rejected = |reason| {
+            Err(ConfigError { field: "view", reason }
+                .logged(format_args!("got {:?}, stored {view:?}", config.view)))
+        };
+        if view.epoch == config.view.epoch && *view != config.view {
+            let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
+            return rejected(reason);
+        }
+        let replicas =
+            self.plan.as_ref().filter(|(epoch, _)| *epoch == view.epoch).map(|(_, plan)| plan.replicas);
+        let is_planned = replicas == Some(config.view.replicas);
+        if view.epoch < config.view.epoch && !is_planned && !config.view.may_follow(view) {
+            let reason = "cannot follow the stored view; restore it, and change members with a joint view";
+            return rejected(reason);
+        }
+        Ok(())
+    }
+
+    fn read(recovered: &Recovered) -> Result<Self, WireError> {
+        let entries = Entries::new(recovered);
+        let number = |name| entries.read(name, Reader::u64).map(Option::unwrap_or_default);
+        let dots = |reader: &mut Reader| {
+            Ok((reader.u32()?, reader.u64()?, if entries.is_format_2 { reader.u64()? } else { 0 }))
+        };
+        Ok(Self {
+            standing: entries.read(STATE_STANDING, Standing::decode)?,
+            ordinals: number(STATE_ORDINALS)?,
+            clock: number(STATE_CLOCK)?,
+            counters: Counters::new(
+                number(STATE_FLOOR)?,
+                entries.read(STATE_DOTS, dots)?.unwrap_or_default(),
+            ),
+            views: entries.read(STATE_VIEW, Views::decode)?,
+            roster: entries.read(STATE_ROSTER, read_roster)?,
+            checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
+            marks: entries.read(STATE_MARKS, Marks::decode)?,
+            has_switched: entries.read(STATE_ENCODING, |_| Ok(()))?.is_some(),
+            plan: entries.read(STATE_PLAN, |reader| Ok((reader.u64()?, Plan::decode(reader)?)))?,
+            votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
+            losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
+            addresses: entries.read(STATE_ADDRESSES, Addresses::decode)?.unwrap_or_default(),
+            origin: origin::Origin::read(&recovered.states)?,
+        })
+    }
+}
+
+struct Entries<'a> {
+    states: &'a [(StateName, Bytes)],
+    is_format_2: bool,
+}
+
+impl<'a> Entries<'a> {
+    fn new(Recovered { states, .. }: &'a Recovered) -> Self {
+        Self { states, is_format_2: states.iter().any(|(name, _)| *name == STATE_MARKS) }
+    }
+
+    fn read<T>(
+        &self,
+        name: StateName,
+        read: impl FnOnce(&mut Reader) -> Result<T, WireError>,
+    ) -> Result<Option<T>, WireError> {
+        let value = match self.states.iter().find(|(other, _)| *other == name) {
+            None if self.is_format_2 && !OPTIONAL.contains(&name) => {
+                return Err(WireError::Short);
+            }
+            None => return Ok(None),
+            Some((_, value)) if !self.is_format_2 => value.clone(),
+            Some((_, value)) => Location::from(name).verify(value).ok_or(WireError::Field("checksum"))?,
+        };
+        let mut reader = Reader::new(value);
+        let value = read(&mut reader)?;
+        reader.finish().map(|()| Some(value))
+    }
+}
+
+/// The stored view, if there is a readable one.
+#[cfg(feature = "driver")]
+pub(crate) fn stored_view(recovered: &Recovered) -> Option<View> {
+    Some(Entries::new(recovered).read(STATE_VIEW, Views::decode).ok()??.current)
+}
+
+/// Whether these are the entries of a node that has caught up.
+#[cfg(feature = "driver")]
+pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
+    let standing = Entries::new(recovered).read(STATE_STANDING, Standing::decode);
+    matches!(standing, Ok(Some(Standing { is_full: true, .. })))
+}
+
+const OPTIONAL: [StateName; 6] =
+    [STATE_FILLING, STATE_ENCODING, STATE_PLAN, STATE_VOTES, STATE_LOSSES, STATE_ADDRESSES];

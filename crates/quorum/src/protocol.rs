@@ -1,0 +1,10 @@
+//! The sans-IO state machine, for another runtime or a simulator.
+
+pub use quorate_core::{BootId, Core, StoreId, Time};
+pub use quorate_storage::io::{Urgency, WriteId};
+
+pub use crate::io::{HintId, Input, Output, ScanId};
+pub use crate::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
+pub use crate::node::Node;
+pub use crate::operation::{Action, Change, Done, Failure, Operation, OperationId, Success};
+pub use crate::version::{Ordinal, Stamp};

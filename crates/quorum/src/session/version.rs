@@ -1,0 +1,60 @@
+use std::fmt;
+
+use quorate_core::StoreId;
+
+use crate::operation::Seen;
+use crate::version::Stamp;
+
+/// A version, in an order of no meaning but that dependencies can be compared.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum VersionOf {
+    Stamp(Stamp),
+    Dots(Vec<(StoreId, u64)>),
+}
+
+impl VersionOf {
+    pub(super) fn of(seen: &Seen) -> Option<Self> {
+        match seen {
+            Seen::Nothing => None,
+            Seen::Stamp(stamp) => Some(Self::Stamp(*stamp)),
+            Seen::Dots(dots) => Some(Self::Dots(dots.iter().collect())),
+        }
+    }
+
+    /// Whether whoever has `other` has this.
+    pub(super) fn is_within(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Stamp(this), Self::Stamp(other)) => this <= other,
+            (Self::Dots(this), Self::Dots(other)) => this.iter().all(|(store, count)| {
+                let found = other.binary_search_by_key(store, |(store, _)| *store);
+                found.is_ok_and(|at| other[at].1 >= *count)
+            }),
+            _ => false,
+        }
+    }
+
+    pub(super) fn join(&mut self, other: Self) {
+        match (self, other) {
+            (Self::Stamp(this), Self::Stamp(other)) => *this = (*this).max(other),
+            (Self::Dots(this), Self::Dots(other)) => {
+                for (store, count) in other {
+                    match this.binary_search_by_key(&store, |(store, _)| *store) {
+                        Ok(at) => this[at].1 = this[at].1.max(count),
+                        Err(at) => this.insert(at, (store, count)),
+                    }
+                }
+            }
+            // Keys of two manners with the same hash, or a keyspace that was made anew: the newcomer stands.
+            (this, other) => *this = other,
+        }
+    }
+}
+
+impl fmt::Debug for VersionOf {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stamp(stamp) => write!(f, "{stamp:?}"),
+            Self::Dots(dots) => write!(f, "{dots:?}"),
+        }
+    }
+}

@@ -1,0 +1,368 @@
+//! State transfer: a new or wiped node pulls its keys from the other members.
+//!
+//! It pulls from enough members to intersect every quorum, so it gets each write that a quorum acknowledged in the old
+//! epoch. A source registers the new store ID or adopts the new view before answering, and then acknowledges nothing in
+//! the old epoch.
+//!
+//! It also pulls from all other members that answer, because a write at level ONE may be on just one. A forsaken
+//! member answers with what it has, so only a silent one costs data.
+
+mod checkpoint;
+mod merge;
+mod source;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Time};
+use quorate_storage::Key;
+use quorate_storage::io::Urgency;
+
+pub(super) use self::checkpoint::Checkpoint;
+use self::merge::{Merges, refresh_time};
+pub(super) use self::source::{TransferSource, takes_incomplete};
+use super::context::metadata::Standing;
+use super::context::{Ctx, Deferred};
+use super::io::{STATE_FILLING, STATE_STANDING};
+use super::membership::message::Control;
+use super::peers::Peers;
+use super::record::Record;
+use crate::{Body, Epoch, Event, Message, Zone};
+
+/// The receiving side of state transfer.
+#[derive(Clone, Debug)]
+pub(super) struct StateTransfer {
+    active: Option<Transfer>,
+    /// The progress that was stored before this process started.
+    recovered: Option<Checkpoint>,
+    merges: Merges,
+    last_id: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mode {
+    Pull,
+    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
+    Probe,
+    /// This node has caught up already, and merges the records of other replicas into its own.
+    Merge,
+}
+
+#[derive(Clone, Debug)]
+struct Transfer {
+    id: u64,
+    mode: Mode,
+    /// There is nothing to pull: the others only confirm that they know this node by no other store.
+    is_bootstrap: bool,
+    sources: BTreeMap<NodeId, Cursor>,
+    /// How many silent sources may be skipped.
+    spare: usize,
+    /// The same for the sources in this node's zone, if the zone has quorums of its own.
+    local: Option<(Zone, usize)>,
+    /// The source of the pull in flight.
+    pulling: Option<NodeId>,
+    /// The number of received records that are not durable yet.
+    storing: usize,
+    pull_at: Time,
+    checkpoint_at: Time,
+    /// Records from the far future that only one source has sent, and that were not stored.
+    doubted: BTreeMap<Key, NodeId>,
+    is_done: bool,
+}
+
+/// The position reached at one source.
+#[derive(Clone, Debug, Default)]
+struct Cursor {
+    /// An index into the configured keyspaces.
+    keyspace: usize,
+    from: Bytes,
+    /// The number of consecutive unanswered pulls.
+    silences: u32,
+    is_done: bool,
+}
+
+impl StateTransfer {
+    pub(super) fn new(cx: &Ctx, recovered: Option<Checkpoint>) -> Self {
+        // Answers to an earlier process incarnation must not match.
+        Self { active: None, recovered, merges: Merges::default(), last_id: cx.boot.get() }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let Some(transfer) = &self.active else { return self.merges.refresh_at };
+        (!transfer.is_done && transfer.storing == 0).then_some(transfer.pull_at)
+    }
+
+    /// The sources that the active transfer waits for. A merge counts only if `merges`.
+    pub(super) fn unfinished_sources(&self, cx: &Ctx, merges: bool) -> Vec<NodeId> {
+        let Some(transfer) = self.active.as_ref().filter(|transfer| merges || transfer.mode != Mode::Merge)
+        else {
+            return Vec::new();
+        };
+        let forsaken = cx.forsaken_for(cx.config.node);
+        transfer.unfinished().map(|(node, _)| *node).filter(|node| !forsaken.contains(node)).collect()
+    }
+
+    /// Whether a transfer could bring back this node's records if it erased them.
+    pub(super) fn can_restore(cx: &Ctx) -> bool {
+        cx.forsaken_for(cx.config.node).is_empty() && cx.view.replicas > 1 && cx.view.members.len() > 1
+    }
+
+    pub(super) fn rewrite_checkpoint(&self, cx: &mut Ctx) {
+        if let Some(checkpoint) = &self.recovered {
+            cx.outbox.write_state(STATE_FILLING, &checkpoint.encode());
+        }
+    }
+
+    /// Drops the active transfer, and starts another if the node lacks keys that are assigned to it.
+    pub(super) fn restart(&mut self, cx: &mut Ctx, mode: Mode) {
+        (self.active, self.merges.refresh_at) = (None, refresh_time(cx));
+        let this = cx.config.node;
+        let is_lost = cx.is_member() && !cx.standing.is_full;
+        let joins = cx.view.next.iter().flatten().any(|member| member.node == this);
+        if !is_lost && (!joins || cx.standing.filled >= cx.view.epoch) {
+            return;
+        }
+        let replicas = usize::from(cx.view.replicas).min(cx.view.members.len());
+        // A node that replicates all keys may lack a quorum write, which matters only if the quorums get smaller.
+        let next_replicas = cx.view.next.as_ref().map_or(0, Vec::len).min(cx.next_replicas().into());
+        let has_all =
+            !is_lost && cx.is_member() && cx.view.members.len() == replicas && next_replicas >= replicas;
+        let cursor = |node| self.recovered.as_ref().and_then(|checkpoint| checkpoint.cursor(cx, node));
+        let others =
+            cx.view.members.iter().map(|member| member.node).filter(|node| *node != this && !has_all);
+        let sources = others.map(|node| (node, cursor(node).unwrap_or_default())).collect();
+        let is_bootstrap = cx.standing.is_founding && is_lost;
+        // Without the lost store, an acknowledged write is on one node fewer than a majority.
+        let spare = (replicas / 2).saturating_sub(is_lost.into());
+        let local =
+            local_replicas(cx).map(|(zone, count)| (zone, (count / 2).saturating_sub(is_lost.into())));
+        self.active = Some(Transfer { is_bootstrap, spare, local, ..self.new_transfer(cx, mode, sources) });
+        if !is_bootstrap {
+            register(cx);
+        }
+    }
+
+    fn new_transfer(&mut self, cx: &Ctx, mode: Mode, sources: BTreeMap<NodeId, Cursor>) -> Transfer {
+        self.last_id = self.last_id.wrapping_add(1);
+        Transfer {
+            id: self.last_id,
+            mode,
+            is_bootstrap: false,
+            sources,
+            spare: 0,
+            local: None,
+            pulling: None,
+            storing: 0,
+            pull_at: cx.now,
+            checkpoint_at: cx.now + CHECKPOINT_INTERVAL,
+            doubted: BTreeMap::new(),
+            is_done: false,
+        }
+    }
+
+    /// Asks all sources again, because one that was silent may answer now that it is forsaken.
+    pub(super) fn loss_accepted(&mut self) {
+        let sources = self.active.iter_mut().flat_map(|transfer| transfer.sources.values_mut());
+        sources.for_each(|cursor| cursor.silences = 0);
+    }
+
+    /// Another initial member knows this node by its present store.
+    pub(super) fn bootstrap_confirmed(&mut self, cx: &Ctx, by: NodeId) {
+        let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.is_bootstrap) else { return };
+        // Only the first confirmation wakes the transfer, or two nodes would ask each other without a pause.
+        if let Some(cursor) = transfer.sources.get_mut(&by).filter(|cursor| !cursor.is_done) {
+            (cursor.is_done, transfer.pull_at) = (true, cx.now);
+        }
+    }
+
+    /// Sends the next pull if it is due. Returns `true` when a [`Mode::Probe`] has heard from enough sources.
+    pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &mut Peers) -> bool {
+        self.start_merge(cx);
+        let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
+        let Some(transfer) = self.active.as_mut().filter(|_| is_due) else { return false };
+        // The last source did not answer. It may be down, or not know this store yet.
+        let silent = transfer.pulling.take();
+        if let Some(cursor) = silent.and_then(|silent| transfer.sources.get_mut(&silent)) {
+            cursor.silences += 1;
+        }
+        if silent.is_some() || transfer.is_bootstrap {
+            cx.peers().into_iter().for_each(|peer| send_losses(cx, peers, peer));
+        }
+        if transfer.mode == Mode::Merge {
+            self.continue_merge(cx, peers, silent);
+        } else if transfer.has_enough(cx, peers) {
+            if transfer.mode == Mode::Probe {
+                return true;
+            }
+            let forsaken = cx.forsaken_for(cx.config.node);
+            for (node, _) in transfer.unfinished().filter(|(node, _)| forsaken.contains(node)) {
+                if cx.is_member() && !cx.standing.is_full {
+                    peers.forsake(cx, *node);
+                }
+            }
+            transfer.is_done = true;
+            // The node serves only once the new standing is durable.
+            let sequence = cx.outbox.write_state(STATE_STANDING, &caught_up(cx).encode());
+            cx.outbox.defer(sequence, Deferred::CaughtUp { epoch: cx.epoch });
+        } else if transfer.is_bootstrap {
+            transfer.pull_at = cx.now + cx.config.resend_after;
+            register(cx);
+        } else {
+            transfer.pull(cx, silent);
+        }
+        false
+    }
+
+    /// Handles a [`Body::Pulled`], and returns the records to store.
+    pub(super) fn page_received(
+        &mut self,
+        cx: &mut Ctx,
+        from: NodeId,
+        message: Message,
+    ) -> Vec<(Bytes, Bytes)> {
+        // A page is accepted even if it is overdue, because a slow link would deliver no page in time.
+        let transfer = self.active.as_mut().filter(|transfer| message.epoch == cx.epoch && !transfer.is_done);
+        transfer.and_then(|transfer| transfer.accept_page(cx, from, message.body)).unwrap_or_default()
+    }
+
+    /// A received record is durable. It may belong to an earlier transfer.
+    pub(super) fn record_stored(&mut self, cx: &mut Ctx, id: u64) {
+        let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
+        transfer.storing = transfer.storing.saturating_sub(1);
+        let is_due = transfer.mode == Mode::Pull && cx.now >= transfer.checkpoint_at;
+        if transfer.storing == 0 && is_due && transfer.doubted.is_empty() {
+            transfer.checkpoint_at = cx.now + CHECKPOINT_INTERVAL;
+            cx.outbox.write_state(STATE_FILLING, &Checkpoint::new(cx, &transfer.sources).encode());
+        }
+    }
+
+    /// The new standing is durable. If the cluster has changed since, reverts it. Returns whether nothing is left to pull.
+    pub(super) fn finish(&mut self, cx: &mut Ctx, epoch: Epoch) -> bool {
+        if self.active.take_if(|transfer| epoch == cx.epoch && transfer.is_done).is_none() {
+            cx.write_standing();
+            return false;
+        }
+        cx.standing = caught_up(cx);
+        cx.event(Event::Filled { epoch: cx.standing.filled });
+        cx.standing.filled == cx.view.epoch
+    }
+}
+
+impl Transfer {
+    fn unfinished(&self) -> impl Iterator<Item = (&NodeId, &Cursor)> {
+        self.sources.iter().filter(|(_, cursor)| !cursor.is_done)
+    }
+
+    /// Whether it has pulled from all sources that answer, and may do without the others.
+    fn has_enough(&self, cx: &Ctx, peers: &Peers) -> bool {
+        let forsaken = cx.forsaken_for(cx.config.node);
+        // A forsaken source may have sent incomplete records, so it uses up a spare even if it has answered.
+        let is_missing = |(node, cursor): &(&NodeId, &Cursor)| {
+            !cursor.is_done || forsaken.contains(node) || peers.is_forsaken(**node)
+        };
+        let missing = || self.sources.iter().filter(is_missing).filter_map(|(node, _)| cx.view.member(*node));
+        let has_local = |(zone, spare)| missing().filter(|member| member.zone == zone).count() <= spare;
+        let is_accepted = (missing().count() <= self.spare && self.local.is_none_or(has_local))
+            || self.unfinished().all(|(node, _)| forsaken.contains(node));
+        let are_silent = self.unfinished().all(|(_, cursor)| cursor.silences >= SILENCES_MAX);
+        is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
+    }
+
+    /// Pulls from the first unfinished source, or from the one after a silent source.
+    fn pull(&mut self, cx: &mut Ctx, silent: Option<NodeId>) {
+        let next = self.unfinished().find(|(node, _)| Some(**node) > silent);
+        let Some((&node, cursor)) = next.or_else(|| self.unfinished().next()) else { return };
+        if silent.is_some() {
+            register(cx);
+        }
+        if let Some(&keyspace) = cx.config.keyspaces.keys().nth(cursor.keyspace) {
+            let (from, bytes_max) = (cursor.from.clone(), cx.config.fill_bytes_max);
+            cx.send(node, Body::Pull { fill: self.id, keyspace, from, bytes_max }, Urgency::Bulk);
+        }
+        self.pulling = Some(node);
+        self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_PATIENCE);
+    }
+
+    fn accept_page(&mut self, cx: &mut Ctx, from: NodeId, page: Body) -> Option<Vec<(Bytes, Bytes)>> {
+        let Body::Pulled { fill, keyspace, from: first, mut records, next } = page else { return None };
+        let cursor = self.sources.get_mut(&from).filter(|cursor| fill == self.id && !cursor.is_done)?;
+        let is_expected =
+            cx.config.keyspaces.keys().nth(cursor.keyspace) == Some(&keyspace) && cursor.from == first;
+        if !is_expected || next.as_ref().is_some_and(|next| *next <= first) {
+            return None;
+        }
+        if !records.iter().all(|(key, _)| cx.owns(&Key::new(keyspace, key.clone())).0) {
+            cx.refuse(from, "state transfer is blocked: the sender has a different `Config::strategy`");
+            return None;
+        }
+        self.pulling = None;
+        if self.mode == Mode::Probe {
+            (cursor.is_done, self.pull_at) = (true, cx.now);
+            return None;
+        }
+        let index = cursor.keyspace + usize::from(next.is_none());
+        let is_done = index >= cx.config.keyspaces.len();
+        *cursor = Cursor { keyspace: index, from: next.unwrap_or_default(), silences: 0, is_done };
+        self.pull_at = cx.throttle(records.iter().map(|(key, record)| key.len() + record.len()).sum());
+        cx.counts.transferred += records.len() as u64;
+        cx.pages += 1;
+        records.retain(|(key, record)| {
+            // A timestamp from the far future would hide later writes. It needs a second source.
+            let is_future = Record::stamp(record).is_some_and(|stamp| cx.is_implausible(stamp.hybrid.time()));
+            let is_doubted = is_future
+                && cx.view.replicas > 1
+                && self.doubted.len() < DOUBTED_MAX
+                && *self.doubted.entry(Key::new(keyspace, Bytes::copy_from_slice(key))).or_insert(from)
+                    == from;
+            if is_doubted {
+                cx.refuse(
+                    from,
+                    "state transfer skipped a record from the far future; check the sender's clock",
+                );
+            }
+            !is_doubted
+        });
+        self.storing += records.len();
+        Some(records)
+    }
+}
+
+/// This node's zone and the fewest replicas of a `LOCAL_QUORUM` there, if it can have more than one.
+fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
+    let (zone, members) = (cx.view.member(cx.config.node)?.zone, &cx.view.members);
+    let zones = members.iter().map(|member| member.zone).collect::<BTreeSet<_>>().len();
+    let neighbours = members.iter().filter(|member| member.zone == zone).count();
+    let replicas = usize::from(cx.view.replicas);
+    (replicas > zones && neighbours > 1).then(|| (zone, (replicas / zones).clamp(2, neighbours)))
+}
+
+/// Tells a peer of the accepted losses, if there are any.
+pub(super) fn send_losses(cx: &mut Ctx, peers: &Peers, to: NodeId) {
+    if let Some(losses) = cx.current_losses().filter(|_| !peers.is_older(to)) {
+        cx.send_control(to, Control::Losses(losses));
+    }
+}
+
+/// Tells the peers this node's store ID.
+fn register(cx: &mut Ctx) {
+    for peer in cx.peers() {
+        cx.send(peer, Body::Register { generation: cx.standing.generation }, Urgency::Normal);
+    }
+}
+
+/// The node's standing after a finished transfer.
+fn caught_up(cx: &Ctx) -> Standing {
+    let is_full = cx.standing.is_full || cx.is_member();
+    // A bootstrap pulls nothing, so a restored member still lacks the keys that a joint view moves to it.
+    let lacks_next = cx.standing.is_founding && cx.is_member() && cx.view.next.is_some() && cx.view.epoch > 1;
+    Standing { is_full, is_founding: false, filled: cx.view.epoch - u64::from(lacks_next), ..cx.standing }
+}
+
+/// Beyond this many doubted records, further ones are stored.
+const DOUBTED_MAX: usize = 1 << 16;
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// How many resend intervals a pull may take before another source is tried.
+const PULL_PATIENCE: u32 = 5;
+/// How many consecutive pulls a source must leave unanswered before it may be skipped.
+const SILENCES_MAX: u32 = 3;

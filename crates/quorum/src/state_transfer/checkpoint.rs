@@ -1,0 +1,69 @@
+//! Durable state transfer progress, from which a restarted node resumes.
+//!
+//! Resuming is safe because a quorum in the same epoch acknowledged any later change to the transferred keys.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::NodeId;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Cursor;
+use crate::config::Config;
+use crate::context::Ctx;
+use crate::message::Epoch;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Checkpoint {
+    epoch: Epoch,
+    /// A hash of the configured keyspaces.
+    keyspaces: u64,
+    sources: BTreeMap<NodeId, Cursor>,
+}
+
+impl Checkpoint {
+    pub(super) fn new(cx: &Ctx, sources: &BTreeMap<NodeId, Cursor>) -> Self {
+        Self { epoch: cx.epoch, keyspaces: hash(&cx.config), sources: sources.clone() }
+    }
+
+    /// The position reached at a source, unless the epoch or the keyspaces have changed.
+    pub(super) fn cursor(&self, cx: &Ctx, node: NodeId) -> Option<Cursor> {
+        self.sources
+            .get(&node)
+            .filter(|_| self.epoch == cx.epoch && self.keyspaces == hash(&cx.config))
+            .cloned()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut out = BytesMut::new();
+        out.put_u64_le(self.epoch.view);
+        out.put_u64_le(self.epoch.roster);
+        out.put_u64_le(self.keyspaces);
+        for (node, source) in &self.sources {
+            out.put_u64_le(node.get());
+            out.put_u32_le(source.keyspace as u32);
+            out.put_u8(u8::from(source.is_done));
+            out.put_u32_le(source.from.len() as u32);
+            out.put_slice(&source.from);
+        }
+        out.freeze()
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        let epoch = Epoch { view: reader.u64()?, roster: reader.u64()? };
+        let (keyspaces, mut sources) = (reader.u64()?, BTreeMap::new());
+        while !reader.is_empty() {
+            let (node, keyspace) = (NodeId::new(reader.u64()?), reader.u32()? as usize);
+            let (is_done, length) = (reader.flag("source")?, reader.length()?);
+            sources.insert(node, Cursor { keyspace, from: reader.bytes(length)?, silences: 0, is_done });
+        }
+        Ok(Self { epoch, keyspaces, sources })
+    }
+}
+
+fn hash(config: &Config) -> u64 {
+    let ids: Vec<u8> = config.keyspaces.keys().flat_map(|keyspace| keyspace.get().to_le_bytes()).collect();
+    xxh3_64(&ids)
+}

@@ -1,0 +1,88 @@
+//! State transfer to a node that has caught up already: for a repair, from a forsaken member that has returned, or
+//! during a long membership change.
+//!
+//! A weak write can reach the leaving replicas after the first transfer. They hand over only recent records, so the new
+//! replicas must fetch it before it is old.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use quorate_core::{NodeId, Time};
+
+use super::{Cursor, Mode, StateTransfer};
+use crate::context::Ctx;
+use crate::membership::caught_up;
+use crate::peers::Peers;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Merges {
+    /// What the next merge is for: the tokens of repairs, and forsaken members.
+    wanted: BTreeSet<u64>,
+    returned: BTreeSet<NodeId>,
+    /// The repairs that the active merge is for.
+    running: BTreeSet<u64>,
+    done: VecDeque<u64>,
+    /// When to merge again, if the change is still in progress then.
+    pub(super) refresh_at: Option<Time>,
+}
+
+impl StateTransfer {
+    /// Whether a merge from all members has finished that began after the first request with this token.
+    pub(crate) fn repair(&mut self, token: u64, requests: bool) -> bool {
+        let is_merging = self.active.as_ref().is_some_and(|transfer| transfer.mode == Mode::Merge);
+        let Merges { wanted, running, done, .. } = &mut self.merges;
+        let is_done = done.contains(&token);
+        if requests && !(is_done || (is_merging && running.contains(&token))) && wanted.len() < REPAIRS_MAX {
+            wanted.insert(token);
+        }
+        is_done
+    }
+
+    /// Asks for a merge from a forsaken member.
+    pub(crate) fn returned(&mut self, node: NodeId) {
+        if self.active.is_none() {
+            self.merges.returned.insert(node);
+        }
+    }
+
+    pub(super) fn start_merge(&mut self, cx: &Ctx) {
+        let Merges { wanted, returned, running, refresh_at, .. } = &mut self.merges;
+        let is_due = !wanted.is_empty() || !returned.is_empty() || refresh_at.is_some_and(|at| at <= cx.now);
+        if !is_due || self.active.is_some() || !(cx.standing.is_full || caught_up(cx) >= cx.view.epoch) {
+            return;
+        }
+        if returned.is_empty() {
+            *refresh_at = refresh_time(cx);
+        }
+        // A repair would wait for the returned member to catch up, which waits for this merge.
+        let returned = std::mem::take(returned);
+        *running = if returned.is_empty() { std::mem::take(wanted) } else { BTreeSet::new() };
+        let is_source =
+            |node: &NodeId| *node != cx.config.node && (returned.is_empty() || returned.contains(node));
+        let sources = cx.view.members.iter().map(|member| member.node).filter(is_source);
+        self.active =
+            Some(self.new_transfer(cx, Mode::Merge, sources.map(|node| (node, Cursor::default())).collect()));
+    }
+
+    /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked for again.
+    pub(super) fn continue_merge(&mut self, cx: &mut Ctx, peers: &mut Peers, silent: Option<NodeId>) {
+        let Some(transfer) = &mut self.active else { return };
+        if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_MAX) {
+            return transfer.pull(cx, silent);
+        }
+        peers.forget_forsaken(cx, |_, node| transfer.sources.get(&node).is_some_and(|cursor| cursor.is_done));
+        let Merges { running, done, .. } = &mut self.merges;
+        if transfer.unfinished().next().is_none() {
+            done.extend(running.iter());
+            done.drain(..done.len().saturating_sub(REPAIRS_MAX));
+        }
+        self.active = None;
+    }
+}
+
+pub(super) fn refresh_time(cx: &Ctx) -> Option<Time> {
+    let joins = cx.view.next.iter().flatten().any(|member| member.node == cx.config.node);
+    joins.then(|| cx.now + cx.config.tombstones_after / 4)
+}
+
+const REPAIRS_MAX: usize = 256;
+const SILENCES_MAX: u32 = 10;

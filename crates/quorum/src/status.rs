@@ -1,0 +1,6 @@
+//! What a node reports: its status, its background work and events.
+
+pub use crate::io::Event;
+pub use crate::node::Status;
+pub use crate::progress::Progress;
+pub use crate::staleness::AnswerTimes;

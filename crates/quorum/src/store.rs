@@ -1,0 +1,344 @@
+//! The async API: a running node and its keyspace handles.
+
+mod commands;
+mod detector;
+mod disk;
+mod handle;
+mod host;
+mod keyspaces;
+mod members;
+mod scan;
+mod seeds;
+mod session;
+mod start;
+#[cfg(feature = "typed")]
+mod typed;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{NodeId, Outcome};
+use quorate_driver::{Driver, Error as DriverError};
+use quorate_storage::backup::BackupError;
+use quorate_storage::error::StopReason;
+use quorate_storage::internal::Source;
+use quorate_storage::{KeyspaceId, Tenant};
+use tokio::sync::{oneshot, watch};
+
+use self::commands::Command;
+use self::detector::Detector;
+use self::host::{Request, StoreHost};
+pub use self::keyspaces::{Causal, Changed, Consensus, LastWriter, Register, Siblings};
+pub use self::scan::Page;
+pub use self::session::Session;
+pub use self::start::{Builder, QUORUM_PROTOCOL};
+#[cfg(feature = "typed")]
+pub use self::typed::Typed;
+use crate::hints::stored::HINTS;
+use crate::io::Input;
+use crate::keyspace::{Keyspace, Manner};
+use crate::node::Status;
+use crate::node::recovery::is_caught_up;
+use crate::view::View;
+use crate::{AnswerTimes, Error, Progress};
+
+/// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
+///
+/// Any node can coordinate an operation on any key. Reads and writes return by their timeout, and
+/// [`StoreError::outcome`] tells whether a failed one may have taken effect.
+///
+/// The node runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Store::shutdown), or
+/// when the last clone and keyspace handle are dropped. The [crate page](crate) shows how to start a cluster.
+///
+/// ```
+#[doc = include_str!("store/doctest_setup.txt")]
+/// let profiles = store.last_writer(PROFILES)?;
+/// profiles.put("alice", "admin").await?;
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// store.shutdown().await;
+/// # Ok(()) }
+/// ```
+#[doc(alias("leaderless", "Dynamo", "key-value store"))]
+#[derive(Clone)]
+pub struct Store(pub(crate) Arc<Shared>);
+
+pub(crate) struct Shared {
+    pub(crate) node: NodeId,
+    pub(crate) driver: Driver<StoreHost>,
+    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) view: watch::Receiver<View>,
+    pub(crate) is_ready: watch::Receiver<bool>,
+    pub(crate) times: watch::Receiver<AnswerTimes>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) source: Source,
+    pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
+    pub(crate) operation_max: Duration,
+    /// The greatest replication factor with which a record fits in a message.
+    pub(crate) replicas_max: u8,
+    /// Whether the cluster writes self-describing values, once that is known.
+    pub(crate) self_describing: watch::Receiver<Option<bool>>,
+    /// The keyspaces whose merge functions read only bincode.
+    #[cfg(feature = "typed")]
+    pub(crate) bincode_keyspaces: Vec<KeyspaceId>,
+    #[cfg(feature = "typed")]
+    pub(crate) value_bytes_max: usize,
+}
+
+impl Store {
+    /// Returns a handle to a causal keyspace, which keeps concurrent writes as siblings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn causal(&self, keyspace: KeyspaceId) -> Result<Causal, KeyspaceError> {
+        self.handle(keyspace, Manner::Causal).map(Causal)
+    }
+
+    /// Returns a handle to a last-writer-wins keyspace.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn last_writer(&self, keyspace: KeyspaceId) -> Result<LastWriter, KeyspaceError> {
+        self.handle(keyspace, Manner::LastWriter).map(LastWriter)
+    }
+
+    /// Returns a handle to a keyspace of linearizable registers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn register(&self, keyspace: KeyspaceId) -> Result<Register, KeyspaceError> {
+        self.handle(keyspace, Manner::Register).map(Register)
+    }
+
+    /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
+    pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
+        self.handle(keyspace, Manner::Consensus).map(Consensus)
+    }
+
+    /// Creates an empty session.
+    pub fn session(&self) -> Session {
+        Session::default()
+    }
+
+    /// Returns the node's status. Its counts can be 100 ms old. Takes a lock.
+    pub fn status(&self) -> Status {
+        self.0.status.borrow().clone()
+    }
+
+    /// Returns the progress of hinted handoff, repair and state transfer. It can be 100 ms old. Takes a lock.
+    #[doc(alias("hint status", "repair status", "metrics"))]
+    pub fn progress(&self) -> Progress {
+        self.0.progress.borrow().clone()
+    }
+
+    /// Whether this node writes typed values in the self-describing encoding instead of bincode. It is `false` while the
+    /// node starts, and until all members support that encoding. Takes a lock.
+    pub fn writes_self_describing(&self) -> bool {
+        *self.0.self_describing.borrow() == Some(true)
+    }
+
+    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
+    /// each holds only its own replicas.
+    ///
+    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next depends on
+    /// [`Config::start`](crate::Config::start):
+    ///
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes. A
+    ///   node that [had not caught up](quorate_storage::backup::BackupInfo::was_caught_up) does so from the others first.
+    /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// # let directory = tempfile::tempdir()?;
+    /// let file = directory.path().join("node-1.backup");
+    /// store.backup(&file).await?;
+    ///
+    /// use quorate_quorum::storage::backup::{BackupInfo, restore};
+    /// assert!(BackupInfo::read(&file)?.is_complete());
+    /// let mut storage = MemoryStorage::drawn()?;
+    /// restore(&file, &mut storage)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
+    #[doc(alias = "snapshot")]
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        let Shared { source, keyspaces, .. } = &*self.0;
+        let keyspaces = keyspaces.keys().copied().chain(source.hints.is_none().then_some(HINTS)).collect();
+        source.backup(Tenant::Quorums, keyspaces, is_caught_up, path.as_ref()).await
+    }
+
+    /// Returns a copy of the current membership view. Takes a lock.
+    pub fn view(&self) -> View {
+        self.0.view.borrow().clone()
+    }
+
+    /// Returns recent replica response times, updated every 100 ms, for estimating stale reads.
+    ///
+    /// ```
+    #[doc = include_str!("store/doctest_setup.txt")]
+    /// // Three replicas, reads and writes at ONE, 10 ms after the write.
+    /// let stale = store.answer_times().staleness(3, 1, 1, std::time::Duration::from_millis(10));
+    /// assert_eq!(stale, None, "a new node has too few samples");
+    /// # Ok(()) }
+    /// ```
+    pub fn answer_times(&self) -> AnswerTimes {
+        self.0.times.borrow().clone()
+    }
+
+    /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
+    /// which may show that its storage is out of date.
+    ///
+    /// There is no timeout: it waits forever if the node is not a member, or if the cluster was not bootstrapped with
+    /// [`Start::Found`](crate::Start::Found).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the node stops first.
+    #[doc(alias("ready", "state transfer"))]
+    pub async fn filled(&self) -> Result<Status, StopReason> {
+        let is_running = self.0.is_ready.clone().wait_for(|is_ready| *is_ready).await.is_ok();
+        if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }
+    }
+
+    async fn wait_for(&self, is_so: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        let mut status = self.0.status.clone();
+        // The guard is let go before the next wait, or the future could not be sent.
+        let found = status.wait_for(is_so).await.ok().map(|status| status.clone());
+        match found {
+            Some(status) => Ok(status),
+            None => Err(self.ended().await),
+        }
+    }
+
+    /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately. [`Builder::liveness`]
+    /// does this automatically.
+    pub fn suspect(&self, node: NodeId, suspected: bool) {
+        self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
+    }
+
+    /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
+    /// [`StoreError::Stopped`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the node stops even if the future is dropped.
+    pub async fn shutdown(&self) -> StopReason {
+        StopReason::of(self.0.driver.shutdown().await)
+    }
+
+    /// Waits until the node stops and returns the reason.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    pub async fn ended(&self) -> StopReason {
+        StopReason::of(self.0.driver.stopped().await)
+    }
+
+    async fn command<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
+    ) -> Result<T, StoreError> {
+        let answer = self.0.driver.call(|reply| Request::Command(command(reply))).await;
+        Ok(answer.map_err(StoreError::unanswered)??)
+    }
+
+    /// The keyspace, if it is there and of this manner.
+    fn handle(&self, keyspace: KeyspaceId, wanted: Manner) -> Result<handle::Handle, KeyspaceError> {
+        match self.0.keyspaces.get(&keyspace) {
+            None => Err(KeyspaceError::Unknown(keyspace)),
+            Some(Keyspace { manner, .. }) if *manner != wanted => {
+                Err(KeyspaceError::Manner { keyspace, wanted, manner: *manner })
+            }
+            Some(_) => Ok(handle::Handle::new(self.clone(), keyspace)),
+        }
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.0.node)
+    }
+}
+
+/// Why a [`Store`] operation failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoreError {
+    /// The node returned an error.
+    #[error(transparent)]
+    Failed(#[from] Error),
+    /// The node had already stopped. The operation was not started.
+    #[error("request not started: the node is not running; restart it or use another node")]
+    NotRunning,
+    /// The node stopped during the operation. The outcome is unknown.
+    #[error("outcome unknown: the node stopped during the request; check its effect before retrying")]
+    Stopped,
+    /// A typed value cannot be encoded, or a stored value is not of the handle's type. Nothing was changed.
+    #[error("the value does not match the handle's type, and nothing was changed: {0}")]
+    Codec(String),
+}
+
+impl StoreError {
+    /// Whether the operation may have taken effect.
+    pub const fn outcome(&self) -> Outcome {
+        match self {
+            Self::Failed(error) => error.outcome(),
+            Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
+            Self::Stopped => Outcome::Unknown,
+        }
+    }
+
+    fn unanswered(error: DriverError) -> Self {
+        match error {
+            DriverError::Full { limit, .. } => Self::Failed(Error::Overloaded { limit }),
+            DriverError::NotRunning => Self::NotRunning,
+            _ => Self::Stopped,
+        }
+    }
+}
+
+/// Why a keyspace handle could not be created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum KeyspaceError {
+    /// The keyspace is not configured.
+    #[error("{0} is not configured; add it with `Config::keyspace` on all nodes")]
+    Unknown(KeyspaceId),
+    /// The keyspace has a different consistency mode.
+    #[error("{keyspace} is in {manner} mode, not {wanted} mode; use the {manner} handle")]
+    Manner {
+        /// The keyspace.
+        keyspace: KeyspaceId,
+        /// The requested mode.
+        wanted: Manner,
+        /// The configured mode.
+        manner: Manner,
+    },
+}
+
+impl KeyspaceError {
+    /// Always [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}

@@ -1,0 +1,160 @@
+//! Runs a store's jobs on its storage and its hint queue.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use quorate_core::Time;
+use quorate_storage::internal::LOG_TARGET;
+use quorate_storage::internal::driver::health::HealthCheck;
+use quorate_storage::{Storage, StorageError};
+
+use super::host::StoreHost;
+use crate::hints::{Due, Shelf};
+use crate::io::{Input, Output};
+
+pub(super) struct Disk {
+    storage: Box<dyn Storage>,
+    shelf: Shelf,
+    /// The node's time and the wall clock, from the last [`Job::Hints`].
+    now: Time,
+    wall: Time,
+    /// How many hints had been delivered or had expired at the last sync of their removal.
+    removed: u64,
+    pub(super) hints: SharedHintCounts,
+}
+
+/// The hint figures of [`Progress`](crate::Progress).
+#[derive(Clone, Copy, Default)]
+pub(super) struct HintCounts {
+    pub(super) queued: usize,
+    pub(super) delivered: u64,
+    pub(super) expired: u64,
+    pub(super) rejected: u64,
+}
+
+/// Written by the storage worker, and read by the node's task.
+#[derive(Clone, Default)]
+pub(super) struct SharedHintCounts(Arc<Mutex<HintCounts>>);
+
+/// A unit of storage work.
+#[expect(clippy::large_enum_variant, reason = "nearly every job is an output")]
+pub(crate) enum Job {
+    /// A storage output of the core.
+    Output(Output),
+    /// Replays the hints that are due at this node time and wall clock.
+    Hints {
+        now: Time,
+        wall: Time,
+    },
+    Check(HealthCheck),
+}
+
+impl Disk {
+    pub(super) fn new(storage: Box<dyn Storage>, shelf: Shelf) -> Self {
+        let hints = SharedHintCounts::default();
+        hints.lock().queued = shelf.len();
+        Self { storage, shelf, now: Time::ZERO, wall: Time::ZERO, removed: 0, hints }
+    }
+}
+
+impl quorate_driver::Storage<StoreHost> for Disk {
+    /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
+    fn run(
+        &mut self,
+        jobs: impl Iterator<Item = Job>,
+        mut done: impl FnMut(Input),
+    ) -> Result<(), Arc<StorageError>> {
+        let Self { storage, shelf, now: shelf_now, wall: shelf_wall, removed, hints: counts } = self;
+        let (mut newest, mut hints, mut is_changed) = (None, Vec::new(), false);
+        for job in jobs {
+            is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
+            let job = match job {
+                Job::Output(job) => job,
+                Job::Check(check) => {
+                    check.run(storage.as_ref())?;
+                    continue;
+                }
+                Job::Hints { now, wall } => {
+                    (*shelf_now, *shelf_wall) = (now, wall);
+                    let before = shelf.expired();
+                    for Due { id, owner, key, record } in note(shelf.due(now, wall)).unwrap_or_default() {
+                        done(Input::Replay { id, owner, key, record });
+                    }
+                    let expired = shelf.expired();
+                    if std::mem::replace(removed, expired + shelf.delivered()) != *removed {
+                        note(shelf.sync());
+                    }
+                    if expired.checked_ilog2() > before.checked_ilog2() {
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            "{expired} hints have expired; any sloppy writes among them that reached no replica are lost"
+                        );
+                    }
+                    continue;
+                }
+            };
+            match job {
+                Output::Persist { id, batch } => {
+                    storage.write(&batch)?;
+                    newest = Some(id);
+                }
+                Output::Load { key } => {
+                    let record = storage.get(&key)?;
+                    done(Input::Loaded { key, record });
+                }
+                Output::Scan { id, keyspace, from, bytes_max } => {
+                    let scanned = storage.scan(keyspace, &from, bytes_max)?;
+                    done(Input::Scanned { id, scanned });
+                }
+                Output::KeepHint { id, owner, key, record } => {
+                    let kept = shelf.keep(*shelf_wall, owner, &key, &record);
+                    hints.push((id, note(kept).unwrap_or(false)));
+                }
+                Output::Replayed { id, delivered } => shelf.replayed(*shelf_now, id, delivered),
+                // The driver hands over nothing else.
+                Output::Send { .. } | Output::Reply { .. } | Output::Event(_) => {}
+            }
+        }
+        if let Some(newest) = newest {
+            storage.sync()?;
+            done(Input::Persisted(newest));
+        }
+        // A shelf that fails keeps nothing; the node goes on without.
+        let is_synced = hints.is_empty() || note(shelf.sync()).is_some();
+        if is_changed {
+            let mut counts = counts.lock();
+            let rejected =
+                counts.rejected + hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count() as u64;
+            *counts = HintCounts {
+                queued: shelf.len(),
+                delivered: shelf.delivered(),
+                expired: shelf.expired(),
+                rejected,
+            };
+        }
+        for (id, kept) in hints {
+            done(Input::HintKept { id, kept: kept && is_synced });
+        }
+        Ok(())
+    }
+
+    fn blocks(&self) -> bool {
+        self.storage.blocks() || self.shelf.blocks()
+    }
+}
+
+impl SharedHintCounts {
+    pub(super) fn get(&self) -> HintCounts {
+        *self.lock()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HintCounts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Logs a failure of the hint log, which does not stop the node.
+fn note<T>(result: Result<T, StorageError>) -> Option<T> {
+    result
+        .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "hint log failed; hints may be lost, check its disk"))
+        .ok()
+}

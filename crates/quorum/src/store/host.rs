@@ -1,0 +1,301 @@
+//! Connects the leaderless state machine to the transport, the storage and its callers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_clocks::TimeSource;
+use quorate_core::{NodeId, Time};
+use quorate_driver::{Context, Host};
+use quorate_storage::StorageError;
+use quorate_storage::error::StopReason;
+use quorate_storage::internal::LOG_TARGET;
+use quorate_storage::internal::driver::Stop;
+use quorate_storage::internal::driver::alarms::{Alarm, Events};
+use quorate_storage::internal::driver::health::HealthChecks;
+use quorate_storage::internal::driver::network::Network;
+use quorate_storage::internal::keys::NumberMap;
+use tokio::sync::{oneshot, watch};
+
+use super::Detector;
+use super::commands::{Command, Commands};
+use super::disk::{Job, SharedHintCounts};
+use super::seeds::AddressBook;
+use crate::io::{Event, Input, Output};
+use crate::node::{Node, Status};
+use crate::operation::{Failure, Operation, OperationId, Success};
+use crate::view::View;
+use crate::wire::Encoder;
+use crate::{AnswerTimes, Epoch, Progress};
+
+/// A caller's request.
+pub(crate) enum Request {
+    /// The operation's deadline is set when it starts.
+    Operate {
+        operation: Operation,
+        within: Duration,
+        reply: Reply,
+    },
+    Command(Command),
+}
+
+type Reply = oneshot::Sender<Result<Success, Failure>>;
+
+pub(crate) struct StoreHost {
+    network: Network,
+    addresses: AddressBook,
+    encoder: Encoder,
+    events: Events<Event>,
+    wall: Box<dyn TimeSource + Send>,
+    liveness: Option<Detector>,
+    suspected: BTreeMap<NodeId, bool>,
+    waiting: NumberMap<OperationId, Reply>,
+    operations: u64,
+    commands: Commands,
+    health: HealthChecks,
+    hints: SharedHintCounts,
+    /// When the hint queue was last given the time.
+    hints_timed: Option<Time>,
+    pub(super) status: watch::Sender<Status>,
+    pub(super) view: watch::Sender<View>,
+    pub(super) is_ready: watch::Sender<bool>,
+    pub(super) times: watch::Sender<AnswerTimes>,
+    pub(super) progress: watch::Sender<Progress>,
+    pub(super) self_describing: watch::Sender<Option<bool>>,
+    /// The published parts of the status that callers can wait for.
+    published: (Epoch, bool, u64, bool),
+    /// Whether this turn began with a tick.
+    ticked: bool,
+    /// The count of transferred records, when it last changed, and how long a stall must last to be logged.
+    stall: (u64, Time, Duration),
+}
+
+impl StoreHost {
+    pub(super) fn new(
+        core: &Node,
+        network: Network,
+        addresses: AddressBook,
+        events: Events<Event>,
+        wall: Box<dyn TimeSource + Send>,
+        liveness: Option<Detector>,
+        hints: SharedHintCounts,
+    ) -> Self {
+        let status = core.status();
+        Self {
+            network,
+            addresses,
+            encoder: Encoder::default(),
+            events,
+            wall,
+            liveness,
+            suspected: BTreeMap::new(),
+            waiting: NumberMap::default(),
+            operations: 0,
+            commands: Commands::default(),
+            health: HealthChecks::default(),
+            hints_timed: None,
+            published: (status.epoch, status.is_full, status.filled, false),
+            is_ready: watch::Sender::new(false),
+            status: watch::Sender::new(status),
+            view: watch::Sender::new(core.view().clone()),
+            times: watch::Sender::default(),
+            progress: watch::Sender::new(progress(core, &hints)),
+            self_describing: watch::Sender::new(core.writes_self_describing()),
+            hints,
+            ticked: false,
+            stall: (0, Time::ZERO, STALL),
+        }
+    }
+
+    /// Tells the core whose liveness has changed.
+    fn poll_liveness(&mut self, cx: &mut Context<'_, Self>) {
+        let Some(liveness) = &self.liveness else { return };
+        let nodes = cx.core().view().nodes();
+        self.suspected
+            .retain(|node, _| nodes.binary_search(node).inspect_err(|_| liveness.forget(*node)).is_ok());
+        for node in nodes {
+            if !self.suspected.contains_key(&node) {
+                liveness.watch(node);
+            }
+            let suspected = liveness.is_suspected(node);
+            if self.suspected.insert(node, suspected).unwrap_or(false) != suspected {
+                cx.handle(Input::Suspicion { node, suspected });
+            }
+        }
+    }
+
+    /// Logs a state transfer that makes no progress, at doubling intervals.
+    fn warn_of_stall(&mut self, now: Time) {
+        let (status, transferred) = (self.status.borrow(), self.progress.borrow().transferred);
+        if status.lacks.is_empty() || transferred != self.stall.0 {
+            self.stall = (transferred, now, STALL);
+        } else if now.since(self.stall.1) >= self.stall.2 {
+            self.stall.2 = self.stall.2.saturating_mul(2);
+            tracing::warn!(
+                target: LOG_TARGET,
+                node = %status.node, lacks = ?status.lacks,
+                "state transfer is waiting for nodes that are down or also catching up; start them, or see \
+                 `Store::forsake`; a new or restored cluster needs `Start::Found` on its first start"
+            );
+        }
+    }
+
+    fn time_hints(&mut self, wall: Time, cx: &mut Context<'_, Self>) {
+        self.hints_timed = Some(cx.now());
+        cx.submit(Job::Hints { now: cx.now(), wall });
+    }
+}
+
+impl Host for StoreHost {
+    type Core = Node;
+    type Request = Request;
+    type Job = Job;
+    type Error = Arc<StorageError>;
+
+    fn timer() -> Input {
+        Input::Deadline
+    }
+
+    fn is_priority(request: &Request) -> bool {
+        matches!(request, Request::Command(_))
+    }
+
+    fn request(&mut self, request: Request, cx: &mut Context<'_, Self>) {
+        let now = cx.now();
+        match request {
+            Request::Command(command) => self.commands.start(cx.core_mut(), now, command),
+            // The caller has gone, and nothing was started.
+            Request::Operate { reply, .. } if reply.is_closed() => {}
+            Request::Operate { mut operation, within, reply } => {
+                self.operations += 1;
+                let id = OperationId(self.operations);
+                operation.deadline = now + within;
+                self.waiting.insert(id, reply);
+                cx.handle(Input::Operate { id, operation });
+            }
+        }
+    }
+
+    fn output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
+        match output {
+            Output::Send { to, message, urgency } => {
+                let (head, slices) = self.encoder.encode(&message);
+                self.network.send(to, head, slices, urgency);
+            }
+            Output::Reply { id, result } => {
+                if let Some(reply) = self.waiting.remove(&id) {
+                    let _ = reply.send(result);
+                }
+            }
+            Output::Event(event) => self.events.emit(&event, alarm(&event)),
+            output => {
+                // A hint's age counts from now.
+                if matches!(output, Output::KeepHint { .. }) && self.hints_timed != Some(cx.now()) {
+                    let wall = self.wall.reading();
+                    self.time_hints(wall, cx);
+                }
+                cx.submit(Job::Output(output));
+            }
+        }
+    }
+
+    fn tick(&mut self, cx: &mut Context<'_, Self>) {
+        self.ticked = true;
+        let wall = self.wall.reading();
+        cx.handle(Input::Wall(wall));
+        let times = cx.core().answer_times();
+        if *self.times.borrow() != *times {
+            self.times.send_modify(|published| published.clone_from(times));
+        }
+        self.addresses.update(cx.core_mut().addresses());
+        let queued = self.hints.get().queued;
+        cx.core_mut().report_hints(queued);
+        if queued > 0 {
+            self.time_hints(wall, cx);
+        }
+        if let Some(check) = self.health.due(cx.now()) {
+            cx.submit(Job::Check(check));
+        }
+        self.poll_liveness(cx);
+    }
+
+    fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        let (now, status, ticked) = (cx.now(), cx.core().status(), std::mem::take(&mut self.ticked));
+        let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
+        // A caller that sees a new view must also see the work that it has caused.
+        if awaited != self.published || ticked {
+            self.progress.send_replace(progress(cx.core(), &self.hints));
+        }
+        if awaited.0.view != self.published.0.view {
+            self.view.send_replace(cx.core().view().clone());
+        }
+        let self_describing = cx.core().writes_self_describing();
+        if *self.self_describing.borrow() != self_describing {
+            self.self_describing.send_replace(self_describing);
+        }
+        // The counts of work in flight change in each turn, so they wait for a tick.
+        if awaited != self.published || ticked {
+            self.published = awaited;
+            self.status.send_replace(status);
+            self.is_ready.send_replace(awaited.3);
+        }
+        if ticked {
+            self.warn_of_stall(now);
+        }
+        if !self.commands.is_empty() {
+            self.commands.finish(cx.core_mut(), now);
+        }
+    }
+
+    fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
+        cx.core_mut().flush_marks();
+        cx.stop(Stop::Shutdown);
+    }
+
+    fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+        StopReason::of(stop.clone()).log(self.events.node);
+        async {}
+    }
+}
+
+fn progress(core: &Node, hints: &SharedHintCounts) -> Progress {
+    let hints = hints.get();
+    Progress {
+        // A hint may be on its way to the queue.
+        hints_queued: hints.queued + core.unstored_hints(),
+        hints_delivered: hints.delivered,
+        hints_expired: hints.expired,
+        hints_rejected: hints.rejected,
+        ..core.progress()
+    }
+}
+
+fn alarm(event: &Event) -> Option<Alarm> {
+    Some(match event {
+        Event::Damaged { key } => Alarm::Error(format!(
+            "a record in {} is corrupt or has a wrong timestamp; check the disk and the clock",
+            key.keyspace
+        )),
+        Event::Unmerged { key } => Alarm::Error(format!("the merge function of {} panicked", key.keyspace)),
+        Event::Mismatch { peer, field: "cluster", .. } => Alarm::Error(format!(
+            "rejected node {peer}: its storage belongs to another cluster; check the peer addresses and the volumes"
+        )),
+        Event::Mismatch { peer, field, is_rejected: true } => Alarm::Error(format!(
+            "rejected node {peer}: its `Config::{field}` differs; use the same on all nodes"
+        )),
+        Event::Mismatch { peer, field, .. } => Alarm::Warning(format!(
+            "node {peer} has a different `Config::{field}`; use the same on all nodes"
+        )),
+        Event::RolledBack { peer } => Alarm::Error(format!(
+            "this node's storage is out of date: node {peer} has seen a later state; its old records will be replaced \
+             by those of the other replicas"
+        )),
+        Event::Refused { from, reason } => {
+            Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
+        }
+        _ => return None,
+    })
+}
+
+/// How long a state transfer may stall before that is logged.
+const STALL: Duration = Duration::from_secs(10);

@@ -1,0 +1,387 @@
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::handle::Handle;
+use super::{Session, StoreError};
+use crate::level::{Level, Sloppy};
+use crate::operation::{Action, Change, Conflict, Context, Done};
+
+/// Generates a handle's option setters.
+macro_rules! how {
+    ($handle:ident) => {
+        impl $handle {
+            /// Sets the timeout of each operation, capped at [`Config::operation_max`](crate::Config::operation_max).
+            /// Default: 5 s.
+            #[doc(alias = "timeout")]
+            #[must_use]
+            pub fn within(mut self, within: Duration) -> Self {
+                self.0.within = within;
+                self
+            }
+        }
+    };
+    ($handle:ident, levels) => {
+        how!($handle);
+        impl $handle {
+            /// Sets the consistency level of reads and writes. Default: [`Level::QUORUM`].
+            #[must_use]
+            pub fn at(self, level: Level) -> Self {
+                self.reading_at(level).writing_at(level)
+            }
+
+            /// Sets the consistency level of reads.
+            #[must_use]
+            pub fn reading_at(mut self, level: Level) -> Self {
+                self.0.read = level;
+                self
+            }
+
+            /// Sets the consistency level of writes.
+            #[must_use]
+            pub fn writing_at(mut self, level: Level) -> Self {
+                self.0.write = level;
+                self
+            }
+
+            /// Runs this handle's operations in `session`.
+            #[must_use]
+            pub fn in_session(mut self, session: &Session) -> Self {
+                self.0.session = Some(session.clone());
+                self
+            }
+        }
+    };
+}
+
+/// A handle to a causal keyspace, which keeps concurrent writes as siblings. Cloning is cheap.
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let carts = store.causal(CARTS)?;
+/// carts.put("alice", "book", &Context::default()).await?;
+/// carts.put("alice", "pen", &Context::default()).await?;
+/// let cart = carts.get("alice").await?;
+/// assert_eq!(cart.values.len(), 2);
+///
+/// // A write with the read's context replaces both siblings.
+/// carts.put("alice", "book, pen", &cart.context).await?;
+/// assert_eq!(carts.get("alice").await?.single()?, Some("book, pen".into()));
+/// # Ok(()) }
+/// ```
+///
+/// # Cancel safety
+///
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
+/// record it, so later reads may miss it. Use [`within`](Self::within) for timeouts, which updates the session.
+#[doc(alias("dotted version vector", "multi-value register"))]
+#[derive(Clone, Debug)]
+pub struct Causal(pub(super) Handle);
+how!(Causal, levels);
+
+impl Causal {
+    /// Returns the key's values and the context for replacing them.
+    ///
+    /// # Errors
+    ///
+    /// See [`StoreError`]. A failed read is safe to retry.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Siblings, StoreError> {
+        let done = self.0.run(key, Action::Read { level: self.0.read }).await?;
+        Ok(match done {
+            Done::Read { values, context } => Siblings { values, context },
+            _ => Siblings::default(),
+        })
+    }
+
+    /// Writes a value that replaces the versions in `context`. With [`Context::default`] it replaces nothing.
+    ///
+    /// Returns a context for writing again without a read. That context does not cover siblings that `context` missed.
+    /// If the same replica versioned such a sibling, it does not cover this write either; read the key to replace them
+    /// all.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        context: &Context,
+    ) -> Result<Context, StoreError> {
+        self.write(key, Some(value.into()), context).await
+    }
+
+    /// Deletes the versions in `context`. Concurrent writes remain.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn delete(&self, key: impl Into<Bytes>, context: &Context) -> Result<Context, StoreError> {
+        self.write(key, None, context).await
+    }
+
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
+    /// that hold it as a hint.
+    ///
+    /// Unlike a [`LastWriter`] write, it needs one reachable replica to assign the version. Reads may miss it until the
+    /// hints are delivered.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn put_sloppy(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        context: &Context,
+        sloppy: Sloppy,
+    ) -> Result<(usize, usize), StoreError> {
+        self.0.put_sloppy(key, Some(value.into()), context.clone(), sloppy).await
+    }
+
+    async fn write(
+        &self,
+        key: impl Into<Bytes>,
+        value: Option<Bytes>,
+        context: &Context,
+    ) -> Result<Context, StoreError> {
+        let action = Action::Put { level: self.0.write, value, context: context.clone() };
+        Ok(match self.0.run(key, action).await? {
+            Done::Written { context, .. } => context,
+            _ => Context::default(),
+        })
+    }
+}
+
+/// The result of a causal read.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Siblings {
+    /// The values: empty if the key is absent, several after concurrent writes.
+    pub values: Vec<Bytes>,
+    /// The context for a write that replaces these values.
+    pub context: Context,
+}
+
+impl Siblings {
+    /// Returns the only value, or `None` if the key is absent.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`Conflict`] with the siblings if there are several.
+    pub fn single(self) -> Result<Option<Bytes>, Conflict> {
+        Done::Read { values: self.values, context: self.context }.single()
+    }
+}
+
+/// A handle to a last-writer-wins keyspace. Cloning is cheap.
+///
+/// [`Manner::LastWriter`](crate::Manner::LastWriter) describes the effects of clock skew.
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let profiles = store.last_writer(PROFILES)?.writing_at(Level::ALL).reading_at(Level::ONE);
+/// profiles.put("alice", "admin").await?;
+/// assert_eq!(profiles.get("alice").await?, Some("admin".into()));
+/// profiles.delete("alice").await?;
+/// assert_eq!(profiles.get("alice").await?, None);
+/// # Ok(()) }
+/// ```
+///
+/// # Cancel safety
+///
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
+/// record it, so it may win over the session's next write. Use [`within`](Self::within) for timeouts, which updates the
+/// session.
+#[doc(alias("LWW", "last write wins"))]
+#[derive(Clone, Debug)]
+pub struct LastWriter(pub(super) Handle);
+how!(LastWriter, levels);
+
+impl LastWriter {
+    /// Returns the key's value, if any.
+    ///
+    /// # Errors
+    ///
+    /// See [`StoreError`]. A failed read is safe to retry.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
+        let done = self.0.run(key, Action::Read { level: self.0.read }).await?;
+        // A last-writer key has no siblings.
+        Ok(done.single().unwrap_or_default())
+    }
+
+    /// Writes a value.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.write(key, Some(value.into())).await
+    }
+
+    /// Deletes the value.
+    ///
+    /// # Errors
+    ///
+    /// As for [`put`](Self::put).
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.write(key, None).await
+    }
+
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
+    /// that hold it as a hint.
+    ///
+    /// No replica needs to be reachable. Reads may miss the write until the hints are delivered.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn put_sloppy(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        sloppy: Sloppy,
+    ) -> Result<(usize, usize), StoreError> {
+        self.0.put_sloppy(key, Some(value.into()), Context::default(), sloppy).await
+    }
+
+    async fn write(&self, key: impl Into<Bytes>, value: Option<Bytes>) -> Result<(), StoreError> {
+        let action = Action::Put { level: self.0.write, value, context: Context::default() };
+        self.0.run(key, action).await.map(drop)
+    }
+}
+
+/// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
+///
+/// A read usually takes one round trip to a quorum, and a write takes two. Contention blocks neither. For
+/// compare-and-set, use [`Consensus`].
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let flags = store.register(FLAGS)?;
+/// flags.write("checkout", "on").await?;
+/// assert_eq!(flags.read("checkout").await?, Some("on".into()));
+/// # Ok(()) }
+/// ```
+///
+/// # Cancel safety
+///
+/// An operation that has started continues if its future is dropped, so its outcome is unknown.
+#[doc(alias("ABD", "linearizable", "atomic register"))]
+#[derive(Clone, Debug)]
+pub struct Register(pub(super) Handle);
+how!(Register);
+
+impl Register {
+    /// Returns the register's value, if any.
+    ///
+    /// # Errors
+    ///
+    /// See [`StoreError`]. A failed read is safe to retry.
+    pub async fn read(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
+        let done = self.0.run(key, Action::ReadRegister).await?;
+        Ok(done.single().unwrap_or_default())
+    }
+
+    /// Writes a value.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn write(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.0.run(key, Action::WriteRegister { value: Some(value.into()) }).await.map(drop)
+    }
+
+    /// Deletes the value.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.0.run(key, Action::WriteRegister { value: None }).await.map(drop)
+    }
+}
+
+/// A handle to linearizable registers with compare-and-set (CASPaxos). For a replicated log, use `quorate-raft`.
+///
+/// Cloning is cheap.
+///
+/// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
+/// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
+/// contend, some changes fail with [`Error::Indeterminate`](crate::Error::Indeterminate).
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// let names = store.consensus(USERNAMES)?;
+/// assert!(names.compare_and_set("alice", None, Some("user 1".into())).await?.applied);
+/// let second = names.compare_and_set("alice", None, Some("user 2".into())).await?;
+/// assert_eq!((second.applied, second.value), (false, Some("user 1".into())));
+/// # Ok(()) }
+/// ```
+///
+/// # Cancel safety
+///
+/// An operation that has started continues if its future is dropped, so its outcome is unknown.
+#[doc(alias("CASPaxos", "Paxos", "lightweight transaction"))]
+#[derive(Clone, Debug)]
+pub struct Consensus(pub(super) Handle);
+how!(Consensus);
+
+impl Consensus {
+    /// Returns the register's value, if any.
+    ///
+    /// # Errors
+    ///
+    /// See [`StoreError`]. A failed read is safe to retry.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.change(key, Change::Read).await?.value)
+    }
+
+    /// Sets the value unconditionally.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.change(key, Change::Set(Some(value.into()))).await.map(drop)
+    }
+
+    /// Deletes the value.
+    ///
+    /// # Errors
+    ///
+    /// If [`StoreError::outcome`] is `Unknown`, the write may have taken effect or may do so later.
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.change(key, Change::Set(None)).await.map(drop)
+    }
+
+    /// Sets the value to `new` if it equals `expected`. `None` means absent.
+    ///
+    /// # Errors
+    ///
+    /// As for [`set`](Self::set). A mismatch is not an error: check [`Changed::applied`].
+    #[doc(alias("CAS", "compare_and_swap"))]
+    pub async fn compare_and_set(
+        &self,
+        key: impl Into<Bytes>,
+        expected: Option<Bytes>,
+        new: Option<Bytes>,
+    ) -> Result<Changed, StoreError> {
+        self.change(key, Change::CompareAndSet { expected, new }).await
+    }
+
+    async fn change(&self, key: impl Into<Bytes>, change: Change) -> Result<Changed, StoreError> {
+        Ok(match self.0.run(key, Action::Change(change)).await? {
+            Done::Changed { applied, value } => Changed { applied, value },
+            done => Changed { applied: true, value: done.single().unwrap_or_default() },
+        })
+    }
+}
+
+/// The result of a compare-and-set.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Changed {
+    /// Whether the comparison matched and the new value was set.
+    pub applied: bool,
+    /// The value after the operation.
+    pub value: Option<Bytes>,
+}

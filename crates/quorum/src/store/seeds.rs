@@ -1,0 +1,130 @@
+//! Finds a cluster from the address of one node, and passes the members' addresses to the transport.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{NodeId, StoreId};
+use quorate_storage::error::StartError;
+use quorate_transport::{AddressError, Handler, Incoming, NodeIdentity, ProtocolId, Transport};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::membership::message::Control;
+use crate::peers::Addresses;
+use crate::peers::message::Extension;
+use crate::{Epoch, Message, View, wire};
+
+/// Asks all seeds for their view and addresses, until one answers.
+pub(super) async fn discover(
+    transport: &Arc<dyn Transport>,
+    protocol: ProtocolId,
+    seeds: &[String],
+) -> Result<(View, Addresses), StartError> {
+    let (found, mut answers) = mpsc::channel(1);
+    let registered = transport.register(protocol, Arc::new(Answers(found)));
+    let _registration = registered.map_err(|error| StartError::Transport(error.to_string()))?;
+    let (failed, mut failures) = mpsc::channel(seeds.len());
+    let mut asking = JoinSet::new();
+    for seed in seeds {
+        asking.spawn(ask(Arc::clone(transport), protocol, seed.clone(), failed.clone()));
+    }
+    timeout(PATIENCE, answers.recv()).await.ok().flatten().ok_or_else(|| {
+        let mut reasons: BTreeMap<_, _> =
+            seeds.iter().map(|seed| (seed.clone(), SILENT.to_owned())).collect();
+        reasons.extend(std::iter::from_fn(|| failures.try_recv().ok()));
+        let reasons: Vec<_> = reasons.iter().map(|(seed, reason)| format!("{seed}: {reason}")).collect();
+        StartError::Seeds(reasons.join("; "))
+    })
+}
+
+/// Asks one seed again and again, and reports the first failure to connect.
+async fn ask(
+    transport: Arc<dyn Transport>,
+    protocol: ProtocolId,
+    seed: String,
+    failed: mpsc::Sender<(String, String)>,
+) {
+    let mut failed = Some(failed);
+    loop {
+        if let Err(error) = seek(&*transport, protocol, &seed).await {
+            failed.take().map(|failed| failed.try_send((seed.clone(), error.to_string())));
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Connects to a seed and asks for its view.
+async fn seek(transport: &dyn Transport, protocol: ProtocolId, seed: &str) -> Result<(), AddressError> {
+    let node = transport.dial(seed).await?;
+    if node != transport.local().node {
+        let body = Extension::Control(Box::new(Control::Seek(own_address(transport)))).encode();
+        let request = wire::encode_whole(&Message { store: StoreId::new(0), epoch: Epoch::default(), body });
+        let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
+    }
+    Ok(())
+}
+
+pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
+    let address = transport.advertised_address().filter(|address| address.len() <= Addresses::BYTES_MAX);
+    Addresses(address.map(|address| (transport.local().node, (0, address))).into_iter().collect())
+}
+
+struct Answers(mpsc::Sender<(View, Addresses)>);
+
+impl Handler for Answers {
+    fn on_message(&self, _: NodeIdentity, incoming: Incoming) {
+        let extension = wire::decode(incoming.body).ok().and_then(|message| Extension::decode(&message));
+        if let Some(Ok(Extension::Control(control))) = extension {
+            if let Control::Found(found, addresses) = *control {
+                let _ = self.0.try_send((found.view, addresses));
+            }
+        }
+    }
+}
+
+/// Gives the transport the addresses that it lacks. Those from the application or from gossip stay.
+pub(super) struct AddressBook {
+    transport: Arc<dyn Transport>,
+    /// The latest address of each node, and whether the transport has it from here.
+    known: BTreeMap<NodeId, (String, bool)>,
+    /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that follows the
+    /// answer shows if the seed is of another cluster.
+    _dialling: JoinSet<()>,
+}
+
+impl AddressBook {
+    pub(super) fn new(transport: Arc<dyn Transport>, protocol: ProtocolId, seeds: Vec<String>) -> Self {
+        let mut dialling = JoinSet::new();
+        for seed in seeds {
+            let transport = Arc::clone(&transport);
+            dialling.spawn(async move {
+                let mut pause = RETRY;
+                while seek(&*transport, protocol, &seed).await.is_err() {
+                    sleep(pause).await;
+                    pause = (pause * 2).min(RETRY_MAX);
+                }
+            });
+        }
+        Self { transport, known: BTreeMap::new(), _dialling: dialling }
+    }
+
+    pub(super) fn update(&mut self, Addresses(addresses): &Addresses) {
+        self.known.retain(|node, _| addresses.contains_key(node));
+        for (node, (_, address)) in addresses {
+            let known = self.known.get(node);
+            if known.is_none_or(|(known, _)| known != address) {
+                let may_set =
+                    known.is_some_and(|(_, is_ours)| *is_ours) || !self.transport.has_peer_address(*node);
+                let is_ours = may_set && self.transport.set_peer_address(*node, address).is_ok();
+                self.known.insert(*node, (address.clone(), is_ours));
+            }
+        }
+    }
+}
+
+const SILENT: &str = "no store answered; it may be this node, or run an older release or another protocol ID";
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(4);

@@ -1,0 +1,308 @@
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_clocks::{TimeSource, WallSource};
+use quorate_core::{BootId, Liveness, Time};
+use quorate_storage::error::{ConfigError, StartError};
+use quorate_storage::internal::driver::alarms::Events;
+use quorate_storage::internal::driver::network::{Network, check_node};
+use quorate_storage::internal::shared::SharedStorage;
+use quorate_storage::internal::{Source, driver, restored};
+use quorate_storage::{KeyspaceId, Storage, Tenant};
+use quorate_transport::{ProtocolId, Transport};
+
+use super::disk::Disk;
+use super::host::StoreHost;
+use super::seeds::{AddressBook, discover, own_address};
+use super::{Detector, Shared, Store};
+use crate::hints::stored::HINTS;
+use crate::hints::{self, HintLog, Shelf};
+use crate::io::{Event, Input};
+use crate::node::{Node, recovery};
+use crate::peers::Addresses;
+use crate::{Config, Start, View, wire};
+
+/// The default transport protocol ID of a [`Store`].
+pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
+
+/// Starts a [`Store`] with optional components. Created by [`Store::builder`].
+pub struct Builder {
+    transport: Arc<dyn Transport>,
+    storage: Box<dyn Storage>,
+    config: Config,
+    protocol: ProtocolId,
+    wall: Box<dyn TimeSource + Send>,
+    liveness: Option<Detector>,
+    hints: Option<Box<dyn HintLog>>,
+    retired: Vec<KeyspaceId>,
+    seeds: Vec<String>,
+    self_describing: bool,
+    #[cfg(feature = "typed")]
+    self_describing_merges: Vec<KeyspaceId>,
+    observer: Box<dyn FnMut(&Event) + Send>,
+}
+
+impl Store {
+    /// Starts a node with default components. Use [`builder`](Self::builder) to replace them.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Builder::start`].
+    pub async fn start(
+        transport: Arc<dyn Transport>,
+        storage: impl Storage,
+        config: Config,
+    ) -> Result<Self, StartError> {
+        Self::builder(transport, storage, config).start().await
+    }
+
+    /// Returns a builder for setting a failure detector, hint log, observer, clock or protocol ID.
+    pub fn builder(transport: Arc<dyn Transport>, storage: impl Storage, config: Config) -> Builder {
+        Builder {
+            transport,
+            storage: Box::new(storage),
+            config,
+            protocol: QUORUM_PROTOCOL,
+            wall: Box::new(WallSource::new()),
+            liveness: None,
+            hints: None,
+            retired: Vec::new(),
+            seeds: Vec::new(),
+            self_describing: true,
+            #[cfg(feature = "typed")]
+            self_describing_merges: Vec::new(),
+            observer: Box::new(|_| {}),
+        }
+    }
+}
+
+impl Builder {
+    /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
+    ///
+    /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
+    /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
+    #[doc(alias = "join")]
+    #[must_use]
+    pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.seeds = seeds.into_iter().map(|seed| seed.to_string()).collect();
+        self
+    }
+
+    /// Sets the protocol ID, so that several stores can share a transport.
+    #[must_use]
+    pub fn protocol(mut self, protocol: ProtocolId) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    /// Sets the wall clock, which must return nanoseconds since the Unix epoch.
+    #[must_use]
+    pub fn wall(mut self, wall: impl TimeSource + Send + 'static) -> Self {
+        self.wall = Box::new(wall);
+        self
+    }
+
+    /// Sets a failure detector, which is polled every 100 ms.
+    #[doc(alias = "failure detector")]
+    #[must_use]
+    pub fn liveness(mut self, liveness: impl Liveness + Send + 'static) -> Self {
+        self.liveness = Some(Detector::Custom(Box::new(liveness)));
+        self
+    }
+
+    /// Sets a failure detector that watches the nodes of the current view. It replaces [`liveness`](Self::liveness).
+    ///
+    /// All nodes need one, because it also sends their heartbeats. Operations that need a suspected node then fail
+    /// immediately instead of timing out.
+    ///
+    /// ```
+    /// # use quorate_quorum::*;
+    /// use quorate_failure_detector::FailureDetector;
+    /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = NodeId::new(1);
+    /// # let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(ClusterId::new(1)).join(node));
+    /// # let (storage, config) = (MemoryStorage::drawn()?, Config::new(node, View::new(1, [Member::new(node)])));
+    /// let store = Store::builder(transport.clone(), storage, config)
+    ///     .failure_detector(FailureDetector::start(transport, Default::default())?)
+    ///     .start()
+    ///     .await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "failure-detector")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
+    #[must_use]
+    pub fn failure_detector(
+        mut self,
+        detector: impl Into<Arc<quorate_failure_detector::FailureDetector>>,
+    ) -> Self {
+        self.liveness = Some(Detector::Following(detector.into()));
+        self
+    }
+
+    /// Lets the node start without a keyspace that its storage holds records of. One such start is enough.
+    ///
+    /// The records stay in the storage and are no longer replicated. Do not use the ID again.
+    #[doc(alias = "drop keyspace")]
+    #[must_use]
+    pub fn retire_keyspace(mut self, keyspace: KeyspaceId) -> Self {
+        self.retired.push(keyspace);
+        self
+    }
+
+    /// Sets whether typed values may be written in the self-describing encoding. Default: `true`.
+    ///
+    /// While one member sets `false`, it and the nodes that have met it write bincode. Use that to keep the way back to
+    /// release 0.1.1 open, or if the application decodes typed values from their bytes. Both encodings are always read.
+    #[must_use]
+    pub fn self_describing_values(mut self, allowed: bool) -> Self {
+        self.self_describing = allowed;
+        self
+    }
+
+    /// Declares that a keyspace's merge function reads both encodings of typed values, as
+    /// [`SelfDescribing::decode_stored`](quorate_transport::SelfDescribing::decode_stored) does. Otherwise a keyspace
+    /// with a merge function stays in bincode. Deploy that function to all nodes first.
+    #[cfg(feature = "typed")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+    #[must_use]
+    pub fn self_describing_merge(mut self, keyspace: KeyspaceId) -> Self {
+        self.self_describing_merges.push(keyspace);
+        self
+    }
+
+    /// Sets the log for hinted handoff. Stores cannot share a log.
+    ///
+    /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the application uses it.
+    #[must_use]
+    pub fn hints(mut self, hints: impl HintLog) -> Self {
+        self.hints = Some(Box::new(hints));
+        self
+    }
+
+    /// Sets a callback for events. It runs on the node's task and must not block.
+    #[must_use]
+    pub fn observer(mut self, observer: impl FnMut(&Event) + Send + 'static) -> Self {
+        self.observer = Box::new(observer);
+        self
+    }
+
+    /// Starts the node on the current Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
+    /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is
+    /// left running.
+    pub async fn start(self) -> Result<Store, StartError> {
+        let Self {
+            transport,
+            storage,
+            mut config,
+            protocol,
+            wall,
+            liveness,
+            mut hints,
+            retired,
+            observer,
+            ..
+        } = self;
+        check_node(&*transport, config.node)?;
+        let shared = SharedStorage::new(storage);
+        let (local, storage, limits) = (*transport.local(), shared.downgrade(), config.hints);
+        let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
+        let (founds, has_keyspace) = (config.start == Start::Found, !config.keyspaces.contains_key(&HINTS));
+        let read = move || {
+            let recovered = shared.recover()?;
+            Tenant::Quorums.check(&recovered.states)?;
+            if let Some(log) = &mut hints {
+                let is_new_cluster = founds && matches!(restored::source(&recovered.states), Ok(Some(_)));
+                if log.cluster()?.is_some_and(|cluster| cluster != local.cluster || is_new_cluster) {
+                    return Ok(Err(FOREIGN_HINTS));
+                }
+                log.set_cluster(local.cluster)?;
+            }
+            let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));
+            Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak)))
+        };
+        let (disk, mut recovered, hints) = driver::recover(blocks, read).await??;
+        let source = Source { local, storage, hints: hints.map(|hints| Arc::new(hints) as _) };
+        restored::start_in(&mut recovered.states, local.cluster);
+        retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
+        let mut addresses = Addresses::default();
+        if !self.seeds.is_empty() {
+            match recovery::stored_view(&recovered) {
+                Some(view) => config.view = view,
+                None => {
+                    (config.view, addresses) = discover(&transport, protocol, &self.seeds).await?;
+                    config.start = Start::Join;
+                }
+            }
+        }
+        if config.message_bytes_max(config.view.replicas) > transport.body_max() {
+            let reason =
+                "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
+            let error = ConfigError { field: "record_bytes_max", reason };
+            let (needed, room) = (config.message_bytes_max(config.view.replicas), transport.body_max());
+            return Err(error
+                .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
+                .into());
+        }
+        let fits = |replicas: &u8| config.message_bytes_max(*replicas) <= transport.body_max();
+        let replicas_max = (1..=View::REPLICAS_MAX).rfind(fits).unwrap_or(0);
+        let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
+        let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
+        core.allow_self_describing(self.self_describing);
+        core.addresses().0.append(&mut addresses.0);
+        core.addresses().0.remove(&config.node);
+        core.addresses().0.extend(own_address(&*transport).0);
+        let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
+        let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
+        let network = Network::register(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
+        let mut addresses = AddressBook::new(transport, protocol, self.seeds);
+        addresses.update(core.addresses());
+        let events = Events::new(config.node, observer);
+        let host = StoreHost::new(&core, network, addresses, events, wall, liveness, disk.hints.clone());
+        Ok(Store(Arc::new(Shared {
+            node: config.node,
+            status: host.status.subscribe(),
+            view: host.view.subscribe(),
+            is_ready: host.is_ready.subscribe(),
+            times: host.times.subscribe(),
+            progress: host.progress.subscribe(),
+            self_describing: host.self_describing.subscribe(),
+            #[cfg(feature = "typed")]
+            bincode_keyspaces: (config.keyspaces.iter())
+                .filter(|(id, keyspace)| {
+                    keyspace.merge.is_some() && !self.self_describing_merges.contains(id)
+                })
+                .map(|(id, _)| *id)
+                .collect(),
+            #[cfg(feature = "typed")]
+            value_bytes_max: config.value_bytes_max,
+            driver: builder.start(core, host, disk),
+            source,
+            keyspaces: config.keyspaces,
+            operation_max: config.operation_max,
+            replicas_max,
+        })))
+    }
+}
+
+const FOREIGN_HINTS: ConfigError = ConfigError {
+    field: "hints",
+    reason: "the log holds hints of another cluster, or of the one that was backed up; give this node an empty log",
+};
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder").field("config", &self.config).finish_non_exhaustive()
+    }
+}

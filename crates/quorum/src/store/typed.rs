@@ -1,0 +1,211 @@
+//! Keyspace handles for serde values.
+
+mod encoding;
+mod rewrite;
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use self::encoding::{CODEC, at_key, decode};
+use super::{Causal, Consensus, LastWriter, Page, Register, Siblings, StoreError};
+use crate::Context;
+
+/// A keyspace handle `H` whose values are of type `T`. Cloning is cheap.
+///
+/// Set the level, timeout and session before calling `typed`. Each method behaves like the one on `H`, and can also fail
+/// with [`StoreError::Codec`].
+///
+/// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with defaults,
+/// reorder fields and gain variants. A value that does not decode from its own encoding is rejected before it is written.
+///
+/// # Values in bincode
+///
+/// Release 0.1.1 stored bincode, which has no field names. It is still read, and it is written in these cases:
+///
+/// - Not all members [support the new encoding](super::Store::writes_self_describing) yet, or one
+///   [holds it off](super::Builder::self_describing_values).
+/// - The keyspace has a merge function that is not [declared to read it](super::Builder::self_describing_merge).
+/// - Only bincode fits the value into `Config::value_bytes_max`, or decodes it again.
+///
+/// Do not change `T` until [`count_bincode`](Self::count_bincode) returns zero. The
+/// [operations page](crate::manual::operations#change-the-type-of-typed-values) gives the steps.
+///
+/// # Example
+///
+/// ```
+#[doc = include_str!("doctest_setup.txt")]
+/// #[derive(serde::Serialize, serde::Deserialize, PartialEq, Debug)]
+/// struct Profile {
+///     age: u8,
+/// }
+///
+/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>();
+/// profiles.put("alice", &Profile { age: 30 }).await?;
+/// assert_eq!(profiles.get("alice").await?, Some(Profile { age: 30 }));
+/// # Ok(()) }
+/// ```
+#[doc(alias("serde", "bincode"))]
+pub struct Typed<H, T> {
+    handle: H,
+    value: PhantomData<fn(T) -> T>,
+}
+
+/// Generates `typed`, and the typed `scan` with `$decode` for its values.
+macro_rules! typed {
+    ($handle:ident, $value:ty, $decode:expr) => {
+        impl $handle {
+            /// Returns a handle that reads and writes values of type `T`.
+            #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+            pub fn typed<T: Serialize + DeserializeOwned>(self) -> Typed<Self, T> {
+                Typed { handle: self, value: PhantomData }
+            }
+        }
+
+        impl<T: Serialize + DeserializeOwned> Typed<$handle, T> {
+            /// Returns up to `limit` keys and their values, starting at `from` inclusive.
+            pub async fn scan(
+                &self,
+                from: impl Into<Bytes>,
+                limit: usize,
+            ) -> Result<Page<$value>, StoreError> {
+                let Page { entries, next } = self.handle.scan(from, limit).await?;
+                let entries = entries.into_iter().map(|(key, value)| match $decode(value) {
+                    Ok(value) => Ok((key, value)),
+                    Err(error) => Err(at_key(&key, error)),
+                });
+                Ok(Page { entries: entries.collect::<Result<_, StoreError>>()?, next })
+            }
+        }
+    };
+}
+
+typed!(Causal, (Vec<T>, Context), decode_siblings);
+typed!(LastWriter, T, decode);
+typed!(Register, T, decode);
+typed!(Consensus, T, decode);
+
+impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
+    /// Returns the key's values and the context for replacing them.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<(Vec<T>, Context), StoreError> {
+        decode_siblings(self.handle.get(key).await?)
+    }
+
+    /// Writes a value that replaces the versions in `context`.
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: &T,
+        context: &Context,
+    ) -> Result<Context, StoreError> {
+        let writer = self.handle.0.writer().await?;
+        Causal(writer.handle.clone()).put(key, writer.encode(value)?, context).await
+    }
+
+    /// Deletes the versions in `context`.
+    pub async fn delete(&self, key: impl Into<Bytes>, context: &Context) -> Result<Context, StoreError> {
+        self.handle.delete(key, context).await
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
+    /// Returns the key's value, if any.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
+        self.handle.get(key).await?.map(decode).transpose()
+    }
+
+    /// Writes a value.
+    pub async fn put(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
+        let writer = self.handle.0.writer().await?;
+        LastWriter(writer.handle.clone()).put(key, writer.encode(value)?).await
+    }
+
+    /// Deletes the value.
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.handle.delete(key).await
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
+    /// Returns the register's value, if any.
+    pub async fn read(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
+        self.handle.read(key).await?.map(decode).transpose()
+    }
+
+    /// Writes a value.
+    pub async fn write(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
+        let writer = self.handle.0.writer().await?;
+        Register(writer.handle.clone()).write(key, writer.encode(value)?).await
+    }
+
+    /// Deletes the value.
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.handle.delete(key).await
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
+    /// Returns the register's value, if any.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
+        self.handle.get(key).await?.map(decode).transpose()
+    }
+
+    /// Sets the value unconditionally.
+    pub async fn set(&self, key: impl Into<Bytes>, value: &T) -> Result<(), StoreError> {
+        let writer = self.handle.0.writer().await?;
+        Consensus(writer.handle.clone()).set(key, writer.encode(value)?).await
+    }
+
+    /// Deletes the value.
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<(), StoreError> {
+        self.handle.delete(key).await
+    }
+
+    /// Sets the value to `new` if it equals `expected`, and returns whether it did. `None` means absent.
+    ///
+    /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with `expected`, so
+    /// its encoding and the order of a `HashMap` do not matter. If only those differ, the call takes another round. A
+    /// value that is not a `T` equals nothing.
+    pub async fn compare_and_set(
+        &self,
+        key: impl Into<Bytes>,
+        expected: Option<&T>,
+        new: Option<&T>,
+    ) -> Result<bool, StoreError> {
+        let (key, started, writer) = (key.into(), Instant::now(), self.handle.0.writer().await?);
+        let encode = |value: Option<&T>| value.map(|value| writer.encode(value)).transpose();
+        let (mut stored, new) = (encode(expected)?, encode(new)?);
+        // A round that does not apply changes nothing. The timeout bounds their number.
+        loop {
+            let handle = Consensus(self.handle.0.remaining(started));
+            let changed = handle.compare_and_set(key.clone(), stored, new.clone()).await?;
+            let is_expected = |(bytes, expected): (Bytes, &T)| {
+                decode::<T>(bytes).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
+            };
+            if changed.applied || !changed.value.clone().zip(expected).is_some_and(is_expected) {
+                return Ok(changed.applied);
+            }
+            stored = changed.value;
+        }
+    }
+}
+
+impl<H: Clone, T> Clone for Typed<H, T> {
+    fn clone(&self) -> Self {
+        Self { handle: self.handle.clone(), value: PhantomData }
+    }
+}
+
+impl<H: fmt::Debug, T> fmt::Debug for Typed<H, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Typed").field(&self.handle).finish()
+    }
+}
+
+fn decode_siblings<T: DeserializeOwned>(siblings: Siblings) -> Result<(Vec<T>, Context), StoreError> {
+    Ok((siblings.values.into_iter().map(decode).collect::<Result<_, _>>()?, siblings.context))
+}

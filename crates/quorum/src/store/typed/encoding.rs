@@ -1,0 +1,85 @@
+//! Chooses between the two encodings of a typed value.
+
+use bytes::Bytes;
+use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout};
+
+use crate::store::StoreError;
+use crate::store::handle::Handle;
+use crate::{Error, Refusal};
+
+pub(super) const CODEC: SelfDescribing = SelfDescribing::new();
+/// `Config::value_bytes_max` sets the effective limit.
+const BINCODE: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
+
+/// A keyspace handle with the encoding that one write uses.
+pub(super) struct Writer {
+    /// Its timeout is what remains after the wait for the encoding.
+    pub(super) handle: Handle,
+    pub(super) is_self_describing: bool,
+}
+
+impl Handle {
+    /// Waits, within the handle's timeout, until the node knows which encoding its peers read.
+    pub(super) async fn writer(&self) -> Result<Writer, StoreError> {
+        let shared = &self.store.0;
+        let known = match shared.bincode_keyspaces.contains(&self.keyspace) {
+            true => Some(false),
+            false => *shared.self_describing.borrow(),
+        };
+        if let Some(is_self_describing) = known {
+            return Ok(Writer { handle: self.clone(), is_self_describing });
+        }
+        let (started, mut watch) = (Instant::now(), shared.self_describing.clone());
+        let is_self_describing =
+            match timeout(self.within.min(shared.operation_max), watch.wait_for(Option::is_some)).await {
+                Ok(Ok(known)) => *known == Some(true),
+                Ok(Err(_)) => return Err(StoreError::NotRunning),
+                Err(_) if shared.status.borrow().is_full => return Err(Error::TooLate.into()),
+                Err(_) => return Err(Error::Refused(Refusal::Filling).into()),
+            };
+        Ok(Writer { handle: self.remaining(started), is_self_describing })
+    }
+
+    /// This handle, with the part of its timeout that remains.
+    pub(super) fn remaining(&self, started: Instant) -> Self {
+        let within = self.within.min(self.store.0.operation_max).saturating_sub(started.elapsed());
+        Self { within, ..self.clone() }
+    }
+}
+
+impl Writer {
+    /// Returns bytes that decode again. A value that only bincode can store stays in bincode.
+    pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Result<Bytes, StoreError> {
+        let bincode = || BINCODE.encode_complete(value).and_then(|bytes| checked::<T>(&BINCODE, bytes));
+        if !self.is_self_describing {
+            return bincode().map_err(failed);
+        }
+        match CODEC.encode(value).and_then(|bytes| checked::<T>(&CODEC, bytes)) {
+            Ok(bytes) if bytes.len() <= self.handle.store.0.value_bytes_max => Ok(bytes),
+            unusable => bincode().or(unusable).map_err(failed),
+        }
+    }
+}
+
+fn checked<T: DeserializeOwned>(codec: &impl Codec, bytes: Bytes) -> Result<Bytes, CodecError> {
+    codec.decode::<T>(&bytes).map(|_| bytes)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, StoreError> {
+    CODEC.decode_stored(&bytes).map_err(failed)
+}
+
+fn failed(error: CodecError) -> StoreError {
+    StoreError::Codec(error.to_string())
+}
+
+/// Adds the key to a codec error.
+pub(super) fn at_key(key: &Bytes, error: StoreError) -> StoreError {
+    match error {
+        StoreError::Codec(cause) => StoreError::Codec(format!("key {key:?}: {cause}")),
+        other => other,
+    }
+}

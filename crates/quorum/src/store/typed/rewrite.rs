@@ -1,0 +1,171 @@
+//! Finds and rewrites the values that are still in bincode.
+
+use bytes::Bytes;
+use quorate_transport::{Codec, SelfDescribing};
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::Typed;
+use super::encoding::{CODEC, Writer, at_key, decode};
+use crate::store::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
+use crate::{Context, Error};
+
+/// The keys for each page of a scan.
+const PAGE: usize = 256;
+
+/// What a scan returns for one key.
+trait Values {
+    fn values(&self) -> &[Bytes];
+
+    fn has_bincode(&self) -> bool {
+        self.values().iter().any(|value| CODEC.decode::<IgnoredAny>(value).is_err())
+    }
+}
+
+impl Values for Bytes {
+    fn values(&self) -> &[Bytes] {
+        std::slice::from_ref(self)
+    }
+}
+
+impl Values for Siblings {
+    fn values(&self) -> &[Bytes] {
+        &self.values
+    }
+}
+
+/// Generates `count_bincode`, and `$rewrite`, which calls the type's `rewrite_key` for each key.
+macro_rules! rewrite {
+    ($handle:ident, $(#[$doc:meta])* $rewrite:ident) => {
+        impl<T: Serialize + DeserializeOwned> Typed<$handle, T> {
+            /// Scans the keyspace, and returns the number of keys that have a value in bincode.
+            ///
+            /// # Errors
+            ///
+            /// As for [`scan`](Self::scan). The timeout applies to each page.
+            pub async fn count_bincode(&self) -> Result<u64, StoreError> {
+                let (mut count, mut next) = (0, Some(Bytes::new()));
+                while let Some(from) = next {
+                    let page = self.handle.scan(from, PAGE).await?;
+                    count += page.entries.iter().filter(|(_, found)| found.has_bincode()).count() as u64;
+                    next = page.next;
+                }
+                Ok(count)
+            }
+
+            /// Rewrites the keyspace's bincode values in the self-describing encoding, and returns the number of keys
+            /// that it rewrote. `T` must be the type that wrote them.
+            ///
+            $(#[$doc])*
+            ///
+            /// # Cancel safety
+            ///
+            /// If the call fails or is dropped, call it again.
+            ///
+            /// # Errors
+            ///
+            /// [`Error::Invalid`] if this keyspace is not yet written in the self-describing encoding.
+            /// [`StoreError::Codec`] names the first key that cannot be converted, after the other keys are done.
+            /// Otherwise as for a scan or a write. The timeout applies to each of them.
+            pub async fn $rewrite(&self) -> Result<u64, StoreError> {
+                let writer = self.handle.0.writer().await?;
+                if !writer.is_self_describing {
+                    return Err(Error::Invalid { field: "rewrite", reason: NOT_SWITCHED }.into());
+                }
+                let (mut count, mut next, mut stuck) = (0, Some(Bytes::new()), None);
+                while let Some(from) = next {
+                    let page = self.handle.scan(from, PAGE).await?;
+                    for (key, found) in page.entries {
+                        match self.rewrite_key(&writer, key.clone(), found).await {
+                            Ok(is_rewritten) => count += u64::from(is_rewritten),
+                            Err(error @ StoreError::Codec(_)) => stuck = stuck.or(Some(at_key(&key, error))),
+                            Err(error) => return Err(error),
+                        }
+                    }
+                    next = page.next;
+                }
+                stuck.map_or(Ok(count), Err)
+            }
+        }
+    };
+}
+
+rewrite!(
+    Consensus,
+    /// Concurrent writes are safe, because each key is changed by compare-and-set.
+    rewrite_bincode
+);
+rewrite!(
+    Register,
+    /// Stop all writes to the keyspace first. This mode has no conditional write, so a rewrite could undo one.
+    rewrite_bincode_while_idle
+);
+rewrite!(
+    LastWriter,
+    /// Stop all writes to the keyspace first, and read at `Level::ALL`. This mode has no conditional write, so a rewrite
+    /// could undo a write that it did not see.
+    rewrite_bincode_while_idle
+);
+rewrite!(
+    Causal,
+    /// Stop all writes to the keyspace first, and read at `Level::ALL`. A rewrite undoes no write, but a value that is
+    /// concurrently replaced or deleted would return as a sibling. Siblings are kept; a failure can duplicate them.
+    ///
+    /// With a merge function, every key is rewritten, because the merged value hides the encodings of its siblings.
+    rewrite_bincode_while_idle
+);
+
+impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
+    async fn rewrite_key(&self, writer: &Writer, key: Bytes, old: Bytes) -> Result<bool, StoreError> {
+        if !old.has_bincode() {
+            return Ok(false);
+        }
+        let new = convert::<T>(writer, &old)?;
+        Ok(self.handle.compare_and_set(key, Some(old), Some(new)).await?.applied)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
+    async fn rewrite_key(&self, writer: &Writer, key: Bytes, old: Bytes) -> Result<bool, StoreError> {
+        if !old.has_bincode() {
+            return Ok(false);
+        }
+        self.handle.write(key, convert::<T>(writer, &old)?).await.map(|()| true)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
+    async fn rewrite_key(&self, writer: &Writer, key: Bytes, old: Bytes) -> Result<bool, StoreError> {
+        if !old.has_bincode() {
+            return Ok(false);
+        }
+        self.handle.put(key, convert::<T>(writer, &old)?).await.map(|()| true)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
+    async fn rewrite_key(&self, writer: &Writer, key: Bytes, old: Siblings) -> Result<bool, StoreError> {
+        let keyspace = self.handle.0.store.0.keyspaces.get(&self.handle.0.keyspace);
+        if !old.has_bincode() && keyspace.is_none_or(|keyspace| keyspace.merge.is_none()) {
+            return Ok(false);
+        }
+        let mut new: Vec<_> =
+            old.values.iter().map(|old| convert::<T>(writer, old)).collect::<Result<_, _>>()?;
+        // The last write replaces the old siblings, so a failure loses none.
+        while let Some(value) = new.pop() {
+            let context = if new.is_empty() { &old.context } else { &Context::default() };
+            self.handle.put(key.clone(), value, context).await?;
+        }
+        Ok(true)
+    }
+}
+
+fn convert<T: Serialize + DeserializeOwned>(writer: &Writer, old: &Bytes) -> Result<Bytes, StoreError> {
+    let new = writer.encode(&decode::<T>(old.clone())?)?;
+    if SelfDescribing::has_prefix(&new) { Ok(new) } else { Err(StoreError::Codec(ONLY_BINCODE.into())) }
+}
+
+const NOT_SWITCHED: &str = "this keyspace is still written in bincode; upgrade and start all members, and check \
+    `Builder::self_describing_values` and, if it has a merge function, `Builder::self_describing_merge`";
+const ONLY_BINCODE: &str =
+    "in the self-describing encoding, the value exceeds `Config::value_bytes_max` or does not decode";

@@ -1,0 +1,111 @@
+//! Timestamps, tags and ballots, which order the writes to a key.
+
+use quorate_clocks::HybridStamp;
+use quorate_core::{StoreId, Time};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
+
+/// The timestamp of a last-writer-wins value. The later one wins, and the store ID breaks ties.
+#[doc(alias = "timestamp")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Stamp {
+    /// The hybrid logical clock reading.
+    pub hybrid: HybridStamp,
+    /// The coordinator's store ID.
+    pub store: StoreId,
+}
+
+/// A cluster-wide unique version number: an ABD tag or a Paxos ballot.
+///
+/// The counter is a Lamport clock. A node durably reserves counters in blocks before using them. Otherwise it could
+/// crash during a write and then give the same tag to a different value.
+#[doc(alias = "ballot")]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct Ordinal {
+    /// The Lamport counter.
+    pub counter: u64,
+    /// The issuer's store ID.
+    pub store: StoreId,
+}
+
+impl Ordinal {
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        Ok(Self { counter: reader.u64()?, store: StoreId::new(reader.u128()?) })
+    }
+
+    /// The smallest ordinal.
+    pub const ZERO: Self = Self { counter: 0, store: StoreId::new(0) };
+}
+
+/// Gives out counters that no earlier run of this store has given.
+#[derive(Clone, Debug)]
+pub(crate) struct Ordinals {
+    store: StoreId,
+    last: u64,
+    /// The greatest that is durably reserved.
+    reserved: u64,
+    /// The greatest that is being reserved.
+    reserving: u64,
+    /// The greatest that can have been reached: a greater one is damaged or forged.
+    limit: u64,
+}
+
+impl Ordinals {
+    /// Starts after what earlier runs may have used.
+    pub(crate) fn new(store: StoreId, reserved: u64) -> Self {
+        Self { store, last: reserved, reserved, reserving: reserved, limit: LIMIT_MIN }
+    }
+
+    /// Takes note of the wall clock. Each write takes one counter, and no cluster has written once a nanosecond since 1970. As
+    /// the limit rises faster than counters do, a false one just below it leaves room for those that follow.
+    pub(crate) fn tell(&mut self, wall: Time) {
+        self.limit = self.limit.max(wall.as_nanos());
+    }
+
+    /// The next one, above all that was seen. `None` until more has been reserved.
+    pub(crate) fn next(&mut self) -> Option<Ordinal> {
+        if self.last >= self.reserved {
+            return None;
+        }
+        self.last += 1;
+        Some(Ordinal { counter: self.last, store: self.store })
+    }
+
+    /// Takes note of one that came from elsewhere. False if it is too great to be one that a working cluster has come to.
+    pub(crate) fn observe(&mut self, seen: Ordinal) -> bool {
+        if seen.counter > self.limit {
+            return false;
+        }
+        self.last = self.last.max(seen.counter);
+        true
+    }
+
+    /// Skips counters that an old copy of the storage may not know to be used.
+    pub(crate) fn skip(&mut self, random: u8) {
+        self.last = self.last.saturating_add((u64::from(random) + 1) << 36);
+    }
+
+    /// What to reserve now, if it is time: half of the stretch is used.
+    pub(crate) fn reserve_next(&mut self) -> Option<u64> {
+        if self.reserving.saturating_sub(self.last) > STRETCH / 2 {
+            return None;
+        }
+        self.reserving = self.last.saturating_add(STRETCH);
+        Some(self.reserving)
+    }
+
+    /// So much is reserved durably.
+    pub(crate) fn reserved(&mut self, reserved: u64) {
+        self.reserved = self.reserved.max(reserved);
+    }
+
+    pub(crate) fn last(&self) -> u64 {
+        self.last
+    }
+}
+
+/// How many counters are reserved at a time.
+const STRETCH: u64 = 1 << 20;
+/// The limit while the wall clock is not known, or far behind: what a cluster comes to in two years of a write each
+/// nanosecond.
+const LIMIT_MIN: u64 = 1 << 56;

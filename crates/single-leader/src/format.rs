@@ -1,0 +1,200 @@
+//! Storage format 2: record checksums, log segments and the migration from format 1.
+//!
+//! A record's checksum is stored under the same key in a second keyspace. [`RECORDS`] so holds the plain values, and a
+//! record that is missing or under a corrupt key is detected. The log entries of a batch share one storage record, a
+//! segment, whose key is the index of its last entry.
+
+use std::collections::VecDeque;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::checksum::{Location, TRAILER_BYTES};
+use quorate_storage::internal::wire::{Reader, ReaderExt};
+use quorate_storage::io::Work;
+use quorate_storage::{Key, KeyspaceId, Scanned, Write};
+
+use super::io::{CHECKSUMS, LOG, RECORDS, STATE_FORMAT, after, index_of, log_key};
+use super::node::{Node, Purpose};
+
+/// The writes that set or remove a record and its checksum.
+pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
+    let checksum = checksum_write(key.clone(), record.as_deref());
+    [Write::Record { key: Key::new(RECORDS, key), record }, checksum]
+}
+
+/// Whether a record, or its absence, matches the stored checksum.
+pub(crate) fn is_intact(key: &[u8], record: Option<&Bytes>, checksum: Option<&Bytes>) -> bool {
+    let expected = record.map(|record| Location::record(RECORDS, key).trailer(record));
+    expected.as_ref().map(|trailer| &trailer[..]) == checksum.map(|checksum| &checksum[..])
+}
+
+/// Returns the entries of a segment with their indexes, or `None` if it is corrupt.
+pub(crate) fn read_segment(key: &Bytes, stored: &Bytes) -> Option<Vec<(u64, Bytes)>> {
+    let body = Location::record(LOG, key).verify(stored)?;
+    let (mut reader, mut entries) = (Reader::new(body), Vec::new());
+    while !reader.is_empty() {
+        entries.push(reader.length().and_then(|length| reader.bytes(length)).ok()?);
+    }
+    let last = index_of(key)?;
+    let first = last.checked_sub(entries.len() as u64)?.checked_add(1)?;
+    Some((first..=last).zip(entries).collect())
+}
+
+/// The layout of the log in storage.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Segments {
+    /// Entries that are not written yet.
+    open: Vec<Bytes>,
+    open_bytes: usize,
+    /// The indexes that may be the key of a segment, in order.
+    keys: VecDeque<u64>,
+}
+
+impl Segments {
+    /// For a recovered log, in which any entry may end a segment.
+    pub(crate) fn recovered(indexes: impl Iterator<Item = u64>) -> Self {
+        Self { keys: indexes.collect(), ..Self::default() }
+    }
+
+    /// Adds the entry at `index`, and returns the segment if it is full.
+    pub(crate) fn push(&mut self, index: u64, entry: Bytes) -> Option<Write> {
+        self.open_bytes += entry.len();
+        self.open.push(entry);
+        if self.open_bytes < SEGMENT_BYTES { None } else { self.close(index) }
+    }
+
+    /// Returns the open segment, which ends at `last`.
+    pub(crate) fn close(&mut self, last: u64) -> Option<Write> {
+        if self.open.is_empty() {
+            return None;
+        }
+        let write = segment_write(last, &self.open);
+        self.open.clear();
+        self.open_bytes = 0;
+        self.keys.push_back(last);
+        Some(write)
+    }
+
+    /// Removes the segments that end at or before `index`.
+    pub(crate) fn trim(&mut self, index: u64) -> impl Iterator<Item = Write> {
+        self.keys.drain(..self.keys.partition_point(|key| *key <= index)).map(removal)
+    }
+
+    /// Removes the entries after `index`. `kept` are the earlier entries of the segment that is cut.
+    pub(crate) fn truncate(&mut self, index: u64, kept: Vec<Bytes>) -> Vec<Write> {
+        let cut = self.keys.partition_point(|key| *key <= index);
+        let removals: Vec<Write> = self.keys.drain(cut..).map(removal).collect();
+        self.open = kept;
+        removals.into_iter().chain(self.close(index)).collect()
+    }
+}
+
+/// The first key that is still in format 1. The log is migrated first, then the records.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Migration {
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) from: Bytes,
+}
+
+impl Migration {
+    pub(crate) const START: Self = Self { keyspace: LOG, from: Bytes::new() };
+
+    pub(crate) fn encode(migration: Option<&Self>) -> Vec<u8> {
+        migration.map_or_else(Vec::new, |next| [&[u8::from(next.keyspace == LOG)], &next.from[..]].concat())
+    }
+
+    pub(crate) fn decode(bytes: Bytes) -> Result<Option<Self>, WireError> {
+        let mut reader = Reader::new(bytes);
+        if reader.is_empty() {
+            return Ok(None);
+        }
+        let keyspace = if reader.flag("keyspace")? { LOG } else { RECORDS };
+        Ok(Some(Self { keyspace, from: reader.rest() }))
+    }
+}
+
+impl Node {
+    /// Reads the next page to migrate, or starts the node if there is none.
+    pub(crate) fn migrate(&mut self) {
+        self.write_state(STATE_FORMAT, &Migration::encode(self.migration.as_ref()));
+        let Some(Migration { keyspace, from }) = self.migration.clone() else { return self.start() };
+        self.read(Purpose::Migrate, |id| Work::Scan { id, keyspace, from, bytes_max: PAGE_BYTES });
+    }
+
+    /// Converts a page. The new position is in the same atomic batch, so a crash resumes there.
+    pub(crate) fn migrate_page(&mut self, page: Scanned) {
+        let Some(Migration { keyspace, .. }) = self.migration else { return };
+        self.migration = match page.records.last() {
+            Some((key, _)) if !page.ended => Some(Migration { keyspace, from: after(key) }),
+            _ => (keyspace == LOG).then(|| Migration { keyspace: RECORDS, from: Bytes::new() }),
+        };
+        for (key, value) in page.records {
+            if keyspace == RECORDS {
+                self.stage.write(checksum_write(key, Some(&value)));
+            } else if let Some(index) = index_of(&key) {
+                self.stage.write(segment_write(index, &[value]));
+            }
+        }
+        self.migrate();
+    }
+}
+
+fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
+    let record = value.map(|value| Bytes::copy_from_slice(&Location::record(RECORDS, &key).trailer(value)));
+    Write::Record { key: Key::new(CHECKSUMS, key), record }
+}
+
+/// Each entry follows its length (4 bytes), and the checksum comes last.
+fn segment_write(last: u64, entries: &[Bytes]) -> Write {
+    let bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
+    let (key, mut segment) = (log_key(last), BytesMut::with_capacity(bytes + TRAILER_BYTES));
+    for entry in entries {
+        segment.put_u32_le(entry.len() as u32);
+        segment.put_slice(entry);
+    }
+    segment.put_slice(&Location::record(LOG, &key).trailer(&segment));
+    Write::Record { key: Key::new(LOG, key), record: Some(segment.freeze()) }
+}
+
+fn removal(index: u64) -> Write {
+    Write::Record { key: Key::new(LOG, log_key(index)), record: None }
+}
+
+/// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
+const SEGMENT_BYTES: usize = 14 << 10;
+const PAGE_BYTES: usize = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn bytes() -> impl Strategy<Value = Bytes> {
+        prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from)
+    }
+
+    proptest! {
+        #[test]
+        fn a_segment_reads_back_unless_a_bit_is_flipped(
+            entries in prop::collection::vec(bytes(), 1..5), bit in any::<prop::sample::Index>(),
+        ) {
+            let Write::Record { key, record: Some(stored) } = segment_write(9, &entries) else { unreachable!() };
+            let expected = (10 - entries.len() as u64..).zip(entries).collect();
+            prop_assert_eq!(read_segment(&key.bytes, &stored), Some(expected));
+            let mut both = [key.bytes, stored].concat();
+            let bit = bit.index(both.len() * 8);
+            both[bit / 8] ^= 1 << (bit % 8);
+            let both = Bytes::from(both);
+            prop_assert_eq!(read_segment(&both.slice(..8), &both.slice(8..)), None);
+        }
+
+        #[test]
+        fn any_bytes_decode_exactly_or_are_refused(bytes in bytes()) {
+            prop_assert_eq!(read_segment(&log_key(1), &bytes), None);
+            if let Ok(migration) = Migration::decode(bytes.clone()) {
+                prop_assert_eq!(Migration::encode(migration.as_ref()), bytes);
+            }
+        }
+    }
+}

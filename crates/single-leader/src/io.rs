@@ -1,0 +1,344 @@
+//! Inputs and outputs of the sans-IO state machine.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::internal::restored;
+use quorate_storage::io::{Finished, Urgency, Work};
+use quorate_storage::{KeyspaceId, StateName, Storage, StorageError, Tenant};
+
+use super::config::Acknowledge;
+use super::entry::{Change, Epoch, Mark, epoch};
+use super::error::Error;
+use super::format::read_segment;
+use super::message::Message;
+use super::metadata::Metadata;
+
+/// An input to the sans-IO [`Node`](super::Node).
+#[derive(Clone, Debug)]
+pub enum Input {
+    /// A message arrived.
+    Message {
+        /// The sender, as identified by the transport.
+        from: NodeId,
+        /// The message.
+        message: Message,
+    },
+    /// The timer fired. Early or late delivery is safe.
+    Deadline,
+    /// A storage request completed.
+    Finished(Finished),
+    /// A client request, answered by exactly one [`Output::Reply`].
+    Request {
+        /// An ID chosen by the driver, unique within this process incarnation.
+        id: RequestId,
+        /// The request.
+        request: Request,
+        /// The time by which the node replies.
+        deadline: Time,
+    },
+}
+
+/// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Output {
+    /// Send a message. It may be lost.
+    Send {
+        /// The recipient.
+        to: NodeId,
+        /// The message.
+        message: Message,
+        /// The transport lane to use.
+        urgency: Urgency,
+    },
+    /// Execute a storage request.
+    Work(Work),
+    /// The result of a client request.
+    Reply {
+        /// The request's ID.
+        id: RequestId,
+        /// The result.
+        result: Result<Reply, Error>,
+    },
+    /// An event for logs and metrics.
+    Event(Event),
+}
+
+/// Identifies a request within a process incarnation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct RequestId(pub u64);
+
+/// A client request to a node.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Request {
+    /// Change keys atomically. Only the leader accepts this.
+    Write {
+        /// The changes, in order.
+        changes: Vec<Change>,
+        /// Overrides the configured mode. With a weaker mode, even a [`Promotion::Lossless`] can lose the write.
+        acknowledge: Option<Acknowledge>,
+    },
+    /// Read keys from one consistent snapshot.
+    Read {
+        /// The keys.
+        keys: Vec<Bytes>,
+        /// The required freshness.
+        freshness: Freshness,
+    },
+    /// Make this node the leader.
+    Promote(Promotion),
+}
+
+/// The result of a client request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Reply {
+    /// The write was acknowledged at this log position.
+    Written(Mark),
+    /// The values, in the order of the request.
+    Read {
+        /// Each key's value, if any.
+        values: Vec<Option<Bytes>>,
+        /// The snapshot's log position. Pass it to the next read for monotonic reads.
+        at: Mark,
+    },
+    /// The node is the leader in this epoch.
+    Leads(Epoch),
+}
+
+/// A read's consistency requirement. The read waits, up to its deadline, until the node meets it.
+#[doc(alias("bounded staleness", "follower read", "read your writes"))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Freshness {
+    /// A log position, from an earlier write or read, that the read must include.
+    pub after: Option<Mark>,
+    /// A staleness bound: the read includes the writes acknowledged at least this long ago, under any leader.
+    ///
+    /// With zero, the node asks for the leader's position and the leader confirms its leadership, in two round trips.
+    /// If writes wait for exactly one follower, this read is linearizable on any node. If they wait for more, a
+    /// follower can return an unacknowledged write that may be lost. In asynchronous mode, the bound refers only to the
+    /// leader that this node follows.
+    ///
+    /// A new or restarted leader serves such reads only after enough followers hold its log.
+    pub within: Option<Duration>,
+}
+
+impl Freshness {
+    /// No requirement: the node returns its local data.
+    ///
+    /// The leader still waits until its own writes to the requested keys are acknowledged. Other keys, including data
+    /// from before it became leader, are readable without followers.
+    pub const ANY: Self = Self { after: None, within: None };
+
+    /// Requires this log position, for read-your-writes or monotonic reads.
+    pub const fn after(mark: Mark) -> Self {
+        Self { after: Some(mark), within: None }
+    }
+
+    /// Requires data no staler than `staleness`.
+    pub const fn within(staleness: Duration) -> Self {
+        Self { after: None, within: Some(staleness) }
+    }
+}
+
+/// How a node becomes the leader in a failover or switchover.
+///
+/// [`Lossless`](Self::Lossless) protects writes acknowledged in the configured mode, not in a weaker one. On the
+/// current leader, it only confirms leadership with the peers.
+#[doc(alias("failover", "switchover"))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Promotion {
+    /// Keeps acknowledged writes. The node fences [enough peers](Acknowledge::fenced) and catches up from the most
+    /// advanced one. If the old leader is among them, nothing is lost in any mode.
+    ///
+    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed.
+    Lossless,
+    /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
+    ///
+    /// On a restored backup that has not caught up, it rebuilds the group as a new cluster instance. Only nodes with
+    /// empty storage or restored backups follow it; the others keep their data. A rebuild waits up to
+    /// one resend interval for its peers, and yields to a concurrent one with a higher epoch.
+    Forced,
+}
+
+/// An event for logs and metrics.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// The node learned of a newer epoch.
+    Epoch {
+        /// The new epoch.
+        epoch: Epoch,
+        /// Its leader.
+        leader: NodeId,
+    },
+    /// This node became the leader, or renewed its epoch for its first write after a restart.
+    Leads(Epoch),
+    /// A local log entry, possibly acknowledged, was lost in a failover and is rolled back. The event repeats if the
+    /// node crashes during the rollback.
+    Lost {
+        /// The entry's position.
+        mark: Mark,
+        /// The entry's changes.
+        changes: Vec<Change>,
+    },
+    /// A log entry is corrupt. It and all earlier entries are dropped, and followers that need them get a full state
+    /// transfer.
+    Damaged {
+        /// The entry's index.
+        index: u64,
+    },
+    /// A full state transfer started, because the node fell behind the retained log or lost its storage.
+    Filling,
+    /// The node has caught up.
+    Full,
+    /// A node returned with new storage. A delayed message from its old storage repeats the event.
+    Replaced {
+        /// The node.
+        node: NodeId,
+        /// Its new store ID.
+        store: StoreId,
+    },
+    /// This node bootstrapped a second log in an existing group, and has stepped down. Restart it with empty storage
+    /// and [`Start::Join`](super::Start::Join).
+    Unfollowed {
+        /// The peer that has the other log.
+        by: NodeId,
+    },
+    /// An invalid message was dropped.
+    Refused {
+        /// The sender.
+        from: NodeId,
+        /// The cause.
+        reason: &'static str,
+    },
+    /// A record failed its checksum. The node requests a peer's copy. If no peer has one, put or delete the key.
+    #[non_exhaustive]
+    Corrupt {
+        /// The record's key.
+        key: Bytes,
+    },
+    /// A corrupt record was replaced with a peer's copy.
+    #[non_exhaustive]
+    Repaired {
+        /// The record's key.
+        key: Bytes,
+    },
+    /// The storage is a backup or an older copy. The node serves no reads and does not count until it has caught up.
+    Restored,
+    /// A leader was restored from an older copy and accepted writes while this node was unreachable. Both logs may
+    /// hold acknowledged writes, so this node keeps its data and does not follow. Restart the nodes of one branch with
+    /// empty storage.
+    #[non_exhaustive]
+    Diverged {
+        /// The peer with the other branch.
+        from: NodeId,
+        /// The last entry that both have.
+        after: Mark,
+    },
+    /// A peer's configuration conflicts with this node's. Replication continues; see [`Error::Mismatch`].
+    #[non_exhaustive]
+    Mismatch {
+        /// The peer.
+        node: NodeId,
+        /// The field of [`Config`](super::Config).
+        field: &'static str,
+    },
+}
+
+/// The stored state from which a node starts.
+#[derive(Clone, Debug, Default)]
+pub struct Recovered {
+    /// The store ID.
+    pub store: StoreId,
+    /// All metadata entries.
+    pub states: Vec<(StateName, Bytes)>,
+    /// Index, epoch and length of each entry of the log.
+    pub log: Vec<(u64, Epoch, usize)>,
+}
+
+impl Recovered {
+    /// Reads the startup state, scanning the whole log.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the storage cannot be read, belongs to another replication style or is an unfinished restore, or if its
+    /// metadata or log is corrupt.
+    pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
+        let quorate_storage::Recovered { store, states } = storage.recover()?;
+        Tenant::SingleLeader.check(&states)?;
+        restored::source(&states)?;
+        let mut recovered = Self { store, states, log: Vec::new() };
+        let Metadata { migration, .. } =
+            Metadata::read(&recovered).map_err(|error| StorageError::Damaged {
+                what: "the metadata".to_owned(),
+                reason: format!("{error}; it may also be from a newer version"),
+            })?;
+        let format_1 = migration.filter(|next| next.keyspace == LOG).map(|next| next.from);
+        let mut from = Bytes::new();
+        loop {
+            let scanned = storage.scan(LOG, &from, SCAN_BYTES)?;
+            for (key, stored) in &scanned.records {
+                let damaged = |reason: &str| StorageError::Damaged {
+                    what: format!("log entry {}", key.escape_ascii()),
+                    reason: format!("{reason}; rejoin with empty storage or restore a backup"),
+                };
+                let entries = match &format_1 {
+                    Some(first) if key >= first => index_of(key).map(|index| vec![(index, stored.clone())]),
+                    _ => read_segment(key, stored),
+                };
+                for (index, entry) in entries.ok_or_else(|| damaged("its key or checksum is wrong"))? {
+                    let epoch = epoch(&entry).map_err(|error| damaged(&error.to_string()))?;
+                    recovered.log.push((index, epoch, entry.len()));
+                }
+            }
+            match scanned.records.last() {
+                Some((last, _)) if !scanned.ended => from = after(last),
+                _ => return Ok(recovered),
+            }
+        }
+    }
+
+    pub(crate) fn state(&self, name: StateName) -> Option<&Bytes> {
+        self.states.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
+    }
+}
+
+pub(crate) fn log_key(index: u64) -> Bytes {
+    Bytes::copy_from_slice(&index.to_be_bytes())
+}
+
+pub(crate) fn index_of(key: &Bytes) -> Option<u64> {
+    Some(u64::from_be_bytes(key.as_ref().try_into().ok()?))
+}
+
+/// The first key behind another.
+pub(crate) fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// The storage keyspace that holds the application's keys and values, unmodified.
+///
+/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as corruption.
+pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
+/// The log segments, each under the big-endian index of its last entry.
+pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
+/// The checksum of each record, under the record's key.
+pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
+/// The changes of a rollback or state transfer that are not installed yet, under their keys.
+pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
+
+/// The founder, the epoch, whose it is, and whether this node has led in it.
+pub(crate) const STATE_REIGN: StateName = StateName(0x100);
+/// Where the log begins.
+pub(crate) const STATE_BASE: StateName = StateName(0x101);
+/// What the node lacks.
+pub(crate) const STATE_STANDING: StateName = StateName(0x102);
+/// The position of the migration from format 1; empty when it is complete.
+pub(crate) const STATE_FORMAT: StateName = StateName(0x103);
+/// The store ID, the restore state and the leader's settings.
+pub(crate) const STATE_GROUP: StateName = StateName(0x104);
+/// The node that the storage belongs to.
+pub(crate) const STATE_OWNER: StateName = StateName(0x1ff);
+
+const SCAN_BYTES: usize = 1 << 20;

@@ -1,0 +1,356 @@
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{Core, NodeId, Time};
+use quorate_driver::Error as DriverError;
+use quorate_storage::Storage;
+use quorate_storage::backup::BackupError;
+use quorate_storage::error::{StartError, StopReason, WireError};
+use quorate_storage::internal::LOG_TARGET;
+use quorate_storage::internal::driver::alarms::Alarm;
+use quorate_storage::internal::driver::host::{Effect, Hosted, Running, open};
+use quorate_storage::io::Finished;
+use quorate_transport::{ProtocolId, Transport};
+
+use super::config::{Acknowledge, Config};
+use super::entry::{Change, Epoch, Mark};
+use super::error::Error;
+use super::io::{
+    CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request,
+    RequestId, STAGED,
+};
+use super::node::Node;
+use super::status::Status;
+use super::wire;
+
+/// The default transport protocol ID of a [`Replica`].
+pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
+
+/// A running leader or follower, with a full copy of the data.
+///
+/// Clones share the node, but each has its own [freshness](Self::fresh), [acknowledgement mode](Self::acknowledged) and
+/// [timeout](Self::within). The node runs on the current Tokio runtime. It stops and releases its storage on
+/// [`shutdown`](Self::shutdown) or when the last clone is dropped. The [module page](super) shows follower reads and
+/// promotion.
+///
+/// ```
+/// # use quorate_single_leader::{Change, Config, Replica};
+/// # use quorate_single_leader::storage::MemoryStorage;
+/// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
+/// # let transport = std::sync::Arc::new(network.join(quorate_core::NodeId::new(1)));
+/// let config = Config::new(1, [1]).founded_by(1); // First start only.
+/// let leader = Replica::start(transport, MemoryStorage::drawn()?, config).await?;
+/// leader.put("draft", "text").await?;
+/// leader.write(vec![Change::delete("draft"), Change::put("post", "text")]).await?;
+/// let (values, _position) = leader.read(["draft", "post"]).await?;
+/// assert_eq!(values, [None, Some("text".into())]);
+/// # Ok(()) }
+/// ```
+#[doc(alias("primary-backup", "follower", "read replica"))]
+#[derive(Clone)]
+pub struct Replica {
+    host: Arc<Running<Node>>,
+    within: Duration,
+    acknowledge: Option<Acknowledge>,
+    freshness: Freshness,
+}
+
+impl Replica {
+    /// Starts a node. The transport's node ID must equal [`Config::node`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then releases
+    /// the storage.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the
+    /// system's random number generator fails. Also fails if the storage cannot be read, has a corrupt log or metadata,
+    /// is another node's or is an unfinished restore. Nothing is left running.
+    pub async fn start(
+        transport: Arc<dyn Transport>,
+        storage: impl Storage,
+        config: Config,
+    ) -> Result<Self, StartError> {
+        Self::start_observed(transport, SINGLE_LEADER_PROTOCOL, storage, config, |_| {}).await
+    }
+
+    /// Starts a node with a custom protocol ID and an event callback.
+    ///
+    /// Distinct protocol IDs let groups share a transport. `observer` runs on the node's task and must not block. It
+    /// receives the writes lost in a failover. Errors and cancel safety are as for [`start`](Self::start).
+    pub async fn start_observed(
+        transport: Arc<dyn Transport>,
+        protocol: ProtocolId,
+        storage: impl Storage,
+        config: Config,
+        observer: impl FnMut(&Event) + Send + 'static,
+    ) -> Result<Self, StartError> {
+        let (node, requests_max) = (config.node, config.writes_max.saturating_add(config.reads_max));
+        let limits =
+            [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
+        let cluster = transport.local().cluster;
+        let new = |mut recovered: Recovered, boot| {
+            quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
+            Node::new(config, &recovered, boot, Time::ZERO)
+        };
+        let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let host =
+            Arc::new(Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?);
+        Ok(Self { host, within: WITHIN, acknowledge: None, freshness: Freshness::ANY })
+    }
+
+    /// Returns a handle whose reads require this freshness. Default: [`Freshness::ANY`].
+    #[must_use]
+    pub fn fresh(&self, freshness: Freshness) -> Self {
+        Self { freshness, ..self.clone() }
+    }
+
+    /// Returns a handle whose writes use this acknowledgement mode. If it is weaker than the configured mode, even
+    /// [`Promotion::Lossless`] can lose them.
+    #[must_use]
+    pub fn acknowledged(&self, acknowledge: Acknowledge) -> Self {
+        Self { acknowledge: Some(acknowledge), ..self.clone() }
+    }
+
+    /// Returns a handle with this request timeout. Default: 5 s.
+    #[doc(alias = "timeout")]
+    #[must_use]
+    pub fn within(&self, within: Duration) -> Self {
+        Self { within, ..self.clone() }
+    }
+
+    /// Sets a key on the leader and returns the write's log position.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the write continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotLeader`] on a follower. [`Error::outcome`] tells whether the write may have taken effect.
+    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Mark, Error> {
+        self.write(vec![Change::put(key, value)]).await
+    }
+
+    /// Deletes a key on the leader. Errors and cancel safety are as for [`put`](Self::put).
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Mark, Error> {
+        self.write(vec![Change::delete(key)]).await
+    }
+
+    /// Changes several keys on the leader. Readers on any node see all of the changes or none.
+    ///
+    /// Errors and cancel safety are as for [`put`](Self::put).
+    pub async fn write(&self, changes: Vec<Change>) -> Result<Mark, Error> {
+        match self.ask(Request::Write { changes, acknowledge: self.acknowledge }).await? {
+            Reply::Written(mark) => Ok(mark),
+            Reply::Read { .. } | Reply::Leads(_) => Err(Error::Stopped),
+        }
+    }
+
+    /// Returns the key's value on this node.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stale`] if the required [freshness](Self::fresh) is not reached in time. See also
+    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`], [`Error::Lost`] and [`Error::Corrupt`].
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
+        let (mut values, _) = self.read([key]).await?;
+        Ok(values.pop().flatten())
+    }
+
+    /// Reads several keys from one snapshot, and returns their values and its log position. Pass the position to
+    /// [`Freshness::after`] for monotonic reads.
+    ///
+    /// Errors and cancel safety are as for [`get`](Self::get).
+    pub async fn read(
+        &self,
+        keys: impl IntoIterator<Item = impl Into<Bytes>>,
+    ) -> Result<(Vec<Option<Bytes>>, Mark), Error> {
+        let keys = keys.into_iter().map(Into::into).collect();
+        match self.ask(Request::Read { keys, freshness: self.freshness }).await? {
+            Reply::Read { values, at } => Ok((values, at)),
+            Reply::Written(_) | Reply::Leads(_) => Err(Error::Stopped),
+        }
+    }
+
+    /// Makes this node the leader and fences the old one.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the promotion continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`] or [`Error::Filling`], the leader is
+    /// unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
+    /// leader.
+    #[doc(alias = "failover")]
+    pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
+        match self.ask(Request::Promote(promotion)).await? {
+            Reply::Leads(epoch) => Ok(epoch),
+            Reply::Written(_) | Reply::Read { .. } => Err(Error::Stopped),
+        }
+    }
+
+    /// Writes a consistent backup of this node to a new file, while the node keeps running. Back up a node that has
+    /// [caught up](Status::is_full).
+    ///
+    /// To use it, [`restore`](quorate_storage::backup::restore) it into empty storage and start the same node ID on that:
+    ///
+    /// - In a live group, the node catches up before it serves reads or counts. If it was the leader, it fetches the
+    ///   later writes from its followers and leads again.
+    /// - If the whole group is lost, call [`promote`](Self::promote) with [`Promotion::Forced`]. Start the other nodes
+    ///   with empty storage or their own backups.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is in progress, or the node stops.
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        let (style, keyspaces) =
+            (quorate_storage::Tenant::SingleLeader, vec![RECORDS, CHECKSUMS, LOG, STAGED]);
+        self.host.source.backup(style, keyspaces, super::metadata::is_caught_up, path.as_ref()).await
+    }
+
+    /// Returns the node's status, which can be 100 ms old. Takes a lock.
+    pub fn status(&self) -> Status {
+        self.host.status()
+    }
+
+    /// Waits, without a timeout, until the status satisfies `reached`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason if the node stops first.
+    pub async fn until(&self, reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        self.host.until(reached).await
+    }
+
+    /// Stops the node and waits for its storage to be released.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the node stops even if the future is dropped.
+    pub async fn shutdown(&self) -> StopReason {
+        self.host.shutdown().await
+    }
+
+    async fn ask(&self, request: Request) -> Result<Reply, Error> {
+        self.host.call(request, self.within).await.map_err(|error| match error {
+            DriverError::Full { limit, .. } => Error::Overloaded { limit },
+            DriverError::NotRunning => Error::NotRunning,
+            _ => Error::Stopped,
+        })?
+    }
+}
+
+impl fmt::Debug for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Replica({})", self.status().node)
+    }
+}
+
+impl Hosted for Node {
+    type Request = Request;
+    type Reply = Result<Reply, Error>;
+    type Event = Event;
+    type Status = Status;
+
+    fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
+        Ok(Input::Message { from, message: wire::decode(body)? })
+    }
+
+    fn finished(finished: Finished) -> Input {
+        Input::Finished(finished)
+    }
+
+    fn request(&mut self, now: Time, id: u64, request: Request, deadline: Time) {
+        self.handle(now, Input::Request { id: RequestId(id), request, deadline });
+    }
+
+    fn timer() -> Input {
+        Input::Deadline
+    }
+
+    fn wall(_: Time) -> Option<Input> {
+        None
+    }
+
+    fn effect(output: Output) -> Effect<Self::Reply, Event> {
+        match output {
+            Output::Send { to, message, urgency } => {
+                let (head, slices) = wire::encode(&message);
+                Effect::Send { to, head, slices, urgency }
+            }
+            Output::Work(work) => Effect::Work(work),
+            Output::Reply { id, result } => Effect::Reply { id: id.0, reply: result },
+            Output::Event(event) => {
+                if let Event::Unfollowed { by } = event {
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        %by,
+                        "stepped down: this node bootstrapped a second log in an existing group; restart it with \
+                         empty storage and `Start::Join`"
+                    );
+                }
+                Effect::Event(event)
+            }
+        }
+    }
+
+    fn alarm(event: &Event) -> Option<Alarm> {
+        Some(match event {
+            Event::Lost { mark, .. } => Alarm::Warning(format!(
+                "rolled back the write at log index {}, which was lost in a failover",
+                mark.index
+            )),
+            Event::Refused { from, reason } => {
+                Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
+            }
+            Event::Restored => Alarm::Warning(
+                "the storage is a backup or an older copy; this node's acknowledgements count again once it has \
+                 caught up"
+                    .to_owned(),
+            ),
+            Event::Damaged { index } => Alarm::Error(format!(
+                "dropped the log up to corrupt entry {index}; nodes that need it get a full state transfer"
+            )),
+            Event::Corrupt { .. } => Alarm::Error(
+                "a stored record is corrupt; requesting a peer's copy, check the disk".to_owned(),
+            ),
+            Event::Diverged { from, after } => Alarm::Error(format!(
+                "not following node {from}: the logs diverge after index {} because a leader was restored from an \
+                 older copy; restart the nodes of one branch with empty storage",
+                after.index
+            )),
+            Event::Mismatch { node, field } => Alarm::Error(format!(
+                "`Config::{field}` differs on node {node}; give all nodes the same value"
+            )),
+            _ => return None,
+        })
+    }
+
+    fn status(&self) -> Status {
+        self.status()
+    }
+}
+
+/// How long a call may take, unless told otherwise.
+const WITHIN: Duration = Duration::from_secs(5);

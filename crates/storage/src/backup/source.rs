@@ -1,0 +1,145 @@
+//! Copies a running node's storage.
+
+use std::fs::File;
+use std::io::BufWriter;
+use std::panic::RefUnwindSafe;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_clocks::{TimeSource, WallSource};
+use quorate_core::StoreId;
+use quorate_transport::NodeIdentity;
+
+use super::file::BackupWriter;
+use super::info::Description;
+use super::{BackupError, PAGE_BYTES};
+use crate::internal::LOG_TARGET;
+use crate::internal::keys::after;
+use crate::internal::shared::{Inner, Journal, WeakStorage};
+use crate::storage::file::{private, sync_name};
+use crate::{Key, KeyspaceId, Recovered, Storage, StorageError, Tenant, Write};
+
+/// The parts of a running node that a backup reads. They do not keep the node's files open.
+#[derive(Clone)]
+pub struct Source {
+    /// The node.
+    pub local: NodeIdentity,
+    /// Its storage.
+    pub storage: WeakStorage,
+    /// The hint log, unless it is the one in the storage.
+    pub hints: Option<Arc<dyn HintSource>>,
+}
+
+/// A hint log outside the storage.
+pub trait HintSource: Send + Sync + RefUnwindSafe {
+    /// Passes on the writes that put the hints into restored storage, and returns whether it got all hints.
+    fn export(&self, write: &mut dyn FnMut(&[Write]) -> Result<(), BackupError>)
+    -> Result<bool, BackupError>;
+}
+
+/// What a replication style puts into a backup.
+struct Contents {
+    style: Tenant,
+    keyspaces: Vec<KeyspaceId>,
+    /// Judges the metadata that is copied.
+    is_caught_up: Box<dyn Fn(&Recovered) -> bool + Send>,
+}
+
+impl Source {
+    /// Copies the metadata, the listed keyspaces and the hints to a new file.
+    pub async fn backup(
+        &self,
+        style: Tenant,
+        keyspaces: Vec<KeyspaceId>,
+        is_caught_up: impl Fn(&Recovered) -> bool + Send + 'static,
+        path: &Path,
+    ) -> Result<(), BackupError> {
+        let contents = Contents { style, keyspaces, is_caught_up: Box::new(is_caught_up) };
+        let (source, path) = (self.clone(), path.to_owned());
+        let task = tokio::task::spawn_blocking(move || Backup::start(source)?.save(&contents, &path));
+        task.await.unwrap_or(Err(BackupError::NotRunning))
+    }
+}
+
+/// A backup in progress. The storage keeps a journal until this is dropped.
+struct Backup {
+    source: Source,
+    store: StoreId,
+}
+
+impl Backup {
+    fn start(source: Source) -> Result<Self, BackupError> {
+        let shared = source.storage.upgrade().ok_or(BackupError::NotRunning)?;
+        let mut inner = shared.lock();
+        if inner.journal.is_some() {
+            return Err(BackupError::Busy);
+        }
+        let store = inner.storage.recover()?.store;
+        inner.journal = Some(Journal::default());
+        Ok(Self { source, store })
+    }
+
+    fn save(&self, contents: &Contents, path: &Path) -> Result<(), BackupError> {
+        let failed = BackupError::file(path);
+        let file = private().create_new(true).open(path).map_err(&failed)?;
+        let sync = |()| file.sync_all().and_then(|()| sync_name(path)).map_err(&failed);
+        let saved = self.copy(contents, &file, path).and_then(sync);
+        if saved.is_err() {
+            // Best effort: `restore` rejects an incomplete file.
+            let _ = std::fs::remove_file(path);
+        }
+        saved
+    }
+
+    fn copy(&self, contents: &Contents, file: &File, path: &Path) -> Result<(), BackupError> {
+        let failed = BackupError::file(path);
+        let mut writer = BackupWriter::new(BufWriter::new(file), self.store).map_err(&failed)?;
+        for &keyspace in &contents.keyspaces {
+            let mut next = Some(Bytes::new());
+            while let Some(from) = next {
+                let (mut batch, page) = self.read(|storage| storage.scan(keyspace, &from, PAGE_BYTES))?;
+                next = page.records.last().filter(|_| !page.ended).map(|(key, _)| after(key));
+                let write =
+                    |(key, record)| Write::Record { key: Key::new(keyspace, key), record: Some(record) };
+                batch.extend(page.records.into_iter().map(write));
+                writer.batch(&batch).map_err(&failed)?;
+            }
+        }
+        let (mut batch, recovered) = self.read(|storage| storage.recover())?;
+        let since_epoch = Duration::from_nanos(WallSource::new().reading().as_nanos());
+        let was_caught_up = (contents.is_caught_up)(&recovered);
+        batch.extend(recovered.states.into_iter().map(|(name, value)| Write::State { name, value }));
+        writer.batch(&batch).map_err(&failed)?;
+        let has_all_hints = match &self.source.hints {
+            Some(hints) => hints.export(&mut |batch| writer.batch(batch).map_err(&failed))?,
+            None => true,
+        };
+        let (NodeIdentity { cluster, node, .. }, style) = (self.source.local, contents.style);
+        if !(was_caught_up && has_all_hints) {
+            tracing::warn!(target: LOG_TARGET, %node, was_caught_up, has_all_hints, "the backup {} is incomplete", path.display());
+        }
+        let description = Description { cluster, node, since_epoch, style, was_caught_up, has_all_hints };
+        writer.finish(description).map_err(&failed)
+    }
+
+    /// Reads from the storage, and takes the writes made before that moment.
+    fn read<T>(
+        &self,
+        read: impl FnOnce(&dyn Storage) -> Result<T, StorageError>,
+    ) -> Result<(Vec<Write>, T), BackupError> {
+        let shared = self.source.storage.upgrade().ok_or(BackupError::NotRunning)?;
+        let Inner { storage, journal } = &mut *shared.lock();
+        let writes = journal.as_mut().and_then(Journal::take).ok_or(BackupError::Overrun)?;
+        Ok((writes, read(storage.as_ref())?))
+    }
+}
+
+impl Drop for Backup {
+    fn drop(&mut self) {
+        if let Some(shared) = self.source.storage.upgrade() {
+            shared.lock().journal = None;
+        }
+    }
+}

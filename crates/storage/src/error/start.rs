@@ -1,0 +1,32 @@
+use quorate_core::Outcome;
+
+use super::ConfigError;
+use crate::StorageError;
+
+/// Why a node failed to start. Nothing is left running.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// The configuration is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The storage cannot be read, or belongs to [another replication style](StorageError::Taken).
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The protocol ID could not be registered with the transport.
+    #[error("node not started: cannot register its protocol with the transport: {0}")]
+    Transport(String),
+    /// The system's random number generator failed.
+    #[error("node not started: the system's random number generator failed: {0}")]
+    Random(String),
+    /// New storage has heard from no seed. The text gives the reason for each.
+    #[error("node not started: no seed answered within 30 s: {0}")]
+    Seeds(String),
+}
+
+impl StartError {
+    /// Always [`Outcome::NotDone`].
+    pub const fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}

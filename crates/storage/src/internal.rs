@@ -1,0 +1,21 @@
+//! What the replication styles share and their users do not need. Any release may change it.
+
+pub mod checksum;
+pub mod clock;
+#[cfg(feature = "driver")]
+pub mod driver;
+pub mod keys;
+pub mod owner;
+pub mod restored;
+pub mod retired;
+#[cfg(feature = "driver")]
+pub mod shared;
+#[cfg(feature = "leaders")]
+pub mod stage;
+pub mod wire;
+
+#[cfg(feature = "driver")]
+pub use crate::backup::source::{HintSource, Source};
+
+/// The `tracing` target of all replication styles, so that one log filter serves whichever crate a program uses.
+pub const LOG_TARGET: &str = "quorate_replication";

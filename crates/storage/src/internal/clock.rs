@@ -1,0 +1,230 @@
+use std::time::Duration;
+
+use quorate_clocks::HybridStamp;
+use quorate_core::Time;
+
+/// A hybrid clock as a plain value: stamps that rise, across restarts too, and stay close to the wall clock.
+///
+/// The wall clock is told now and then and counted on in between. Stamps are given up to a bound that is durable, as
+/// [`HybridClock`](quorate_clocks::HybridClock) does it; that one is shared between threads and reads a clock, which a
+/// core must not.
+#[derive(Clone, Debug)]
+pub struct StampClock {
+    /// The wall clock at a moment.
+    told: Option<(Time, Time)>,
+    last: u64,
+    /// The greatest stamp that may be given.
+    reserved: u64,
+    reserving: u64,
+    /// Whether any was wanted since the last reservation: a clock that nobody asks reserves nothing.
+    is_wanted: bool,
+    drift_max: Duration,
+    /// The last stamp that an earlier run may have given: usually far ahead of what it gave.
+    recovered: u64,
+    /// Until then no stamp is given: it would be too far ahead of that.
+    held_until: Time,
+    /// The last stamp when another node found one of these too far ahead.
+    doubted: u64,
+}
+
+/// Why there is no stamp.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum NoStamp {
+    /// The wall clock is not known yet.
+    Untold,
+    /// A bound is to be made durable first.
+    Unreserved,
+    /// It would have to be too far in the future.
+    Drift,
+    /// It would have to be so far in the future that owners may refuse it. It need not be after so long.
+    Ahead(Duration),
+}
+
+impl StampClock {
+    /// Starts after what earlier runs may have given.
+    pub fn new(reserved: u64, drift_max: Duration) -> Self {
+        Self {
+            told: None,
+            last: reserved,
+            reserved,
+            reserving: reserved,
+            is_wanted: false,
+            drift_max,
+            recovered: reserved,
+            held_until: Time::MAX,
+            doubted: 0,
+        }
+    }
+
+    pub fn tell(&mut self, now: Time, wall: Time) {
+        self.told = Some((now, wall));
+        // The first stamp of a run is after all that may have been given before it, which was reserved for the greatest drift
+        // and more. All of that is waited for: a stamp ahead of the wall clock could win over a later write of another node,
+        // though all clocks are right. If it is further ahead, the wall clock was set back, and waiting would take as long as
+        // that. Once waited for, it is not held again, whatever becomes of the wall clock.
+        let ahead = HybridStamp::from_u64(self.recovered).time().since(wall);
+        let ahead = ahead.min(self.drift_max + AHEAD);
+        self.held_until = self.held_until.min(now + ahead);
+    }
+
+    /// A stamp after all before it, and after `after`.
+    pub fn next(&mut self, now: Time, after: HybridStamp) -> Result<HybridStamp, NoStamp> {
+        let wall = self.wall(now).ok_or(NoStamp::Untold)?;
+        self.observe(now, after)?;
+        self.is_wanted = true;
+        if now < self.held_until {
+            return Err(NoStamp::Ahead(self.held_until.since(now)));
+        }
+        let next = wall.as_u64().max(self.last.saturating_add(1)).max(after.as_u64().saturating_add(1));
+        if next > self.reserved {
+            return Err(NoStamp::Unreserved);
+        }
+        self.last = next;
+        Ok(HybridStamp::from_u64(next))
+    }
+
+    /// Takes in a stamp of another clock, unless it is too far ahead of the wall clock: what is stamped here from now on
+    /// comes after it.
+    pub fn observe(&mut self, now: Time, stamp: HybridStamp) -> Result<(), NoStamp> {
+        self.admit(now, stamp)?;
+        self.last = self.last.max(stamp.as_u64());
+        Ok(())
+    }
+
+    /// Whether a stamp is not too far ahead of the wall clock.
+    pub fn admit(&self, now: Time, stamp: HybridStamp) -> Result<(), NoStamp> {
+        let wall = self.wall(now).ok_or(NoStamp::Untold)?;
+        let limit = HybridStamp::at(wall.time() + self.drift_max);
+        // What this clock gave itself may be ahead, if the wall clock was set back.
+        if stamp > limit && stamp.as_u64() > self.last { Err(NoStamp::Drift) } else { Ok(()) }
+    }
+
+    /// Another node has found a stamp of this clock too far ahead. The other's clock may be the wrong one.
+    pub fn doubt(&mut self) {
+        self.doubted = self.last;
+    }
+
+    /// Whether what another node found too far ahead is so by the own wall clock, too: that was wrong then, and has been
+    /// corrected. Stamps follow it from now on, and later ones that this clock has given are [void](Self::is_void).
+    pub fn set_back(&mut self, now: Time) -> bool {
+        let Some(wall) = self.wall(now) else { return false };
+        if self.doubted <= HybridStamp::at(wall.time() + self.drift_max).as_u64() {
+            return false;
+        }
+        self.doubted = 0;
+        self.last = wall.as_u64();
+        (self.reserved, self.reserving) = (self.last, self.last);
+        self.held_until = now;
+        self.is_wanted = true;
+        true
+    }
+
+    /// Whether a stamp of this clock is from a time when it was wrong: no stamp so late is reserved.
+    pub fn is_void(&self, stamp: HybridStamp) -> bool {
+        stamp.as_u64() > self.reserving
+    }
+
+    /// How far a stamp is ahead of the wall clock.
+    pub fn ahead(&self, now: Time, stamp: HybridStamp) -> Duration {
+        self.wall(now).map_or(Duration::ZERO, |wall| stamp.time().since(wall.time()))
+    }
+
+    /// What to make durable now, if it is time.
+    pub fn reserve_next(&mut self, now: Time) -> Option<u64> {
+        if !self.is_wanted {
+            return None;
+        }
+        let wall = self.wall(now)?.time();
+        let near = HybridStamp::at(wall + self.drift_max + AHEAD / 2).as_u64().max(self.last);
+        if self.reserving > near {
+            return None;
+        }
+        self.is_wanted = false;
+        let far = HybridStamp::at(wall + self.drift_max + AHEAD).as_u64();
+        self.reserving = far.max(self.last.saturating_add(LEAST_AHEAD));
+        Some(self.reserving)
+    }
+
+    /// So much is reserved durably.
+    pub fn reserved(&mut self, reserved: u64) {
+        self.reserved = reserved;
+    }
+
+    /// What the wall clock shows, in seconds since the start of 1970, if it is known.
+    pub fn seconds(&self, now: Time) -> Option<u32> {
+        self.wall(now).map(|wall| (wall.time().as_nanos() / 1_000_000_000).min(u32::MAX.into()) as u32)
+    }
+
+    /// The wall clock, if it is known.
+    pub fn time(&self, now: Time) -> Option<Time> {
+        self.wall(now).map(HybridStamp::time)
+    }
+
+    /// Requests a reservation up to the present, to cover stamps that an old copy of the storage does not know.
+    pub fn catch_up(&mut self) {
+        self.is_wanted = true;
+    }
+
+    fn wall(&self, now: Time) -> Option<HybridStamp> {
+        let (at, wall) = self.told?;
+        Some(HybridStamp::at(wall + now.since(at)))
+    }
+}
+
+/// How far ahead stamps are reserved, beyond the greatest drift. A restart begins after them, and waits until the wall
+/// clock has come that far.
+const AHEAD: Duration = Duration::from_millis(200);
+/// Four milliseconds, in stamps: so that a clock that was set back still gets on.
+const LEAST_AHEAD: u64 = 4 << 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restarted_clock_gives_no_stamp_ahead_of_the_wall_clock() {
+        let drift = Duration::from_millis(500);
+        let (start, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
+        let mut first = StampClock::new(0, drift);
+        first.tell(start, wall);
+        assert_eq!(first.reserve_next(start), None, "nobody has asked for a stamp");
+        assert_eq!(first.next(start, HybridStamp::default()), Err(NoStamp::Unreserved));
+        let reserved = first.reserve_next(start).expect("nothing is reserved yet");
+        first.reserved(reserved);
+        assert!(first.next(start, HybridStamp::default()).is_ok(), "a new clock need not wait");
+
+        let mut second = StampClock::new(reserved, drift);
+        second.tell(start, wall);
+        let Err(NoStamp::Ahead(pause)) = second.next(start, HybridStamp::default()) else {
+            panic!("a stamp that others would refuse")
+        };
+        assert!(pause <= drift + AHEAD + Duration::from_millis(1), "{pause:?}");
+        let later = start + pause;
+        assert_eq!(second.next(later, HybridStamp::default()), Err(NoStamp::Unreserved));
+        let more = second.reserve_next(later).expect("all was given, as far as it knows");
+        second.reserved(more);
+        let stamp = second.next(later, HybridStamp::default()).expect("it has waited");
+        assert!(stamp.as_u64() > reserved);
+        assert_eq!(second.ahead(later, stamp), Duration::ZERO);
+        let mut other = StampClock::new(0, drift);
+        other.tell(later, wall + pause);
+        assert_eq!(other.observe(later, stamp), Ok(()));
+    }
+
+    #[test]
+    fn what_is_stamped_comes_after_all_that_was_seen() {
+        let (now, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
+        let mut clock = StampClock::new(0, Duration::from_millis(500));
+        clock.tell(now, wall);
+        clock.reserved(u64::MAX);
+        let ahead = HybridStamp::at(wall + Duration::from_millis(20));
+        clock.observe(now, ahead).expect("within the drift");
+        assert!(clock.next(now, HybridStamp::default()).expect("reserved") > ahead);
+        let wrong = HybridStamp::at(wall + Duration::from_secs(1));
+        assert_eq!(clock.observe(now, wrong), Err(NoStamp::Drift));
+        assert!(
+            clock.next(now, HybridStamp::default()).expect("reserved") < wrong,
+            "a broken clock moves no other"
+        );
+    }
+}

@@ -1,0 +1,36 @@
+//! Binds single-leader and multi-leader storage to a node ID. Leaderless storage is bound by its roster.
+//!
+//! The entry is a version byte and the little-endian node ID. Later versions may append fields.
+
+use bytes::Bytes;
+use quorate_core::NodeId;
+
+use crate::error::ConfigError;
+use crate::{StateName, Write};
+
+/// The error for storage that `node` does not own. Format 1 does not always name the `owner`.
+pub fn wrong_node(node: NodeId, owner: Option<NodeId>) -> ConfigError {
+    let reason = "the storage belongs to another node and was not changed; use this node's own storage or an empty one";
+    let owner = owner.map_or_else(|| "unknown".to_owned(), |owner| owner.to_string());
+    ConfigError { field: "node", reason }
+        .logged(format_args!("this is node {node}, the storage's node is {owner}"))
+}
+
+/// Checks the `stored` entry, or returns the write that creates it.
+pub fn bind(name: StateName, stored: Option<&Bytes>, node: NodeId) -> Result<Option<Write>, ConfigError> {
+    let Some(stored) = stored else {
+        let value = [&[VERSION][..], &node.get().to_le_bytes()].concat();
+        return Ok(Some(Write::State { name, value: value.into() }));
+    };
+    let owner = stored.strip_prefix(&[VERSION]).and_then(<[u8]>::first_chunk);
+    match owner.map(|id| NodeId::new(u64::from_le_bytes(*id))) {
+        Some(owner) if owner == node => Ok(None),
+        Some(owner) => Err(wrong_node(node, Some(owner))),
+        None => Err(ConfigError {
+            field: "recovered",
+            reason: "stored metadata is corrupt or from a newer version",
+        }),
+    }
+}
+
+const VERSION: u8 = 1;

@@ -1,0 +1,178 @@
+mod compaction;
+mod engine;
+mod file;
+mod replacement;
+#[cfg(test)]
+mod tests;
+
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::Outcome;
+use redb::Database;
+
+use self::engine::{Engine, guarded};
+use self::file::Watched;
+use crate::internal::LOG_TARGET;
+use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
+
+/// Durable storage in a [`redb`] file. Requires Rust 1.90.
+///
+/// Each batch is one transaction. A sync makes all earlier batches durable with one or two `fdatasync` calls. The file
+/// is 1.5 to 4 times the size of the records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
+///
+/// # Disk space
+///
+/// The file is compacted when it is over three times the size of the records plus 2 MiB, and a third of the data has
+/// been removed since the last time. Up to 8 MiB of records are compacted in place, in one call. More are copied to
+/// `<path>.compacting`, which then replaces the file. Each sync copies 256 KiB, and each
+/// [health check](Storage::check_health) 8 MiB. If the copy fails, as on a full disk, it is deleted and a warning is
+/// logged. Opening compacts an oversized file in place.
+///
+/// # Corruption
+///
+/// Opening reads the whole file and verifies its page checksums. There are two cases that this cannot detect:
+///
+/// - After a crash, corruption in the last commit looks like an unfinished sync, and that commit is rolled back.
+/// - redb does not verify pages while the file is open. The nodes' record checksums cover that time.
+///
+/// The repair after a crash and the rollback of a commit are logged as warnings.
+///
+/// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics abort.
+///
+/// ```
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let storage = quorate_storage::Redb::open(data.join("records.redb"))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Redb(Mutex<Engine>);
+
+/// Settings for [`Redb::open_with`].
+///
+/// ```
+/// use quorate_storage::{Redb, RedbOptions};
+///
+/// # let directory = tempfile::tempdir()?;
+/// # let data = directory.path();
+/// let storage = Redb::open_with(data.join("records.redb"), RedbOptions::default().cache_bytes(64 << 20))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Debug)]
+pub struct RedbOptions {
+    cache_bytes: usize,
+}
+
+impl Default for RedbOptions {
+    fn default() -> Self {
+        Self { cache_bytes: 1 << 30 }
+    }
+}
+
+impl RedbOptions {
+    /// Sets the memory for redb's page cache, in bytes. Default: 1 GiB. Any value is valid.
+    ///
+    /// The cache fills as pages are read, and opening reads all of them. A smaller one costs more reads from the
+    /// operating system. During a [compaction](Redb#disk-space), the new file has a second cache of this size.
+    #[doc(alias("cache size", "memory"))]
+    #[must_use]
+    pub fn cache_bytes(mut self, bytes: usize) -> Self {
+        self.cache_bytes = bytes;
+        self
+    }
+}
+
+impl Redb {
+    /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat as wiped.
+    ///
+    /// On Unix, only the owner can read a new file. The file can be renamed while it is open. If it is deleted, syncs
+    /// fail, and an idle node stops within a few seconds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file cannot be opened, is in use, or is [corrupt](Self#corruption).
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        Self::open_with(path, RedbOptions::default())
+    }
+
+    /// Like [`open`](Self::open), with other settings.
+    ///
+    /// # Errors
+    ///
+    /// As for [`open`](Self::open).
+    pub fn open_with(path: impl AsRef<Path>, options: RedbOptions) -> Result<Self, StorageError> {
+        let path = path.as_ref();
+        let opened = guarded("opening", || Watched::open(path, options.cache_bytes));
+        let engine = opened.and_then(|(database, file)| Engine::new(database, Some(file)));
+        engine.map(|engine| Self(Mutex::new(engine))).map_err(|error| at_path(error, path))
+    }
+
+    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it is
+    /// [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the database cannot be read or is [corrupt](Self#corruption).
+    pub fn new(mut database: Database) -> Result<Self, StorageError> {
+        let (was_intact, database) = guarded("opening", move || Ok((database.check_integrity()?, database)))?;
+        if !was_intact {
+            tracing::warn!(target: LOG_TARGET, "the database failed its integrity check, and redb has repaired it");
+        }
+        Engine::new(database, None).map(|engine| Self(Mutex::new(engine)))
+    }
+
+    /// The lock lets a health check, which has `&self`, continue the compaction of an idle node.
+    fn engine(&self) -> MutexGuard<'_, Engine> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Storage for Redb {
+    fn recover(&self) -> Result<Recovered, StorageError> {
+        self.engine().recover()
+    }
+
+    fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
+        self.engine().get(key)
+    }
+
+    fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
+        self.engine().scan(keyspace, from, bytes_max)
+    }
+
+    fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
+        self.engine().write(batch)
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.engine().sync()
+    }
+
+    fn check_health(&self) -> Result<(), StorageError> {
+        self.engine().check_health()
+    }
+}
+
+/// Adds the file and the remedy to an error of [`Redb::open`].
+fn at_path(error: StorageError, path: &Path) -> StorageError {
+    let path = path.display();
+    match error {
+        StorageError::Damaged { what, reason } => StorageError::Damaged {
+            what: format!("{what} in {path}"),
+            reason: format!(
+                "{reason}; move the file away, then restore a backup or start with empty storage"
+            ),
+        },
+        StorageError::Failed { doing, reason, .. } => StorageError::Failed {
+            doing,
+            reason: format!(
+                "{path}: {reason}; check that its directory exists and is writable, that it is a redb file, and that \
+                 no other process has it open"
+            ),
+            outcome: Outcome::NotDone,
+        },
+        other => other,
+    }
+}
