@@ -85,7 +85,7 @@ pub(crate) fn merge_all<'a>(
 ) -> Option<Bytes> {
     let mut others = others.into_iter();
     others.try_fold(first.clone(), |merged, other| {
-        // It is given its arguments alone, so it leaves nothing behind that is half done.
+        // The function gets only shared slices, so a panic leaves no partial update.
         catch_unwind(AssertUnwindSafe(|| merge(&merged, other))).ok()
     })
 }

@@ -222,7 +222,7 @@ impl Store {
 
     async fn wait_for(&self, is_so: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
         let mut status = self.0.status.clone();
-        // The guard is let go before the next wait, or the future could not be sent.
+        // Drops the guard before the next await, so that the future is `Send`.
         let found = status.wait_for(is_so).await.ok().map(|status| status.clone());
         match found {
             Some(status) => Ok(status),
@@ -263,7 +263,7 @@ impl Store {
         Ok(answer.map_err(StoreError::unanswered)??)
     }
 
-    /// The keyspace, if it is there and of this manner.
+    /// Returns a handle if the keyspace is configured with this consistency mode.
     fn handle(&self, keyspace: KeyspaceId, wanted: Manner) -> Result<handle::Handle, KeyspaceError> {
         match self.0.keyspaces.get(&keyspace) {
             None => Err(KeyspaceError::Unknown(keyspace)),

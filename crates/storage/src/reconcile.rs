@@ -74,13 +74,13 @@ pub use responder::Responder;
 pub use steps::Steps;
 pub use summary::Summary;
 
-/// More than so many coded symbols are never asked for by a side that was told of so many items: they take twelve bytes
-/// each, and a list eight for each item.
+/// The most coded symbols to request from a peer with `items` items. A symbol takes 12 bytes and a listed item 8, so
+/// beyond this limit a list is shorter.
 fn coded_most(items: u64) -> u64 {
     (items.saturating_mul(8).saturating_add(LISTED_LEAST) / 12).min(CODED_MAX)
 }
 
-/// More than this many coded symbols can't be needed against a side that has these items: lists are shorter then.
+/// The most coded symbols that a peer can need from this summary. Beyond this limit a list is shorter.
 fn most_symbols<K>(ours: &Summary<K>) -> usize {
     (3 * ours.len() + 1024).max(ours.cells.len())
 }

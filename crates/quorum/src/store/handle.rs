@@ -10,7 +10,7 @@ use super::{Session, Store, StoreError};
 use crate::level::{Level, Sloppy};
 use crate::operation::{Action, Context, Done, Failure, Operation, Success};
 
-/// What the handles of all manners share: how their operations are to be done.
+/// The operation settings that all keyspace handles share.
 #[derive(Clone, Debug)]
 pub(super) struct Handle {
     pub(super) store: Store,
@@ -27,7 +27,7 @@ impl Handle {
         Self { store, keyspace, read: Level::QUORUM, write: Level::QUORUM, within, session: None }
     }
 
-    /// Has an operation done. If the future is dropped once it has begun, it goes on without anybody to hear of it.
+    /// Runs an operation. Once started, it continues even if the future is dropped.
     pub(super) async fn run(&self, key: impl Into<Bytes>, action: Action) -> Result<Done, StoreError> {
         let given = self.session.as_ref().map(Session::begin).transpose()?;
         let operation = Operation {
@@ -63,5 +63,5 @@ impl Handle {
     }
 }
 
-/// How long an operation may take, unless told otherwise.
+/// The default timeout of an operation.
 const WITHIN: Duration = Duration::from_secs(5);

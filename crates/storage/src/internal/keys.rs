@@ -12,7 +12,7 @@ use crate::Key;
 /// Values by key, in no order.
 pub type KeyMap<V> = HashMap<Key, V, KeyHasher>;
 
-/// Hashes with the store's number as the secret: whoever chooses keys can't have them collide.
+/// Hashes with the store ID as the secret, so that a client cannot choose keys that collide.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHasher(StoreId);
 
